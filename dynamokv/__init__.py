@@ -93,6 +93,9 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
     from dynamokv.api.locks.blocking import Election, Lock
     from dynamokv.api.node import AsyncNode, Node, join, join_async
+    from dynamokv.api.ordered.asynchronous import AsyncOrderedBucket
+    from dynamokv.api.ordered.blocking import OrderedBucket
+    from dynamokv.api.ordered.sort_keys import sort_key
     from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
     from dynamokv.api.secrets import new_secret, public_key
     from dynamokv.api.sets.asynchronous import AsyncSetBucket
@@ -147,6 +150,7 @@ __all__ = [  # noqa: RUF022  # In the order of ``sorted``, also the constant.
     "AsyncElection",
     "AsyncLock",
     "AsyncNode",
+    "AsyncOrderedBucket",
     "AsyncSetBucket",
     "AsyncStore",
     "AsyncSubscription",
@@ -198,6 +202,7 @@ __all__ = [  # noqa: RUF022  # In the order of ``sorted``, also the constant.
     "Node",
     "NodeConfig",
     "NodeSettings",
+    "OrderedBucket",
     "Overloaded",
     "Quarantines",
     "QuorumError",
@@ -228,4 +233,5 @@ __all__ = [  # noqa: RUF022  # In the order of ``sorted``, also the constant.
     "join_async",
     "new_secret",
     "public_key",
+    "sort_key",
 ]

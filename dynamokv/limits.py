@@ -281,6 +281,9 @@ CLOSE_SECONDS_MAX: Final = 2.0
 
 # --- storage --------------------------------------------------------------------------------------
 
+RANGE_ROWS_MAX: Final = 1024
+"""Rows of an ordered bucket that an owner examines for one answer, deleted ones included."""
+
 SCAN_PAGE_ITEMS: Final = 128
 """Half of the rows that an owner reads at a time for a listing: one or two milliseconds of work."""
 

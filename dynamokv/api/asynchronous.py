@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
 from dynamokv.api import batches, calls, listing, updates, waiting
 from dynamokv.api.blocking import BlockingStore, Bucket, CopiedBucket
-from dynamokv.api.calls import Call, Contexts, Items, Key, Level, PutContexts, Scope
+from dynamokv.api.calls import ITEM, Call, Contexts, Items, Key, Level, PutContexts, Scope
 from dynamokv.api.copies import copied
 from dynamokv.api.generics import V
+from dynamokv.api.guesses import PointsAtCalls, refuse_keywords
 from dynamokv.api.handles import BaseStore
-from dynamokv.api.listing import Pages
+from dynamokv.api.listing import Paged, Pages, PartitionKeys
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.replies import receipt_in
 from dynamokv.api.resolvers import Resolver, ResolverName
@@ -29,12 +30,14 @@ if TYPE_CHECKING:
     from dynamokv.api.feeds.messages import AsyncSubscription
     from dynamokv.api.feeds.watch import AsyncWatch
     from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
+    from dynamokv.api.ordered.asynchronous import AsyncOrderedBucket
     from dynamokv.api.sets.asynchronous import AsyncSetBucket
 
 T = TypeVar("T")
+P = TypeVar("P", bound=Paged)
 
 
-class AsyncStore(BaseStore, Generic[V]):
+class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
     """Base class of asyncio members, clients and buckets, with ``get``, ``put`` and the other
     key-value calls as coroutines. Await them on the event loop that opened the store; those
     of ``kv.asyncio`` on any loop. As an annotation, it accepts any asyncio store, including
@@ -93,7 +96,7 @@ class AsyncStore(BaseStore, Generic[V]):
             SiblingsError: the key has several values, and the bucket's resolver is ``keep_all``.
         """
         session, scope = self._session, self._scope
-        if not session.opened:
+        if not session.opened or scope.kind is ITEM:
             await self._open()
         record = calls.read_here(session, scope, key, consistency, timeout)
         if record is not None:
@@ -248,7 +251,7 @@ class AsyncStore(BaseStore, Generic[V]):
         session, scope = self._session, self._scope
         options = calls.writing(scope, ttl, consistency, sloppy, timeout)
         request = calls.put_request(options, key, value, context)
-        if not session.opened:
+        if not session.opened or scope.kind is ITEM:
             await self._open()
         started = scope.clock.monotonic()
         try:
@@ -434,17 +437,20 @@ class AsyncStore(BaseStore, Generic[V]):
     @overload
     def keys(self, prefix: bytes, *, after: Key | None = None) -> AsyncIterator[bytes]: ...
 
-    def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
+    def keys(
+        self, prefix: Key = "", *, after: Key | None = None, **unknown: Never
+    ) -> AsyncIterator[Key]:
         """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. Each key
         is yielded once; keys that are written or deleted during the iteration may be left out.
 
         Yields ``str``, or ``bytes`` if a key is not valid UTF-8 or if ``prefix`` is bytes. To
         resume an iteration, even in another process, pass the last key that you received as
-        ``after``.
+        ``after``. For sorted keys, see ``ordered``, whose items this call leaves out.
 
         Raises:
             ReadFailed, Unavailable: too few owners answered. A listing needs a quorum at any level.
         """
+        refuse_keywords("keys", unknown)
         return self._paged(Pages(self._scope, prefix, after), Pages.keys)
 
     @overload
@@ -456,10 +462,33 @@ class AsyncStore(BaseStore, Generic[V]):
         self, prefix: bytes, *, after: Key | None = None
     ) -> AsyncIterator[tuple[bytes, V]]: ...
 
-    def items(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[tuple[Key, V]]:
+    def items(
+        self, prefix: Key = "", *, after: Key | None = None, **unknown: Never
+    ) -> AsyncIterator[tuple[Key, V]]:
         """Iterate over (key, value) pairs for the keys that start with ``prefix``. Values are read
         page by page, so the result is not a snapshot. See ``keys`` for ``after`` and errors."""
+        refuse_keywords("items", unknown)
         return self._paged(Pages(self._scope, prefix, after), Pages.items)
+
+    def ordered(self, partition_key: Key) -> AsyncOrderedBucket[V]:
+        """Return the bucket of the keys under ``partition_key``, such as the orders of a customer.
+        It has this bucket's options, and lists its keys sorted, in ranges and pages. This call
+        sends no request, so you can repeat it for each use.
+
+        Raises:
+            InvalidKey: the partition key is not 1 to 1,015 bytes of ``str`` or ``bytes``.
+        """
+        return self._ordered(self._scope.ordered(partition_key))
+
+    @overload
+    def partition_keys(self, prefix: str = "") -> AsyncIterator[str]: ...
+    @overload
+    def partition_keys(self, prefix: bytes) -> AsyncIterator[bytes]: ...
+
+    def partition_keys(self, prefix: Key = "") -> AsyncIterator[Key]:
+        """Iterate over the partition keys that start with ``prefix``, and for which ``ordered`` has
+        items. Order, types and errors are those of ``keys``."""
+        return self._paged(PartitionKeys(self._scope, prefix), PartitionKeys.keys)
 
     async def buckets(self, *, atomic: bool = False) -> list[Key]:
         """Return the names of the buckets that contain keys; with ``atomic=True``, of the atomic
@@ -469,7 +498,8 @@ class AsyncStore(BaseStore, Generic[V]):
 
     async def estimated_count(self) -> int:
         """Return the number of keys in this store or bucket, excluding keys in other buckets. The
-        count is exact up to about 4,000 keys; larger counts are accurate to a few percent."""
+        count is exact up to about 4,000 keys; larger counts are accurate to a few percent. The
+        items of its ordered buckets are added, and are all listed for that."""
         return await self._run(listing.estimated_count(self._session, self._scope))
 
     @overload
@@ -668,15 +698,20 @@ class AsyncStore(BaseStore, Generic[V]):
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
 
+    def _ordered(self, scope: Scope) -> AsyncOrderedBucket[V]:
+        from dynamokv.api.ordered.asynchronous import AsyncOrderedBucket
+
+        return AsyncOrderedBucket(self, scope)
+
     async def _paged(
-        self, found: Pages, page: Callable[[Pages, Access], Call[list[T]]]
+        self, found: P, page: Callable[[P, Access], Call[list[T]]]
     ) -> AsyncIterator[T]:
         while not found.over:
             for one in await self._run(page(found, self._session)):
                 yield one
 
     async def _run(self, call: Call[T]) -> T:
-        if not self._session.opened:
+        if not self._session.opened or self._scope.kind is ITEM:
             await self._open()
         return await waiting.run_async(self._session, call)
 
@@ -710,10 +745,11 @@ class AsyncBucket(AsyncStore[V]):
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         return Bucket(self._session.for_threads(), self._scope)
 
-    async def clear(self) -> int:
-        """Delete all keys of this bucket, and return how many were deleted. Keys that are written
-        during the call may remain. After an error, call ``clear`` again to delete the rest."""
-        return await self._run(listing.clear_bucket(self._session, self._scope))
+    async def clear(self, prefix: Key = "") -> int:
+        """Delete the keys that start with ``prefix``, by default all, and the items under such
+        partition keys. Return how many were deleted. Counters stay, and keys that are written
+        during the call may. After an error, call ``clear`` again to delete the rest."""
+        return await self._run(listing.clear_bucket(self._session, self._scope, prefix))
 
     async def _open(self) -> None:
         await self._parent._open()
@@ -768,3 +804,8 @@ class AsyncCopiedBucket(AsyncBucket):
 
     async def _run(self, call: Call[T]) -> T:
         return await super()._run(copied.noting_reads(self._session, self._scope, call))
+
+    def _ordered(self, scope: Scope) -> AsyncOrderedBucket:
+        from dynamokv.api.ordered.asynchronous import AsyncCopiedOrderedBucket
+
+        return AsyncCopiedOrderedBucket(self, scope, self._max_stale)

@@ -7,13 +7,15 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
 from dynamokv.api import batches, calls, listing, updates, waiting
-from dynamokv.api.calls import Call, Contexts, Items, Key, Level, PutContexts, Scope
+from dynamokv.api.calls import ITEM, Call, Contexts, Items, Key, Level, PutContexts, Scope
 from dynamokv.api.copies import copied
 from dynamokv.api.generics import V
+from dynamokv.api.guesses import PointsAtCalls, refuse_keywords
 from dynamokv.api.handles import BaseStore
-from dynamokv.api.listing import Pages
+from dynamokv.api.listing import Paged, Pages, PartitionKeys
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.resolvers import Resolver, ResolverName
+from dynamokv.api.ring_level import gated
 from dynamokv.api.sessions.access import Access
 from dynamokv.errors import UsageError
 from dynamokv.util.durations import Duration
@@ -27,14 +29,16 @@ if TYPE_CHECKING:
     from dynamokv.api.feeds.messages import Subscription
     from dynamokv.api.feeds.watch import Watch
     from dynamokv.api.locks.blocking import Election, Lock
+    from dynamokv.api.ordered.blocking import OrderedBucket
     from dynamokv.api.sets.blocking import SetBucket
 
 T = TypeVar("T")
+P = TypeVar("P", bound=Paged)
 
 _MISSING: Any = object()
 
 
-class BlockingStore(BaseStore, Generic[V]):
+class BlockingStore(BaseStore, PointsAtCalls, Generic[V]):
     """Base class of blocking members, clients and buckets, with ``get``, ``put`` and the other
     key-value calls. It is thread-safe, and works like a mapping: ``kv[key]``, ``key in kv``.
     ``len(kv)`` is not supported, because no member knows the exact number of keys. As an
@@ -416,17 +420,20 @@ class BlockingStore(BaseStore, Generic[V]):
     @overload
     def keys(self, prefix: bytes, *, after: Key | None = None) -> Iterator[bytes]: ...
 
-    def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
+    def keys(
+        self, prefix: Key = "", *, after: Key | None = None, **unknown: Never
+    ) -> Iterator[Key]:
         """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. Each key
         is yielded once; keys that are written or deleted during the iteration may be left out.
 
         Yields ``str``, or ``bytes`` if a key is not valid UTF-8 or if ``prefix`` is bytes. To
         resume an iteration, even in another process, pass the last key that you received as
-        ``after``.
+        ``after``. For sorted keys, see ``ordered``, whose items this call leaves out.
 
         Raises:
             ReadFailed, Unavailable: too few owners answered. A listing needs a quorum at any level.
         """
+        refuse_keywords("keys", unknown)
         return self._paged(Pages(self._scope, prefix, after), Pages.keys)
 
     @overload
@@ -434,10 +441,33 @@ class BlockingStore(BaseStore, Generic[V]):
     @overload
     def items(self, prefix: bytes, *, after: Key | None = None) -> Iterator[tuple[bytes, V]]: ...
 
-    def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, V]]:
+    def items(
+        self, prefix: Key = "", *, after: Key | None = None, **unknown: Never
+    ) -> Iterator[tuple[Key, V]]:
         """Iterate over (key, value) pairs for the keys that start with ``prefix``. Values are read
         page by page, so the result is not a snapshot. See ``keys`` for ``after`` and errors."""
+        refuse_keywords("items", unknown)
         return self._paged(Pages(self._scope, prefix, after), Pages.items)
+
+    def ordered(self, partition_key: Key) -> OrderedBucket[V]:
+        """Return the bucket of the keys under ``partition_key``, such as the orders of a customer.
+        It has this bucket's options, and lists its keys sorted, in ranges and pages. This call
+        sends no request, so you can repeat it for each use.
+
+        Raises:
+            InvalidKey: the partition key is not 1 to 1,015 bytes of ``str`` or ``bytes``.
+        """
+        return self._ordered(self._scope.ordered(partition_key))
+
+    @overload
+    def partition_keys(self, prefix: str = "") -> Iterator[str]: ...
+    @overload
+    def partition_keys(self, prefix: bytes) -> Iterator[bytes]: ...
+
+    def partition_keys(self, prefix: Key = "") -> Iterator[Key]:
+        """Iterate over the partition keys that start with ``prefix``, and for which ``ordered`` has
+        items. Order, types and errors are those of ``keys``."""
+        return self._paged(PartitionKeys(self._scope, prefix), PartitionKeys.keys)
 
     def buckets(self, *, atomic: bool = False) -> list[Key]:
         """Return the names of the buckets that contain keys; with ``atomic=True``, of the atomic
@@ -447,7 +477,8 @@ class BlockingStore(BaseStore, Generic[V]):
 
     def estimated_count(self) -> int:
         """Return the number of keys in this store or bucket, excluding keys in other buckets. The
-        count is exact up to about 4,000 keys; larger counts are accurate to a few percent."""
+        count is exact up to about 4,000 keys; larger counts are accurate to a few percent. The
+        items of its ordered buckets are added, and are all listed for that."""
         return self._run(listing.estimated_count(self._session, self._scope))
 
     @overload
@@ -672,11 +703,18 @@ class BlockingStore(BaseStore, Generic[V]):
         """``read``, which also succeeds for a value that does not fit the bucket's type."""
         return self._run(calls.read(self._scope.untyped(), key, None, None, None))
 
-    def _paged(self, found: Pages, page: Callable[[Pages, Access], Call[list[T]]]) -> Iterator[T]:
+    def _ordered(self, scope: Scope) -> OrderedBucket[V]:
+        from dynamokv.api.ordered.blocking import OrderedBucket
+
+        return OrderedBucket(self._session, scope)
+
+    def _paged(self, found: P, page: Callable[[P, Access], Call[list[T]]]) -> Iterator[T]:
         while not found.over:
             yield from self._run(page(found, self._session))
 
     def _run(self, call: Call[T]) -> T:
+        if self._scope.kind is ITEM:
+            call = gated(self._session, self._scope, call)
         return waiting.run(self._session, call)
 
 
@@ -700,10 +738,11 @@ class Bucket(BlockingStore[V]):
 
         return AsyncBucket(super().asyncio, self._scope)
 
-    def clear(self) -> int:
-        """Delete all keys of this bucket, and return how many were deleted. Keys that are written
-        during the call may remain. After an error, call ``clear`` again to delete the rest."""
-        return self._run(listing.clear_bucket(self._session, self._scope))
+    def clear(self, prefix: Key = "") -> int:
+        """Delete the keys that start with ``prefix``, by default all, and the items under such
+        partition keys. Return how many were deleted. Counters stay, and keys that are written
+        during the call may. After an error, call ``clear`` again to delete the rest."""
+        return self._run(listing.clear_bucket(self._session, self._scope, prefix))
 
     def _describe(self) -> str:
         name, resolver = super()._describe(), self._scope.resolver
@@ -762,3 +801,8 @@ class CopiedBucket(Bucket):
 
     def _run(self, call: Call[T]) -> T:
         return super()._run(copied.noting_reads(self._session, self._scope, call))
+
+    def _ordered(self, scope: Scope) -> OrderedBucket:
+        from dynamokv.api.ordered.blocking import CopiedOrderedBucket
+
+        return CopiedOrderedBucket(self._session, scope, self._max_stale)

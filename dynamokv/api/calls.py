@@ -31,9 +31,11 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.wire import messages as m
+from dynamokv.wire.stored import key_kinds
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import NOTHING_SEEN, SEAL_BYTES, token_of
+from dynamokv.wire.stored.key_kinds import KeyKind
 
 Key: TypeAlias = str | bytes
 Items: TypeAlias = Mapping[str, V] | Mapping[bytes, V] | Mapping[Key, V] | Iterable[tuple[Key, V]]
@@ -54,6 +56,8 @@ _new: Final = tuple.__new__
 NO_SEAL = bytes(SEAL_BYTES)
 SYSTEM_CLOCK = SystemClock()
 ONE: Final = Consistency.ONE
+ORDINARY: Final = KeyKind.ORDINARY
+ITEM: Final = KeyKind.ITEM
 LEASED_LEVELS: Final = frozenset({ONE, Consistency.QUORUM})
 """The levels that a copy under read leases serves in a ring of any size."""
 
@@ -66,6 +70,12 @@ COLD_ROUNDS: Final = 4
 NO_ATOMIC_COPIES: Final = (
     "an atomic bucket has no max_stale, because its reads must see every earlier write: use "
     "kv.bucket(name, max_stale=...) for local copies, or watch() to follow an atomic key"
+)
+
+_SEPARATOR: Final = key_kinds.SEPARATOR
+_RESERVED: Final = (
+    f"the key contains the bytes {_SEPARATOR.hex()}, which mark counters and the items of ordered "
+    "buckets: use kv.counters() or bucket.ordered() for those, or else encode the key, as by hex()"
 )
 
 
@@ -115,6 +125,8 @@ class Scope(NamedTuple):
     Attributes:
         evict: its writes are marked as values that the ring may evict.
         chose_resolver: the application has named its resolver, even if that is ``latest``.
+        kind: of its keys; None for tools that take the stored keys of all kinds.
+        key_bytes_max: what the prefix leaves of a key's length.
         copies: the local copies of all handles of the process, which its writes must not leave
             behind. Empty until a bucket with ``max_stale`` is read. Not a ``WeakSet``, whose
             test for emptiness would cost every put a call.
@@ -131,6 +143,8 @@ class Scope(NamedTuple):
     serializer: Serializer = CBOR
     evict: bool = False
     chose_resolver: bool = False
+    kind: KeyKind | None = ORDINARY
+    key_bytes_max: int = limits.KEY_BYTES_MAX
     clock: Clock = SYSTEM_CLOCK
     copies: dict[ref[Copies], None] = _PROCESS_COPIES
     copy_limits: tuple[int, int] = (limits.LOCAL_COPIES_MAX, limits.LOCAL_COPIES_BYTES_MAX)
@@ -149,18 +163,30 @@ class Scope(NamedTuple):
             except UnicodeEncodeError:
                 raise errors.InvalidKey("the key is not valid UTF-8: pass bytes") from None
         elif not isinstance(key, bytes):
+            how = " with dynamokv.sort_key()" if self.kind is ITEM else ""
             raise errors.InvalidKey(
-                f"a key must be str or bytes, not {type(key).__name__}: convert the key, and check "
-                "that the key is the first argument"
+                f"a key must be str or bytes, not {type(key).__name__}: convert the key{how}, and "
+                "check that the key is the first argument"
             )
-        if not 0 < len(key) <= limits.KEY_BYTES_MAX:
+        elif (
+            self.kind and _SEPARATOR in key and key_kinds.kind_of(self.prefix + key) is not ORDINARY
+        ):
+            raise errors.InvalidKey(_RESERVED)
+        if not 0 < len(key) <= self.key_bytes_max:
+            most = f"{self.key_bytes_max:,}"
             if not key:
-                raise errors.InvalidKey("the key is empty: a key must have 1 to 1,024 bytes")
+                raise errors.InvalidKey(f"the key is empty: a key must have 1 to {most} bytes")
+            beside = " beside this partition key" if self.kind is ITEM else ""
             raise errors.KeyTooLarge(
-                f"the key has {len(key):,} bytes, the limit is {limits.KEY_BYTES_MAX:,}: "
-                "hash it, or shorten it"
+                f"the key has {len(key):,} bytes, the limit{beside} is {most}: hash it, or "
+                "shorten it"
             )
         return self.prefix + key
+
+    @property
+    def bucket(self) -> str:
+        """The name of the bucket, for display."""
+        return row_keys.split_name(self.prefix)[0].decode(errors="backslashreplace")
 
     def level_of(self, consistency: Level | None) -> int:
         """The consistency level of a call, as its wire number."""
@@ -212,6 +238,8 @@ class Scope(NamedTuple):
             serializer.inner if type(serializer) is TypedSerializer else serializer,
             False,
             self.chose_resolver or resolver is not None,
+            ORDINARY,
+            limits.KEY_BYTES_MAX,
         )
         return _new(Scope, changed + self[len(changed) :])
 
@@ -222,7 +250,36 @@ class Scope(NamedTuple):
             ttl_ms=self.ttl_ms if ttl is None else milliseconds("ttl", ttl),
             budget_ms=self.budget_of(timeout),
             evict=False,
+            kind=ORDINARY,
+            key_bytes_max=limits.KEY_BYTES_MAX,
         )
+
+    def ordered(self, partition_key: Key) -> Scope:
+        """These settings, for the items under a partition key."""
+        if self.kind is ITEM:
+            raise errors.UsageError(
+                "this bucket is ordered already: join both parts in its partition key, or begin "
+                "its keys with the second, as in dynamokv.sort_key(part, ...)"
+            )
+        key = self.name(partition_key)[len(self.prefix) :]
+        if _SEPARATOR in key:
+            raise errors.InvalidKey(_RESERVED)
+        if (left := key_kinds.KEY_BYTES_MAX - len(key)) <= 0:
+            raise errors.KeyTooLarge(
+                f"the partition key has {len(key):,} bytes, but together with a sort key the limit "
+                f"is {key_kinds.KEY_BYTES_MAX:,}: hash it, or shorten it"
+            )
+        prefix = self.prefix + key_kinds.item_key(key)
+        return self._replace(prefix=prefix, kind=ITEM, key_bytes_max=left)
+
+    def counters(self) -> Scope:
+        """These settings, for the counters of the bucket."""
+        prefix, left = self.prefix + key_kinds.COUNTERS, key_kinds.KEY_BYTES_MAX
+        return self._replace(prefix=prefix, kind=KeyKind.COUNTER, key_bytes_max=left)
+
+    def of_any_kind(self) -> Scope:
+        """These settings, for keys as they are stored."""
+        return self._replace(kind=None)
 
     def evicting(self, evict: bool) -> Scope:
         """These settings, with this ``evict``. Raises ``UsageError`` if it is no bool."""

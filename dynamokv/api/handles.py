@@ -43,7 +43,7 @@ class BaseStore(Handle):
     _run: Callable[[Call[Any]], Any]
 
     def _describe(self) -> str:
-        return repr(self._scope.prefix[1:].decode(errors="backslashreplace"))
+        return repr(self._scope.bucket)
 
     async def _open(self) -> None:
         """Called by the first awaited call of a store that is not open."""

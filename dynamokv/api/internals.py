@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any, Protocol, TypeVar, cast
 
-from dynamokv.api import listing, record_reads, waiting
+from dynamokv.api import listing, record_reads, ring_level, waiting
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.handles import BaseStore
@@ -70,6 +70,10 @@ class Internals:
     def run(self, call: Call[T]) -> T:
         """Send the requests of a call, and return its result."""
         return cast("T", self._handle._run(call))
+
+    def require_key_kinds(self) -> None:
+        """Let the ring take items and counters. Raises ``UpgradeRequired`` or ``Unavailable``."""
+        self.run(ring_level.require_key_kinds(self._session, self.scope))
 
     def sleep(self, seconds: float) -> None:
         """Let time pass on ``clock``."""

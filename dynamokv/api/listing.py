@@ -8,6 +8,7 @@ Rules:
       needs the same memory for any number of keys.
     - A call that deletes what it lists also lists the keys that have expired by this process's
       clock. For readers whose clocks are behind it, those keys still have their values.
+    - A listing shows one kind of key: ordinary ones, the items of ordered buckets, or counters.
 """
 
 from __future__ import annotations
@@ -16,16 +17,18 @@ import sys
 import warnings
 from functools import partial
 from itertools import compress
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from dynamokv import limits
 from dynamokv.api import batches
-from dynamokv.api.calls import Call, Key, Scope, is_shown, writing
+from dynamokv.api.calls import ITEM, ORDINARY, Call, Key, Scope, is_shown, writing
 from dynamokv.api.read_ahead import ReadAhead
 from dynamokv.api.replies import shown
 from dynamokv.api.resolvers import keep_all, latest
 from dynamokv.api.sessions.access import Access
+from dynamokv.errors import UsageError
 from dynamokv.wire import messages as m
+from dynamokv.wire.stored import key_kinds
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 
@@ -44,6 +47,12 @@ _ATOMIC: Final = row_keys.atomic_name(b"", b"")[0]
 """Added to the length of the bucket's name in the storage name of an atomic key."""
 
 
+class Paged(Protocol):
+    """Any listing. It has no more pages when it is ``over``."""
+
+    over: bool
+
+
 class Pages:
     """One listing, and how far it is.
 
@@ -52,6 +61,7 @@ class Pages:
             no key begins with gives a ``UserWarning``, because it was probably meant as a pattern.
         after: a key; those up to it are left out.
         with_hidden: also list the keys whose values only their expiry or a clear mark hides.
+        of_items: list the items whose partition keys have the prefix, by their stored keys.
 
     Attributes:
         over: there are no more pages.
@@ -71,6 +81,7 @@ class Pages:
         after: Key | None = None,
         *,
         with_hidden: bool = False,
+        of_items: bool = False,
     ) -> None:
         self.over = False
         self.start = b""
@@ -80,11 +91,15 @@ class Pages:
         self._text = isinstance(prefix, str)
         everything = isinstance(prefix, (str, bytes)) and not prefix
         self._prefix = scope.prefix if everything else scope.name(prefix)
+        self._kind = ITEM if of_items else scope.kind
+        self._stem = self._prefix[len(scope.prefix) :]
+        if of_items:
+            self._prefix = scope.prefix + key_kinds.ITEMS + self._stem[: key_kinds.KEY_BYTES_MAX]
         self._after = None if after is None else scope.name(after)
         self._ahead: ReadAhead | None = None
         self._pattern = prefix if isinstance(prefix, str) and WILDCARD in prefix else None
-        if after is not None:
-            self._pattern = None  # the listing may have found its keys earlier
+        if after is not None or of_items:
+            self._pattern = None  # an earlier listing may have found its keys
 
     def names(self, session: Access, skipped: int = 0) -> Call[list[bytes]]:
         """The storage names of the next page, without their first ``skipped`` bytes."""
@@ -100,6 +115,9 @@ class Pages:
         # A page that ends inside a partition is full, perhaps of dead rows that it leaves out.
         is_full = row_keys.is_data_row(page.following)
         self.rows += max(len(page.keys), is_full * FULL_PAGE_ROWS)
+        # One search spares the usual page, which has only ordinary keys, a check of each.
+        if self._kind and (self._kind is ITEM or key_kinds.SEPARATOR in b"".join(page.keys)):
+            page = self._of_own_kind(page)
         keys, first = page.keys, row_keys.ROW_PREFIX_BYTES + skipped
         if not records.are_lasting(page.records):
             keys = list(compress(keys, map(self._is_shown, page.records)))
@@ -107,6 +125,28 @@ class Pages:
         if self._with_hidden and len(keys) < len(page.keys):
             keys = list(compress(page.keys, map(_has_value, page.records)))
         return [key[first:] for key in keys]
+
+    def _of_own_kind(self, page: m.Scanned | m.Page) -> m.Scanned:
+        wanted = [self._is_wanted(key[row_keys.ROW_PREFIX_BYTES :]) for key in page.keys]
+        if wanted and not wanted[-1]:
+            self.skip_neighbours(page.keys[-1][row_keys.ROW_PREFIX_BYTES :])
+        keys, found = [*compress(page.keys, wanted)], [*compress(page.records, wanted)]
+        return m.Scanned(page.id, page.following, keys, found)
+
+    def _is_wanted(self, name: bytes) -> bool:
+        kind = key_kinds.kind_of(name)
+        if kind is ITEM and self._scope.kind is not ITEM:
+            # A prefix may run past the end of a shorter partition key, into the separator.
+            return self._kind is ITEM and key_kinds.split_item(name)[0].startswith(self._stem)
+        return kind is self._kind
+
+    def skip_neighbours(self, name: bytes) -> None:
+        """If the next page begins among the items of this name's partition key, or among the
+        counters of its bucket, leave those out."""
+        shared = name.removesuffix(key_kinds.own_key(name))
+        is_marked = key_kinds.kind_of(name) is not ORDINARY
+        if is_marked and self.start.startswith(shared, row_keys.ROW_PREFIX_BYTES):
+            self.skip_to(row_keys.prefix_range(row_keys.partition_of(self.start), shared)[1])
 
     def skip_to(self, position: bytes) -> None:
         """Say that the rows before a later position in the present partition are not needed."""
@@ -134,6 +174,26 @@ class Pages:
 
     def _request(self, start: bytes, until: int) -> m.Scan:
         return m.Scan(0, 0, self._scope.budget_ms, False, start, until, self._prefix)
+
+
+class PartitionKeys:
+    """A listing of the partition keys that have items. It reads little of a wide one."""
+
+    def __init__(self, scope: Scope, prefix: Key) -> None:
+        if scope.kind is ITEM:
+            raise UsageError("an ordered bucket has one partition key: list those of its parent")
+        self.over, self._last = False, b""
+        self._pages, self._text = Pages(scope, prefix, of_items=True), isinstance(prefix, str)
+
+    def keys(self, session: Access) -> Call[list[Key]]:
+        names = yield from self._pages.names(session)
+        self.over = self._pages.over
+        found = dict.fromkeys([key_kinds.split_item(name)[0] for name in names])
+        found.pop(self._last, None)
+        if names:
+            self._last = key_kinds.split_item(names[-1])[0]
+            self._pages.skip_neighbours(names[-1])
+        return [*map(shown, found)] if self._text else [*found]
 
 
 def _has_value(record: bytes) -> bool:
@@ -169,7 +229,7 @@ def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
 
 def bucket_prefixes(session: Access, scope: Scope, keys_max: int = sys.maxsize) -> Call[set[bytes]]:
     """The storage prefixes of the buckets with keys, as far as ``keys_max`` keys show them."""
-    pages = Pages(scope._replace(prefix=b""))
+    pages = Pages(scope._replace(prefix=b"").of_any_kind())
     found: set[bytes] = set()
     while not pages.over and keys_max > 0:
         names = yield from pages.names(session)
@@ -190,6 +250,18 @@ def _bucket_prefix(name: bytes) -> bytes:
 
 
 def estimated_count(session: Access, scope: Scope) -> Call[int]:
+    """The number of keys, and of the items of ordered buckets. Those are all counted, because one
+    partition may have any share of them."""
+    count = yield from _extrapolated_count(session, scope)
+    if scope.kind is ORDINARY and scope.prefix[0] < _ATOMIC:
+        items = Pages(scope, of_items=True)
+        while not items.over:
+            yield from items.names(session)
+        count += items.shown
+    return count
+
+
+def _extrapolated_count(session: Access, scope: Scope) -> Call[int]:
     """The number of keys, estimated from those in the first partitions. Hashing spreads the keys
     evenly over all partitions, so every part of them is a fair sample."""
     pages, count = Pages(scope), 0
@@ -201,9 +273,16 @@ def estimated_count(session: Access, scope: Scope) -> Call[int]:
     return count
 
 
-def clear_bucket(session: Access, scope: Scope) -> Call[int]:
-    """Delete all keys of an ordinary bucket, page by page. Returns their number."""
-    pages, options = Pages(scope, b"", with_hidden=True), writing(scope, None, None, None, None)
+def clear_bucket(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
+    """Delete the keys of an ordinary bucket that have this prefix, and the items of such partition
+    keys. Returns their number."""
+    items = Pages(scope, prefix, with_hidden=True, of_items=True)
+    count = yield from _delete_all(session, scope, Pages(scope, prefix, with_hidden=True))
+    return count + (yield from _delete_all(session, scope, items))
+
+
+def _delete_all(session: Access, scope: Scope, pages: Pages) -> Call[int]:
+    options = writing(scope.of_any_kind(), None, None, None, None)
     while not pages.over:
         keys = yield from pages.keys(session)
         (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()

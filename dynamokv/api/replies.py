@@ -10,6 +10,7 @@ from dynamokv.api.receipts import Receipt
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import code_without_answer
 from dynamokv.wire.stored.context import NOTHING_SEEN
+from dynamokv.wire.stored.key_kinds import own_key
 from dynamokv.wire.stored.keys import split_name
 
 _blank: Final = object.__new__
@@ -58,8 +59,7 @@ def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoK
 
 def key_and_bucket(name: bytes) -> tuple[str | bytes, str | bytes]:
     """The two parts of a storage name, as listings show them."""
-    bucket, key = split_name(name)
-    return shown(key), shown(bucket)
+    return shown(own_key(name)), shown(split_name(name)[0])
 
 
 def shown(key: bytes) -> str | bytes:

@@ -153,7 +153,7 @@ def _warn_of_discard(scope: Scope, key: Key) -> None:
         _warned.clear()
     # ``lookups`` tells simulated processes apart. Of several threads, only one sets its mark.
     mark = object()
-    if _warned.setdefault((scope.lookups, scope.cluster, scope.prefix), mark) is mark:
+    if _warned.setdefault((scope.lookups, scope.cluster, scope.bucket), mark) is mark:
         _, bucket = key_and_bucket(scope.name(key))
         log.warning(
             "update() discards a concurrent value (a sibling) %s, because the default resolver "

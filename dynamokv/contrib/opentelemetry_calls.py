@@ -47,8 +47,7 @@ class TracedClass:
         if self.bucket is not None:
             return self.bucket(instance)
         store = self.store(instance)
-        prefix = b"" if store is None else Internals(store).scope.prefix
-        return prefix[1:].decode(errors="backslashreplace")
+        return "" if store is None else Internals(store).scope.bucket
 
 
 _OPERATIONS: Final = {
@@ -92,6 +91,7 @@ _ORDINARY: Final = f"{_COMMON} extend publish batch_read"
 _ATOMIC: Final = f"{_COMMON} add compare_and_set pop incr decr expire clear"
 _SETS: Final = "add discard delete clear"
 _LISTINGS: Final = "keys items"
+_OF_STORES: Final = f"{_LISTINGS} partition_keys"
 _OF_BUCKET: Final = attrgetter("_bucket")
 
 
@@ -115,13 +115,17 @@ TRACED: Final = (
         "api.blocking.BlockingStore",
         f"{_READS} __contains__",
         f"{_ORDINARY} buckets __delitem__",
-        _LISTINGS,
+        _OF_STORES,
     ),
     TracedClass("api.blocking.Bucket", others="clear"),
     TracedClass("api.blocking.CopiedBucket", "get __contains__"),
-    TracedClass("api.asynchronous.AsyncStore", _READS, f"{_ORDINARY} buckets", _LISTINGS),
+    TracedClass("api.asynchronous.AsyncStore", _READS, f"{_ORDINARY} buckets", _OF_STORES),
     TracedClass("api.asynchronous.AsyncBucket", others="clear"),
     TracedClass("api.asynchronous.AsyncCopiedBucket", "get"),
+    TracedClass("api.ordered.blocking.OrderedBucket", "", "clear estimated_count", _LISTINGS),
+    TracedClass(
+        "api.ordered.asynchronous.AsyncOrderedBucket", "", "clear estimated_count", _LISTINGS
+    ),
     TracedClass("api.atomic.blocking.AtomicBucket", f"{_READS} __contains__", _ATOMIC, _LISTINGS),
     TracedClass("api.atomic.asynchronous.AsyncAtomicBucket", _READS, _ATOMIC, _LISTINGS),
     TracedClass("api.sets.blocking.SetBucket", "get read __contains__", _SETS, _LISTINGS),

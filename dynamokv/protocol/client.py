@@ -29,7 +29,7 @@ from dynamokv.protocol.coordinator.forward import HOLD, ForwardOp
 from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.routing import route
-from dynamokv.protocol.extensions.clearing.forward import ClearForward
+from dynamokv.protocol.coordinator.upgraded_forward import UpgradedForward
 from dynamokv.protocol.extensions.feeds.channels.publisher import ChannelPublisher
 from dynamokv.protocol.extensions.feeds.client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.extensions.feeds.page_forward import PAGE_REQUESTS, PageForward
@@ -45,7 +45,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.clears import ClearRequest
-from dynamokv.wire.messages.features import ASKS_FEATURES
+from dynamokv.wire.messages.features import ASKS_FEATURES, RaiseLevel
 from dynamokv.wire.messages.inspection import Inspect, SampleReads
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_regional, is_sloppy
 
@@ -53,7 +53,7 @@ _new: Final = tuple.__new__
 
 _CALLS: Final = having(Trait.CALL)
 
-_SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS | {ClearRequest, Inspect}
+_SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS | {ClearRequest, Inspect, RaiseLevel}
 """Requests that are not simply forwarded. All others pay for one check of this set."""
 
 LINK_SECONDS: Final = 1.0
@@ -62,7 +62,7 @@ LINK_SECONDS: Final = 1.0
 FOLLOW_SECONDS: Final = 5.0
 """How long the members of the old ring may be silent before the client follows a new one."""
 
-_ATTEMPTED: Final = frozenset({m.GetRequest, m.PutRequest, m.AtomicRequest})
+_ATTEMPTED: Final = frozenset({m.GetRequest, m.ListRange, m.PutRequest, m.AtomicRequest})
 
 _ATTEMPT_IDS: Final = 1 << 60
 """The ids of attempts begin this far above the core's, so that the two never collide."""
@@ -220,7 +220,7 @@ class ClientNode:
         if type(message) is Inspect:
             return inspect(self.pending, origin, message)
         now = self.state.clock.monotonic()
-        kind = ClearForward if type(message) is ClearRequest else PageForward
+        kind = PageForward if type(message) in PAGE_REQUESTS else UpgradedForward
         return self.pending.start(kind(self.state.new_id(), origin, message, now), now)
 
     def attempt(self, request: Any) -> Attempt | None:

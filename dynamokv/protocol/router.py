@@ -29,6 +29,7 @@ from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.range_listing import RangeOp, list_alone
 from dynamokv.protocol.coordinator.relay import RELAYS, pass_on
 from dynamokv.protocol.coordinator.retries import FailedCall
 from dynamokv.protocol.coordinator.scan import Scans
@@ -44,6 +45,7 @@ from dynamokv.protocol.extensions.leases.dispatch import ReadLeases
 from dynamokv.protocol.extensions.leases.replies import is_nearer
 from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator
 from dynamokv.protocol.fast_path.dispatch import FastPath
+from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.leaving import shutdown
 from dynamokv.protocol.membership.lifecycle import Lifecycle
@@ -51,12 +53,14 @@ from dynamokv.protocol.membership.phase import ENDED, SERVING, Phase
 from dynamokv.protocol.membership.request_gate import RequestGate
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.stale_disk import StaleDiskDetection
+from dynamokv.protocol.replica.ranges import serve_range
 from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
 from dynamokv.types import SLOPPY, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import blocks
 from dynamokv.wire.messages.atomic import READ
 from dynamokv.wire.messages.clears import ClearRequest
+from dynamokv.wire.messages.features import RaiseLevel
 from dynamokv.wire.messages.probes import PROBES
 from dynamokv.wire.messages.regions import write_of
 from dynamokv.wire.messages.submissions import Submit, SubmittedAccept, accept_of, request_of
@@ -71,13 +75,15 @@ from dynamokv.wire.schema import (
 _new: Final = tuple.__new__
 """Makes a named tuple without the cost of calling its constructor."""
 
-_QUORUM_REQUESTS: Final = frozenset({m.GetRequest, m.PutRequest, m.Touch})
+_QUORUM_REQUESTS: Final = frozenset({m.GetRequest, m.ListRange, m.PutRequest, m.Touch})
 _KEY_REQUESTS: Final = _QUORUM_REQUESTS | having(Trait.ATOMIC)
 _MOVE_ANSWERS: Final = blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched
 _ANSWERS: Final = *CALL_ANSWERS, *REPLICA_ANSWERS, *_MOVE_ANSWERS, *get_args(Answer), SameRoots
 
 _OF_KEYS: Final = (
-    _KEY_REQUESTS | REPLICA_ANSWERS | {m.Fetch, m.FetchHints, m.Replicate, m.GetDone, m.PutDone}
+    _KEY_REQUESTS
+    | REPLICA_ANSWERS
+    | {m.Fetch, m.FetchRange, m.FetchHints, m.Replicate, m.GetDone, m.PutDone}
 )
 """Reads and writes of keys, and the messages that they usually cause."""
 
@@ -101,6 +107,7 @@ class MemberParts(Protocol):
     eviction: Eviction
     read_leases: ReadLeases
     gate: RequestGate
+    ring_level: RingLevel
     life: Lifecycle  # its place in the ring
     reach: Reachability  # the failure detector
     stale_disk: StaleDiskDetection
@@ -124,6 +131,7 @@ class RequestRouter:
         self._node, self._state, self._pending = node, node.state, node.pending
         self._requests: dict[type[Any], Callable[[Origin, Any], list[Effect]]] = {
             m.GetRequest: self._begin_get,
+            m.ListRange: self._begin_range,
             m.PutRequest: self._begin_put,
             m.Touch: self._begin_touch,
             m.AtomicRequest: self._begin_atomic,
@@ -134,6 +142,7 @@ class RequestRouter:
             m.Publish: node.feeds.on_publish,
             ClearRequest: node.clearing.calls.begin,
             m.Inspect: partial(inspect, node.pending),
+            RaiseLevel: node.ring_level.on_request,
         }
         # The gate lets a request pass only if its sender and this member agree on the owners.
         gated = node.gate.serve
@@ -144,6 +153,7 @@ class RequestRouter:
             Submit: lambda peer, submit: self._dispatch(peer, request_of(submit)),
             m.Replicate: gated(serve_replicate),
             m.Fetch: gated(serve_fetch),
+            m.FetchRange: gated(serve_range),
             **{kind: gated(handler) for kind, handler in node.atomic.questions.items()},
             **dict.fromkeys((*_ANSWERS, m.Refused), self.on_answer),
             m.Refresh: self._on_refresh,
@@ -258,7 +268,7 @@ class RequestRouter:
 
     def _coordinate_for(self, state: NodeState, peer: bytes, request: Any) -> list[Effect]:
         """Coordinate a request that a client or another member has forwarded."""
-        is_able = type(request) is m.GetRequest or state.health.writable
+        is_able = type(request) in (m.GetRequest, m.ListRange) or state.health.writable
         if is_able and (self._node.life.phase is SERVING or self._node.life.could_serve):
             return self.coordinate(Origin(peer, request.id), request)
         return [Send(peer, m.Refused(request.id, m.RefusedReason.NOT_READY, "not ready yet"))]
@@ -272,6 +282,16 @@ class RequestRouter:
             return self._pending.forward(origin, request)
         kind = SloppyGet if request.level in SLOPPY else GetOp
         return self._pending.start(kind(state.new_id(), origin, request, now), now)
+
+    def _begin_range(self, origin: Origin, request: m.ListRange) -> list[Effect]:
+        state, now = self._state, self._state.clock.monotonic()
+        if state.health.stalled:
+            return self._pending.forward(origin, request)
+        if self._node.read_leases.may_list_alone(request) and (
+            own := list_alone(state, origin, request)
+        ):
+            return own
+        return self._pending.start(RangeOp(state.new_id(), origin, request, now), now)
 
     def _begin_put(self, origin: Origin, request: m.PutRequest) -> list[Effect]:
         # ``admit`` returns ``None`` if this member owns the key, is healthy, and has room.

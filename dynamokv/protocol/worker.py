@@ -22,11 +22,10 @@ from typing import Any, Final
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event, Send
-from dynamokv.protocol.base.features import no_sloppy_levels
+from dynamokv.protocol.base.features import LATER_REQUESTS, no_sloppy_levels
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.lost_write import LostPutLookup, Next, is_lost_put
 from dynamokv.protocol.coordinator.retries import NOT_SERVED, is_recent
-from dynamokv.protocol.extensions.clearing.forward import EARLIER_RELEASE
 from dynamokv.protocol.extensions.feeds.channels.publisher import WorkerPublisher
 from dynamokv.protocol.extensions.feeds.client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.extensions.feeds.relay import PollRelay
@@ -34,9 +33,7 @@ from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.clears import ClearRequest
-from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.messages.inspection import Inspect, SampleReads
+from dynamokv.wire.messages.inspection import SampleReads
 from dynamokv.wire.schema import (
     CALL_ANSWERS,
     code_if_applied,
@@ -70,13 +67,6 @@ class LostRequest(NamedTuple):
 
 _ALWAYS_WAIT: Final = (LostRequest, m.ManageRequest, m.StatusRequest, m.Poll)
 """Requests that wait for a member however long none has run."""
-
-_OF_LATER_RELEASES: Final = {
-    m.ReadPage: Feature.PAGES,
-    ClearRequest: Feature.CLEARS,
-    Inspect: Feature.INSPECTION,
-}
-"""Requests that a member of an earlier release does not know, with the feature that each needs."""
 
 
 class _Call:
@@ -264,13 +254,13 @@ class WorkerNode:
         if self.state.features.earlier:
             # The member's release may not know the consistency levels of multi-region rings.
             request = self.state.for_any_release(request)
-        needed = _OF_LATER_RELEASES.get(type(request))
+        needed, text = LATER_REQUESTS.get(type(request), (None, ""))
         if needed is None or self.state.features.supports(MEMBER, needed):
             return [Send(MEMBER, request)]
         if type(request) is m.ReadPage:
             # An earlier release can at least list the page's keys, without their values.
             return [Send(MEMBER, m.scan_of(request))]
-        return self._reply(id, call, m.Failed.because(0, m.FailedCode.UNSUPPORTED, EARLIER_RELEASE))
+        return self._reply(id, call, m.Failed.because(0, m.FailedCode.UNSUPPORTED, text))
 
     def _look_up(self, call: _Call, put: m.PutRequest) -> LostPutLookup:
         # A copy, because other threads append.

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import attrgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 
 from dynamokv import limits
 from dynamokv.api import calls
@@ -363,14 +363,29 @@ class Ring(Closing):
 
     # --- what it looks like -----------------------------------------------------------------------
 
-    def owners(self, key: calls.Key, *, bucket: calls.Key | None = None) -> list[SimulatedNode]:
-        """Return the members that store an ordinary key, including those that are down, in the
-        order in which ``explain`` lists them. No time passes.
+    def owners(
+        self,
+        key: calls.Key,
+        *,
+        bucket: calls.Key | None = None,
+        kind: Literal["ordinary", "ordered", "counter"] = "ordinary",
+    ) -> list[SimulatedNode]:
+        """Return the members that store a key, including those that are down, in the order in
+        which ``explain`` lists them. No time passes.
+
+        Args:
+            kind: ``"ordered"`` for a partition key, or ``"counter"`` for the key of a counter.
 
         Raises:
             UsageError: the key or the name of the bucket is invalid.
         """
-        name = Internals(self[0] if bucket is None else self[0].bucket(bucket)).scope.name(key)
+        scope = Internals(self[0] if bucket is None else self[0].bucket(bucket)).scope
+        if kind == "ordered":
+            name = scope.ordered(key).prefix
+        elif kind in ("ordinary", "counter"):
+            name = (scope.counters() if kind == "counter" else scope).name(key)
+        else:
+            raise UsageError(f"kind must be 'ordinary', 'ordered' or 'counter', not {kind!r}")
         by_id = {node.session.process.state.node_id: node for node in self._participants.started}
         newest = max((it.session.process.state.ring for it in self.nodes), key=attrgetter("epoch"))
         row, _ = newest.locate(name)

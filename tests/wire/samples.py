@@ -22,6 +22,7 @@ from dynamokv.wire.messages import (
     loans,
     marks,
     probes,
+    ranges,
     read_leases,
     regions,
     rivals,
@@ -32,7 +33,7 @@ from dynamokv.wire.messages import (
     vitals,
     votes,
 )
-from dynamokv.wire.messages.features import WantLevel
+from dynamokv.wire.messages.features import LevelWanted, RaiseLevel, WantLevel
 from dynamokv.wire.messages.probes import BOOT_MS_MAX, COUNTER_MAX
 from dynamokv.wire.stored.keys import atomic_name, name_of, row_key
 
@@ -208,6 +209,12 @@ MESSAGES: tuple[Message, ...] = (
     m.Renewal(43, 44, 45, PEERS[0], ROWS, [b"record 1", b"record 2"], 46),
     blocks.SourceCopied([3, 4], [7, 9]),
     stops.GivenUp(b"d" * 16, 1),
+    RaiseLevel(1, 2, 3, 15),
+    LevelWanted(1, 4),
+    ranges.ListRange(1, 2, 3, 0, [b"\0prefix"], b"a", b"z", True, 20, 4),
+    ranges.RangeListed(1, [b"c", b"b"], b"b"),
+    ranges.FetchRange(1, 2, 3, ROWS[:1], b"", b"", False, 20, 4),
+    ranges.RangeFetched(1, [b"b"], b""),
 )
 
 MODEST: tuple[Message, ...] = (

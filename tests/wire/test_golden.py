@@ -212,6 +212,12 @@ TAGS = [
     (147, "Renewal", "id version budget_ms target keys records read_at"),
     (148, "SourceCopied", "partitions versions"),
     (149, "GivenUp", "member others"),
+    (150, "RaiseLevel", "id version budget_ms level"),
+    (151, "LevelWanted", "id epoch"),
+    (152, "ListRange", "id version budget_ms level names start stop reverse limit wall_ms"),
+    (153, "RangeListed", "id sort_keys cursor"),
+    (154, "FetchRange", "id version budget_ms keys start stop reverse limit wall_ms"),
+    (155, "RangeFetched", "id sort_keys cursor"),
 ]
 
 

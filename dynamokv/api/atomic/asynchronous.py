@@ -351,10 +351,10 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         not a transaction: if a key fails, its exception is put in the result's ``errors``."""
         return await self._run(batches.batch_delete(self._scope, keys, timeout))
 
-    async def clear(self) -> int:
-        """Delete all keys of this bucket, and return how many were deleted. Keys that are written
-        during the call may remain. After an error, call ``clear`` again to delete the rest."""
-        return await self._run(batches.clear(self._session, self._scope))
+    async def clear(self, prefix: Key = "") -> int:
+        """Delete the keys that start with ``prefix``, by default all, and return their number. Keys
+        that are written during the call may remain. After an error, call ``clear`` again."""
+        return await self._run(batches.clear(self._session, self._scope, prefix))
 
     touch = expire
     """The older name of ``expire``."""

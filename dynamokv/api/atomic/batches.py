@@ -138,9 +138,9 @@ def page_of_items(session: Access, scope: Scope, pages: Pages) -> Call[list[tupl
     return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 
 
-def clear(session: Access, scope: Scope) -> Call[int]:
-    """Delete all keys, page by page. Returns how many had a value."""
-    pages, count = Pages(scope, b"", with_hidden=True), 0
+def clear(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
+    """Delete the keys with this prefix, page by page. Returns how many had a value."""
+    pages, count = Pages(scope, prefix, with_hidden=True), 0
     while not pages.over:
         deleted = yield from batch_delete(scope, (yield from pages.keys(session)), None)
         deleted.raise_for_errors()

@@ -350,10 +350,10 @@ class AtomicBucket(BaseStore, Generic[V]):
         not a transaction: if a key fails, its exception is put in the result's ``errors``."""
         return self._run(batches.batch_delete(self._scope, keys, timeout))
 
-    def clear(self) -> int:
-        """Delete all keys of this bucket, and return how many were deleted. Keys that are written
-        during the call may remain. After an error, call ``clear`` again to delete the rest."""
-        return self._run(batches.clear(self._session, self._scope))
+    def clear(self, prefix: Key = "") -> int:
+        """Delete the keys that start with ``prefix``, by default all, and return their number. Keys
+        that are written during the call may remain. After an error, call ``clear`` again."""
+        return self._run(batches.clear(self._session, self._scope, prefix))
 
     # --- written by hand --------------------------------------------------------------------------
 

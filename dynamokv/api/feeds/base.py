@@ -7,8 +7,9 @@ import weakref
 from collections.abc import Callable
 from typing import Any, Generic, Protocol, Self, TypeVar
 
-from dynamokv.api.calls import Call
+from dynamokv.api.calls import ITEM, Call
 from dynamokv.api.handles import BaseStore, Handle
+from dynamokv.api.ring_level import require_key_kinds
 from dynamokv.api.sessions.scheduler import Action, Scheduler
 from dynamokv.api.waiting import Future, Until
 from dynamokv.errors import ClosedError, DynamoKVError
@@ -68,6 +69,8 @@ class BaseFeed(Handle):
 
     def _wait(self, scheduler: Scheduler, begin: Callable[[Future], Action]) -> Call[Any]:
         """The result of some work on the scheduler. ``begin`` returns what gives that work up."""
+        if self._store._scope.kind is ITEM:
+            yield from require_key_kinds(self._store._session, self._store._scope)
         give_up: Action | None = None
 
         def begin_unless_closed(future: Future) -> None:

@@ -156,10 +156,10 @@ class SetBucket(BaseStore):
             for key, state in self._run(calls.page(self._session, self._scope, pages)):
                 yield key, calls.items_of(state, self._scope.serializer)
 
-    def clear(self) -> int:
-        """``delete`` each set of this bucket, one after the other, and return their number. Items
+    def clear(self, prefix: Key = "") -> int:
+        """``delete`` each set whose key starts with ``prefix``, and return their number. Items
         that are added during the call may remain. After an error, call ``clear`` again."""
-        pages, count = Pages(self._scope, b"", with_hidden=True), 0
+        pages, count = Pages(self._scope, prefix, with_hidden=True), 0
         while not pages.over:
             page = self._run(calls.page_to_clear(self._session, self._scope, pages))
             for key, state in page:

@@ -13,11 +13,39 @@ peer has answered, it is taken to support no feature.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.ring.record import RingRecord
-from dynamokv.wire.messages import Failed, FailedCode, TopologyReply, TopologyRequest
-from dynamokv.wire.messages.features import ASKS_FEATURES, NAMES_LEVEL, RELEASES, Feature, Features
+from dynamokv.wire.messages import (
+    Failed,
+    FailedCode,
+    Inspect,
+    ReadPage,
+    TopologyReply,
+    TopologyRequest,
+)
+from dynamokv.wire.messages.clears import ClearRequest
+from dynamokv.wire.messages.features import (
+    ASKS_FEATURES,
+    NAMES_LEVEL,
+    NO_KEY_KINDS,
+    RELEASES,
+    Feature,
+    Features,
+    RaiseLevel,
+)
+
+EARLIER_RELEASE: Final = "a member may run an earlier release"
+
+LATER_REQUESTS: Final[dict[type[object], tuple[Feature, str]]] = {
+    ReadPage: (Feature.PAGES, EARLIER_RELEASE),
+    ClearRequest: (Feature.CLEARS, EARLIER_RELEASE),
+    Inspect: (Feature.INSPECTION, EARLIER_RELEASE),
+    RaiseLevel: (Feature.KEY_KINDS, f"a member {NO_KEY_KINDS}"),
+}
+"""Requests that a member of an earlier release does not know, each with the feature that it needs,
+and the text of its failure."""
 
 
 class PeerFeatures:
@@ -92,6 +120,8 @@ def needed_level(record: RingRecord | None) -> tuple[int, str]:
     ``record`` is the ring's topology."""
     if record is None:
         return 0, ""
+    if record.level >= Feature.KEY_KINDS:
+        return record.level, "ordered buckets or counters"
     # ``record.level`` is a minimum that the ring has agreed on for good. The other two count only
     # while the ring uses the feature, and are 0 otherwise.
     return max(

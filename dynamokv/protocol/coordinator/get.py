@@ -32,7 +32,7 @@ from dynamokv.protocol.coordinator.read_set import ReadSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import FailedCode, Fetch, GetDone, GetRequest, Message
+from dynamokv.wire.messages import FailedCode, GetDone, GetRequest, Message
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import seal_of
 
@@ -110,7 +110,7 @@ class GetOp(QuorumOperation):
         keys, owners = state.ring.locate_all(self.request.names)
         owner_sets = state.ring.owner_sets(keys) if owners is None else (owners,)
         self.quorum = quorum = quorum_of(state, self.request.level, *owner_sets, is_read=True)
-        self.reads = ReadSet(keys, quorum, is_split=owners is None)
+        self.reads = self._new_reads(keys, is_split=owners is None)
         self.stage, self.waiting, now = COLLECT, [], state.clock.monotonic()
         is_alone = quorum.needed == 1 and state.node_id in quorum.owners
         if is_alone and state.health.why_not(eligibility.READ_ALONE) is eligibility.JUST_STARTED:
@@ -130,6 +130,9 @@ class GetOp(QuorumOperation):
         if quorum.result is LOST:
             return self._lose(state, *quorum.why_not(state))
         return self._ask_first(state, peers, now) + self._advance(state)
+
+    def _new_reads(self, keys: list[bytes], *, is_split: bool) -> ReadSet:
+        return ReadSet(keys, self.quorum, is_split=is_split)
 
     def _ask_first(self, state: NodeState, peers: list[NodeId], now: float) -> list[Effect]:
         """Ask as many of these owners as R needs, and set the timer for a hedge."""
@@ -165,10 +168,9 @@ class GetOp(QuorumOperation):
         asked, self.spare = self.spare[:count], self.spare[count:]
         self.waiting += asked
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
-        digests = [*map(records.digest, self.reads.local or ())]
         # Send the version under which the owners were chosen. A member that has lost the key since
         # then refuses it. With the current version, it would answer, and be counted.
-        message = Fetch(self.id, self.version, budget_ms, self.reads.keys, digests)
+        message = self.reads.question(self.id, self.version, budget_ms)
         return [Send(owner, message) for owner in asked]
 
     # --- 2. Wait for R answers --------------------------------------------------------------------

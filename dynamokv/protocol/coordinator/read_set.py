@@ -15,7 +15,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.coordinator.quorum import Quorum, is_replica
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import Fetched, Message
+from dynamokv.wire.messages import Fetch, Fetched, Message
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
 
@@ -65,6 +65,10 @@ class ReadSet:
         self.local = self.answers[node_id] = local
         self._raised = raised
         self._quorum.add(node_id)
+
+    def question(self, id: int, version: int, budget_ms: int) -> Message:
+        """What the other owners are asked."""
+        return Fetch(id, version, budget_ms, self.keys, [*map(records.digest, self.local or ())])
 
     def must_reread(self, state: NodeState) -> bool:
         """Whether a horizon has risen since the local copy was read. That copy lacks the records

@@ -49,7 +49,7 @@ MAYBE_APPLIED: Final = (
 NOT_SERVED: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 """Too few owners have answered, and nothing was changed."""
 
-_WITH_LEVEL: Final = (m.GetRequest, m.PutRequest, m.Touch)
+_WITH_LEVEL: Final = (m.GetRequest, m.ListRange, m.PutRequest, m.Touch)
 
 
 def is_recent(state: ProcessState, since: float) -> bool:

@@ -1,27 +1,25 @@
-"""Forwarding of a ``ClearRequest`` by a client, to a member that is known to understand it."""
+"""Forwarding of a request of a later release, to a member that is known to understand it."""
 
 from __future__ import annotations
 
-from typing import Final
-
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.features import LATER_REQUESTS
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.messages.features import Feature
-
-EARLIER_RELEASE: Final = "a member may run an earlier release"
 
 
-class ClearForward(ForwardOp):
-    """One forwarded ``ClearRequest``."""
+class UpgradedForward(ForwardOp):
+    """One of ``LATER_REQUESTS`` that a client forwards."""
 
     def start(self, state: ProcessState) -> list[Effect]:
         if self._candidates(state):
             return super().start(state)
-        return self._end(state, FailedCode.UNSUPPORTED, EARLIER_RELEASE)
+        return self._end(state, FailedCode.UNSUPPORTED, LATER_REQUESTS[type(self.request)][1])
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
-        members = state.ring.member_ids
-        return tuple([it for it in members if state.features.supports(it, Feature.CLEARS)])
+        members, feature = state.ring.member_ids, LATER_REQUESTS[type(self.request)][0]
+        if not state.peers.up:
+            return members  # No release is known. It waits for a link, or fails for lack of one.
+        return tuple([it for it in members if state.features.supports(it, feature)])

@@ -122,6 +122,8 @@ def _action_of(request: Any) -> str:
         return {WRITE: write, INCREMENT: "incr", TOUCH: "touch"}.get(request.action, "get")
     if type(request) is m.Touch:
         return "touch"
+    if type(request) is m.ListRange:
+        return "range"
     if type(request) is m.PutRequest and request.delete:
         return "delete"
     return "put" if is_write(request) else "get"

@@ -17,7 +17,9 @@ from dynamokv.wire.stored.keys import hint_row
 
 _BY_NAMES: Final = having(Trait.BY_NAMES)
 _BY_KEYS: Final = having(Trait.BY_KEYS) | {blocks.ChangesFetched}
-_READS: Final = frozenset({m.GetRequest, m.Fetch, m.FetchHints, m.AtomicRequest, m.AtomicBatch})
+_READS: Final = frozenset(
+    {m.GetRequest, m.ListRange, m.Fetch, m.FetchRange, m.FetchHints, m.AtomicRequest, m.AtomicBatch}
+)
 
 READING: Final = _BY_NAMES | _BY_KEYS | {m.Touch, m.Poll, m.Fetched}
 """The messages for which the core reads rows."""

@@ -25,6 +25,7 @@ from dynamokv.runtime.system.clocks import SystemClock, SystemRng
 from dynamokv.transport.lines import ClientTransport
 from dynamokv.util import resources
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import FEATURE_LEVEL
 
 
 def forward_after_leaving(member: Runtime, config: NodeConfig) -> None:
@@ -71,5 +72,6 @@ def _client_of(member: Runtime, config: NodeConfig) -> Runtime:
     client = ClientRuntime(member.loop, core, transport)
     client.on_ring_lost = member.on_ring_lost
     client.begin()
-    client.executor.step(e.Received(b"", m.Announce(member.member.life.gossip.topology_for(b""))))
+    topology = member.member.life.gossip.topology_for(b"", FEATURE_LEVEL)
+    client.executor.step(e.Received(b"", m.Announce(topology)))
     return client

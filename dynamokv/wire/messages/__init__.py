@@ -43,12 +43,15 @@ from dynamokv.wire.messages.channels import Publish as Publish
 from dynamokv.wire.messages.channels import Published as Published
 from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.features import Features as Features
+from dynamokv.wire.messages.features import RaiseLevel
 from dynamokv.wire.messages.inspection import Inspect as Inspect
 from dynamokv.wire.messages.introductions import Introduction as Introduction
 from dynamokv.wire.messages.pages import Page as Page
 from dynamokv.wire.messages.pages import ReadPage as ReadPage
 from dynamokv.wire.messages.polls import News as News
 from dynamokv.wire.messages.polls import Poll as Poll
+from dynamokv.wire.messages.ranges import FetchRange as FetchRange
+from dynamokv.wire.messages.ranges import ListRange as ListRange
 from dynamokv.wire.messages.rivals import Rival
 from dynamokv.wire.messages.votes import VoteAnswer, VoteRequest
 from dynamokv.wire.stored.keys import partition_of
@@ -668,6 +671,7 @@ class StatusReply(NamedTuple):
 CallRequest: TypeAlias = (
     PutRequest
     | GetRequest
+    | ListRange
     | Scan
     | ReadPage
     | ClearRequest
@@ -675,6 +679,7 @@ CallRequest: TypeAlias = (
     | StatusRequest
     | Inspect
     | ManageRequest
+    | RaiseLevel
     | AtomicRequest
     | AtomicBatch
     | Poll

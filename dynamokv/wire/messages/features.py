@@ -11,7 +11,8 @@ from typing import Final
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.version import VERSION
-from dynamokv.wire.declaration import message
+from dynamokv.wire.declaration import Trait, message
+from dynamokv.wire.fields import Duration
 
 
 class Feature(IntEnum):
@@ -48,6 +49,15 @@ NAMES_LEVEL: Final = ASKS_FEATURES + FEATURE_LEVEL
 """The id of any other ``TopologyRequest``. It names the sender's level, so that the answer is a
 record that the sender reads. Releases before 0.4.0 send 0."""
 
+NO_KEY_KINDS: Final = (
+    "runs a release without ordered buckets and counters, or has the setting rollback_to: upgrade "
+    "all members to 0.6, and start them without that setting"
+)
+FIRST_USE: Final = (
+    "a ring's first use of an ordered bucket or a counter needs most voters, and the release of "
+    "each member. Start or remove those that are down, and make one such call at start-up"
+)
+
 
 def level_named_by(request_id: int) -> int:
     """The level that the sender of a ``TopologyRequest`` has at least."""
@@ -66,3 +76,28 @@ class WantLevel(NamedTuple):
     """Asks the leader to raise the level of the ring record. It needs ``Feature.RING_LEVELS``."""
 
     level: int
+
+
+@message(150, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
+class RaiseLevel(NamedTuple):
+    """An application needs this level of the ring. It repeats the request until its own topology
+    has the level. It needs ``Feature.KEY_KINDS``."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    level: int
+
+    @property
+    def partitions(self) -> tuple[int]:
+        """A new level gives each partition a new version. So a client that names one is told to
+        fetch that topology."""
+        return (0,)
+
+
+@message(151, Trait.CALL_ANSWER)
+class LevelWanted(NamedTuple):
+    """Nothing stands in the way of that level. ``epoch`` is that of the sender's topology."""
+
+    id: int
+    epoch: int

@@ -145,8 +145,13 @@ def ordinary_range(partition: int) -> tuple[bytes, bytes]:
 def prefix_range(partition: int, prefix: bytes) -> tuple[bytes, bytes]:
     """The range of the data rows in a partition whose names begin with this prefix."""
     first = row_key(partition, prefix)
-    stem = first.rstrip(b"\xff")
-    return first, stem[:-1] + bytes((stem[-1] + 1,))
+    return first, end_of_prefix(first)
+
+
+def end_of_prefix(prefix: bytes) -> bytes:
+    """The first key after all those with this prefix; empty if there is none."""
+    stem = prefix.rstrip(b"\xff")
+    return stem and stem[:-1] + bytes((stem[-1] + 1,))
 
 
 def partition_of(row: bytes) -> int:

@@ -6,7 +6,7 @@ know the mark refuse coordinators that do not. Restarts, moves and repair need n
 
 - ``../cleared.py`` says what a mark means for a key. Like an expiry, it takes effect by a decided
   write, so the key stays linearizable.
-- ``calls`` has a mark made, and waits until it is in force. ``forward`` is a client's side.
+- ``calls`` has a mark made, and waits until it is in force.
 - ``proposals`` adds marks to the record, and removes them.
 - ``sweep`` deletes the cleared values in the background.
 - ``dispatch`` connects these with the node.

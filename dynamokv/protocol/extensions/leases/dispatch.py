@@ -17,10 +17,11 @@ from dynamokv.protocol.extensions.leases.lender import Lender
 from dynamokv.protocol.extensions.leases.replies import MISS_CAUSES, READS, may_be_local, reply_from
 from dynamokv.protocol.extensions.leases.state.gate import TableGate
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.types import NodeId
+from dynamokv.types import MAJORITIES, NodeId
 from dynamokv.wire.messages import loans
 from dynamokv.wire.messages import read_leases as wire
 from dynamokv.wire.messages.marks import Mark
+from dynamokv.wire.messages.ranges import ListRange
 from dynamokv.wire.stored.keys import partition_of
 
 
@@ -146,6 +147,15 @@ class ReadLeases(Mechanism):
         return [effect for part in parts if part is not None for effect in part.close()]
 
     # --- as a holder ------------------------------------------------------------------------------
+
+    def may_list_alone(self, request: ListRange) -> bool:
+        """Whether the own copy has every item of a range that a quorum would list."""
+        ring, copies = self._state.ring, self._copies
+        # With regions, a write at a regional level waits for no holder.
+        if request.level not in MAJORITIES or request.level in ring.regional:
+            return False
+        prefix = ring.locate(request.names[0])[0]
+        return copies.settled.has_every_write(prefix) and copies.seconds_left() > 0
 
     def read(self, origin: Origin, request: Any) -> list[Effect] | None:
         """Answer a request from the copies; ``None`` if that is not possible."""

@@ -2,13 +2,15 @@
 
 ``features.needed_level`` reads it from the record. Clear marks and regions raise it while they
 last. Whatever else an earlier release would misread asks ``RingMap.may_use`` first, which raises
-it permanently.
+it permanently. So does an application, before it first uses an ordered bucket or a counter.
 
 Rules:
     - The level rises only when a member needs that. Until then, the ring can go back to a
       release below it.
     - The leader raises it only while all members are connected and name the new level. A member
       with ``rollback_to`` names the level of that release, so the ring rises no higher.
+    - For an application, the last level that a member has named counts while it is down. Otherwise
+      one failed host would make the call fail.
     - The record that raises it gives every partition a new version. An earlier release cannot read
       that record, so none of its requests is served from then on (``request_gate.py``).
     - A member below the level is told why it is refused, and counts as down. Otherwise calls would
@@ -22,18 +24,27 @@ from collections.abc import Callable
 from typing import Final
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.effects import Effect, Origin, Send
 from dynamokv.protocol.base.features import why_too_old
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.coordinator.retries import is_recent
 from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
+from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import JoinAnswer, JoinReason
-from dynamokv.wire.messages.features import Feature, WantLevel
+from dynamokv.wire.messages import Failed, FailedCode, JoinAnswer, JoinReason
+from dynamokv.wire.messages.features import (
+    FIRST_USE,
+    NO_KEY_KINDS,
+    Feature,
+    LevelWanted,
+    RaiseLevel,
+    WantLevel,
+)
 
 RAISED_LEVEL: Final = Feature.RING_LEVELS.value
-"""The level to which a ring rises. Later features store nothing that this level would misread."""
+"""The level to which a ring rises by itself."""
 
 
 class RingLevel(Mechanism):
@@ -54,6 +65,7 @@ class RingLevel(Mechanism):
         self._state, self._wake, self._drop, self._greet = state, changes.wake, drop, greet
         self._wanted = 0
         self.handlers = {WantLevel: self._on_want}
+        self.gated = {RaiseLevel: lambda _, peer, it: self.on_request(Origin(peer, it.id), it)}
         changes.when_idle.append(self._next_record)
 
     def upkeep(self, now: float) -> list[Effect]:
@@ -66,9 +78,37 @@ class RingLevel(Mechanism):
                 effects += self._greet(e.PeerUp(peer))
         if not state.ring.wants_level or not self._all_have(RAISED_LEVEL):
             return effects
-        leader, want = state.leader() or state.node_id, WantLevel(RAISED_LEVEL)
-        is_here = leader == state.node_id
-        return effects + (self._on_want(leader, want) if is_here else [Send(leader, want)])
+        return effects + self._tell_leader(WantLevel(RAISED_LEVEL))
+
+    def on_request(self, origin: Origin, request: RaiseLevel) -> list[Effect]:
+        """Pass an application's wish on to the leader, or say why it cannot be granted."""
+        ring, effects = self._state.ring, list[Effect]()
+        if ring.record.level < request.level:
+            if obstacle := self._obstacle(request.level):
+                return [e.answer(origin, Failed.because(origin.id, *obstacle))]
+            if self._all_have(request.level):
+                effects = self._tell_leader(WantLevel(request.level))
+        return [*effects, e.answer(origin, LevelWanted(origin.id, ring.epoch))]
+
+    def _obstacle(self, level: int) -> tuple[FailedCode, str] | None:
+        state, ring, named = self._state, self._state.ring, self._named_levels(level)
+        for member in ring.member_ids:
+            if named.get(member, level) < level:
+                return FailedCode.UNSUPPORTED, f"{ring.address_of(member)} {NO_KEY_KINDS}"
+        up = state.member_ids_up()
+        # As for any call, a member that has only just come or gone is worth waiting for.
+        expected = up | {it for it, at in state.peers.changed_at.items() if is_recent(state, at)}
+        absent = [it for it in ring.member_ids if it not in expected]
+        if GroupService(ring.record, expected).can_decide() and all(it in named for it in absent):
+            return None
+        down = ", ".join(map(ring.address_of, absent[:3])) or "most voters"
+        return FailedCode.UNAVAILABLE, f"{down} cannot be reached: {FIRST_USE}"
+
+    def _tell_leader(self, want: WantLevel) -> list[Effect]:
+        leader = self._state.leader() or self._state.node_id
+        return (
+            self._on_want(leader, want) if leader == self._state.node_id else [Send(leader, want)]
+        )
 
     def refuse_if_too_old(self, peer: NodeId) -> list[Effect]:
         """A member has named its level. Nothing follows if that is enough."""
@@ -94,6 +134,12 @@ class RingLevel(Mechanism):
         return record.needing(wanted) if wanted > record.level and self._all_have(wanted) else None
 
     def _all_have(self, level: int) -> bool:
-        state = self._state
-        levels = {**state.features.levels, state.node_id: state.named_level}
-        return all(levels.get(member, 0) >= level for member in state.ring.member_ids)
+        levels = self._named_levels(level)
+        return all(levels.get(member, 0) >= level for member in self._state.ring.member_ids)
+
+    def _named_levels(self, wanted: int) -> dict[bytes, int]:
+        state, features = self._state, self._state.features
+        known = features.levels if wanted <= RAISED_LEVEL else features.last_levels
+        # A member with a new connection may have been restarted with another release.
+        named = {peer: level for peer, level in known.items() if peer not in features.awaited}
+        return named | {state.node_id: state.named_level}

@@ -22,6 +22,7 @@ _MERKLE_QUESTIONS: Final = frozenset(get_args(Question))
 _ALWAYS_REFUSED: Final = frozenset(
     {
         *(m.GetRequest, m.PutRequest, m.AtomicRequest, m.AtomicBatch),
+        *(m.ListRange, m.FetchRange),
         *(Prepare, PrepareAll, Accept, AcceptAll),
     }
 )

@@ -53,6 +53,11 @@ class SettledKeys:
             branches &= 0 if is_lock_row(key) else self.decided.get(partition, 0)
         return branches == ALL_BRANCHES or bool(branches >> branch_of(key, self.seed) & 1)
 
+    def has_every_write(self, prefix: bytes) -> bool:
+        """Whether the store has all acknowledged writes of the ordinary rows with this prefix."""
+        is_current = self.current.get(partition_of(prefix)) == ALL_BRANCHES
+        return is_current and not any(key.startswith(prefix) for key in self.missed)
+
     def knows(self, partition: int) -> bool:
         """Whether there is anything to ``forget``."""
         return bool(self.current.get(partition) or self.decided.get(partition))

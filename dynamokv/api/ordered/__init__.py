@@ -1,0 +1,1 @@
+"""Ordered buckets: the keys under one partition key, sorted by their bytes."""

@@ -1,0 +1,162 @@
+"""Range queries: the items of an ordered bucket, page by page.
+
+Rules:
+    - A page has two steps. Owners list sort keys, and an ordinary batch then reads those. Without
+      that read, an owner that has missed a delete would bring the item back.
+    - Pages follow each other until the caller has its ``limit``, or the range ends. So deleted
+      items never cause a short result.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.api import batches
+from dynamokv.api.calls import Call, Key, Level, Scope, is_shown, writing
+from dynamokv.api.record_reads import read_records
+from dynamokv.api.replies import error_of, shown
+from dynamokv.api.sessions.access import Access
+from dynamokv.errors import InvalidKey, UsageError
+from dynamokv.util.durations import Duration
+from dynamokv.wire.messages.ranges import ListRange, RangeListed
+from dynamokv.wire.stored.keys import end_of_prefix
+
+FIRST_PAGE_ITEMS: Final = 32
+"""Without a limit, pages begin at this size, and double. So ``next(bucket.items())`` is cheap."""
+
+_GONE: Final = object()
+
+
+class RangePages:
+    """One range, and what is left of it. The arguments are those of ``OrderedBucket.keys``.
+
+    Attributes:
+        over: there are no more pages.
+    """
+
+    def __init__(
+        self,
+        scope: Scope,
+        prefix: Key = "",
+        start: Key | None = None,
+        stop: Key | None = None,
+        after: Key | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> None:
+        if type(reverse) is not bool:
+            raise UsageError(f"reverse must be True or False, not {reverse!r}")
+        if limit is not None and (type(limit) is bool or not isinstance(limit, int) or limit < 0):
+            raise UsageError(f"limit must be an int of 0 or more, or None for all, not {limit!r}")
+        if consistency is not None or timeout is not None:
+            level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
+            scope = scope._replace(level=level, budget_ms=budget_ms)
+        self._scope, self._reverse, self._is_text = scope, reverse, isinstance(prefix, str)
+        self._left = sys.maxsize if limit is None else int(limit)
+        self._page_items = FIRST_PAGE_ITEMS if limit is None else int(limit)
+        # Sort keys with start <= key < stop are left. An empty stop is no bound.
+        self._start, self._stop = self._bound("start", start), self._bound("stop", stop)
+        if self._stop and self._start > self._stop:
+            raise UsageError(
+                f"start={start!r} is above stop={stop!r}: start is the lower bound, also with "
+                "reverse=True"
+            )
+        self.over = limit == 0
+        if stem := self._bound("prefix", prefix):
+            self._narrow(stem, end_of_prefix(stem))
+        if cursor := self._bound("after", after):
+            self._pass(cursor)
+
+    def keys(self, session: Access) -> Call[list[Key]]:
+        """The next page of sort keys. It may be empty."""
+        listed = yield from self._list(self._scope.clock.wall_ms())
+        return self._take(self._shown((yield from self._existing(session, listed))))
+
+    def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
+        """The next page of sort keys, with their values."""
+        keys = self._shown((yield from self._list(self._scope.clock.wall_ms())))
+        found = yield from batches.batch_get(session, self._scope, keys, _GONE, None, None)
+        found.raise_for_errors()
+        return self._take([(key, value) for key in keys if (value := found[key]) is not _GONE])
+
+    def count(self) -> Call[int]:
+        """The number of keys that the owners list."""
+        count = 0
+        while not self.over:
+            count += len((yield from self._list(self._scope.clock.wall_ms())))
+        return count
+
+    def clear(self, session: Access) -> Call[int]:
+        """Delete all items, and return their number. That includes those which have expired only
+        by this process's clock, but they are not counted."""
+        count, options = 0, writing(self._scope, None, None, None, None)
+        while not self.over:
+            listed = yield from self._list(wall_ms=0)
+            count += len((yield from self._existing(session, listed)))
+            (yield from batches.batch_delete(session, options, listed, None)).raise_for_errors()
+        return count
+
+    def _list(self, wall_ms: int) -> Call[list[bytes]]:
+        reply = yield ListRange(
+            id=0,
+            version=0,
+            budget_ms=self._scope.budget_ms,
+            level=self._scope.level,
+            names=[self._scope.prefix],
+            start=self._start,
+            stop=self._stop,
+            reverse=self._reverse,
+            limit=min(self._page_items, limits.RANGE_ROWS_MAX),
+            wall_ms=wall_ms,
+        )
+        if type(reply) is not RangeListed:
+            raise error_of(reply)
+        # Also with a limit: a stale owner may list thousands of deleted keys before the next item.
+        self._page_items = max(self._page_items, 2 * len(reply.sort_keys))
+        if reply.cursor:
+            self._pass(reply.cursor)
+        else:
+            self.over = True
+        return reply.sort_keys
+
+    def _existing(self, session: Access, listed: list[bytes]) -> Call[list[bytes]]:
+        """Those of these keys for which a get would return a value. None is decoded."""
+        scope = self._scope
+        names = [scope.prefix + key for key in listed]
+        found = yield from read_records(session, scope, names, scope.level)
+        return [key for key in listed if is_shown(scope, found[scope.prefix + key][0])]
+
+    def _take(self, page: list[Any]) -> list[Any]:
+        del page[self._left :]
+        self._left -= len(page)
+        self.over |= not self._left
+        return page
+
+    def _shown(self, keys: list[bytes]) -> list[Key]:
+        return [*map(shown, keys)] if self._is_text else [*keys]
+
+    def _pass(self, cursor: bytes) -> None:
+        """Go on after this sort key."""
+        self._narrow(*(b"", cursor) if self._reverse else (cursor + b"\0", b""))
+
+    def _narrow(self, start: bytes, stop: bytes) -> None:
+        self._start = max(self._start, start)
+        self._stop = min(self._stop or stop, stop or self._stop)
+        self.over |= b"" < self._stop <= self._start
+
+    def _bound(self, argument: str, key: Key | None) -> bytes:
+        """A checked argument; empty if it sets no bound."""
+        if key is None and argument != "prefix":
+            return b""
+        if not isinstance(key, (str, bytes)):
+            raise InvalidKey(
+                f"{argument} must be str or bytes, not {type(key).__name__}: pass a key of the "
+                "bucket, or one from dynamokv.sort_key()"
+            )
+        if not key and argument == "stop":
+            raise InvalidKey("stop is empty, and no key is below that: pass None for no bound")
+        return self._scope.name(key)[len(self._scope.prefix) :] if key else b""

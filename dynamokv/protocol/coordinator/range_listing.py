@@ -1,0 +1,89 @@
+"""The first step of a page of an ordered bucket: R owners list the sort keys of a range.
+
+The result has each key that has a value at any of them, so an owner that has missed a delete adds
+one too many. The caller therefore reads these keys (``api/ordered/ranges.py``). That read merges
+and repairs, so nothing of that is needed here.
+
+Rules:
+    - Owners are chosen, hedged and counted as for a get, also with regions and during a move. But
+      no fallback member stands in, because it cannot know which keys it lacks.
+    - The result ends where the shortest answer ends. No quorum has looked beyond that, so items
+      would be skipped.
+"""
+
+from __future__ import annotations
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import Effect, Origin, answer
+from dynamokv.protocol.coordinator.get import REPAIR, GetOp
+from dynamokv.protocol.coordinator.quorum import Quorum
+from dynamokv.protocol.coordinator.read_set import ReadSet
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.ranges import read_range
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import Message
+from dynamokv.wire.messages.ranges import FetchRange, ListRange, RangeFetched, RangeListed
+
+
+class RangeAnswers(ReadSet):
+    """The answers to one attempt of a listing. They hold no records, so none is repaired."""
+
+    def __init__(self, keys: list[bytes], quorum: Quorum, request: ListRange) -> None:
+        super().__init__(keys, quorum, is_split=False)
+        self._request = request
+        self._pages: list[RangeFetched] = []
+
+    def read_local(self, state: NodeState) -> bool:
+        try:
+            self.add(state, state.node_id, read_range(state, self.keys[0], self._request))
+        except StorageError as error:
+            self._quorum.fail(state.node_id, str(error)[: limits.TEXT_BYTES_MAX])
+            return False
+        return True
+
+    def question(self, id: int, version: int, budget_ms: int) -> Message:
+        it = self._request
+        return FetchRange(
+            id, version, budget_ms, self.keys, it.start, it.stop, it.reverse, it.limit, it.wall_ms
+        )
+
+    def add(self, state: NodeState, owner: NodeId, message: Message) -> str | None:
+        if type(message) is not RangeFetched:
+            return "sent an unexpected reply"
+        self._pages.append(message)
+        self._quorum.add(owner)
+        return None
+
+    def union(self, id: int) -> RangeListed:
+        """The keys of all answers, up to the first cursor, and at most as many as were wanted."""
+        reverse, limit = self._request.reverse, self._request.limit
+        keys = sorted({key for page in self._pages for key in page.sort_keys}, reverse=reverse)
+        ends = [page.cursor for page in self._pages if page.cursor] + keys[limit - 1 : limit]
+        if not ends:
+            return RangeListed(id, keys, cursor=b"")
+        end = max(ends) if reverse else min(ends)
+        return RangeListed(id, [it for it in keys if (it >= end if reverse else it <= end)], end)
+
+
+class RangeOp(GetOp):
+    """One ``ListRange``."""
+
+    request: ListRange  # type: ignore[assignment]
+    reads: RangeAnswers
+
+    def _new_reads(self, keys: list[bytes], *, is_split: bool) -> ReadSet:
+        return RangeAnswers(keys, self.quorum, self.request)
+
+    def _reply(self, state: NodeState) -> list[Effect]:
+        self.stage, self.replied, self.done = REPAIR, True, True
+        return [answer(self.origin, self.reads.union(self.origin.id))]
+
+
+def list_alone(state: NodeState, origin: Origin, request: ListRange) -> list[Effect]:
+    """Answer from the own copy, which is known to be current. No effects if it cannot be read."""
+    try:
+        page = read_range(state, state.ring.locate(request.names[0])[0], request)
+    except StorageError:
+        return []
+    return [answer(origin, RangeListed(origin.id, page.sort_keys, page.cursor))]

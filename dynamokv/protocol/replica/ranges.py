@@ -1,0 +1,57 @@
+"""The replica's side of a range: lists the sort keys that have a value in its copy.
+
+Rule: dead rows count towards the bounds of an answer, and its cursor is the last row examined.
+Otherwise a run of tombstones, as at the head of a queue, would block the member, or never be
+passed.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import Effect, Send, refuse
+from dynamokv.protocol.base.read_budget import STEP_BYTES
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages import RefusedReason
+from dynamokv.wire.messages.ranges import FetchRange, ListRange, RangeFetched
+from dynamokv.wire.stored.keys import end_of_prefix, partition_of
+from dynamokv.wire.stored.record import is_passing, last_expiry_ms
+
+STEP_SECONDS: Final = 0.001
+"""How long one answer may read. A get can wait for such a step at each member that it passes."""
+
+
+def serve_range(state: NodeState, peer: bytes, message: FetchRange) -> list[Effect]:
+    try:
+        return [Send(peer, read_range(state, message.keys[0], message))]
+    except StorageError as error:
+        return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
+
+
+def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) -> RangeFetched:
+    """One answer, from the rows with this prefix. Raises ``StorageError``."""
+    # No item has an empty sort key, and as a cursor that would end the range.
+    start = prefix + (wanted.start or b"\0")
+    end = prefix + wanted.stop if wanted.stop else end_of_prefix(prefix)
+    monotonic, skipped, found = state.clock.monotonic, len(prefix), list[bytes]()
+    rows_left, bytes_left, ends_at = limits.RANGE_ROWS_MAX, STEP_BYTES, inf
+    try:
+        for key, record in state.reader.walk_visible(start, end, reverse=wanted.reverse):
+            if ends_at == inf:
+                # The time counts from the first row, for which whole blocks were read.
+                ends_at = monotonic() + STEP_SECONDS
+            rows_left -= 1
+            if record:
+                bytes_left -= len(record)
+                if not is_passing(record) or last_expiry_ms(record) > wanted.wall_ms:
+                    found.append(key[skipped:])
+            is_full = len(found) == wanted.limit or not rows_left or bytes_left <= 0
+            if is_full or monotonic() >= ends_at:
+                return RangeFetched(wanted.id, found, cursor=key[skipped:])
+    except StorageError:
+        state.health.on_failed_read([partition_of(prefix)])
+        raise
+    return RangeFetched(wanted.id, found, cursor=b"")

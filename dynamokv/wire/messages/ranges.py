@@ -1,0 +1,71 @@
+"""Messages that list a range of the sort keys under one partition key.
+
+They need ``Feature.KEY_KINDS``, which the ring's level guarantees before any is sent.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, TypeAlias
+
+from dynamokv import limits
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Trait, message
+from dynamokv.wire.fields import ONE, Cursor, Duration, Level, Name
+from dynamokv.wire.stored.keys import is_data_row
+
+_Limit: TypeAlias = Annotated[int, Bounds(1, limits.RANGE_ROWS_MAX)]
+_SortKey: TypeAlias = Annotated[bytes, Bounds(1, limits.KEY_BYTES_MAX)]
+
+
+@message(152, Trait.KEY_CALL | Trait.HEDGED | Trait.BY_NAMES)
+class ListRange(NamedTuple):
+    """List the first ``limit`` sort keys with start <= key < stop, or with ``reverse`` the last.
+
+    The one name is the prefix of the items' names. An empty ``stop`` is no bound. Values that have
+    expired at ``wall_ms``, the caller's time, do not count. Answered by ``RangeListed``.
+    """
+
+    id: int
+    version: int
+    budget_ms: Duration
+    level: Level
+    names: Annotated[list[Name], ONE]
+    start: Cursor
+    stop: Cursor
+    reverse: bool
+    limit: _Limit
+    wall_ms: int
+
+
+@message(153, Trait.CALL_ANSWER)
+class RangeListed(NamedTuple):
+    """The sort keys that have a value at some owner, in the requested order. The range goes on
+    after the sort key ``cursor``, unless that is empty."""
+
+    id: int
+    sort_keys: list[_SortKey]
+    cursor: Cursor
+
+
+@message(154, Trait.TO_REPLICA)
+class FetchRange(NamedTuple):
+    """``ListRange`` for the copy of one owner. The one key is the prefix of the items' rows."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    keys: Annotated[list[Annotated[bytes, Bounds(test=is_data_row)]], ONE]
+    start: Cursor
+    stop: Cursor
+    reverse: bool
+    limit: _Limit
+    wall_ms: int
+
+
+@message(155, Trait.REPLICA_ANSWER)
+class RangeFetched(NamedTuple):
+    """``RangeListed`` of one owner. ``cursor`` is the last row that it has examined."""
+
+    id: int
+    sort_keys: list[_SortKey]
+    cursor: Cursor
