@@ -69,7 +69,15 @@ from dynamokv.errors import (
     UsageError,
     ValueTooLarge,
 )
-from dynamokv.ports import Checkpoints, DropsRanges, Quarantines, ReportsLoss, Row, StorageEngine
+from dynamokv.ports import (
+    Checkpoints,
+    DropsRanges,
+    Quarantines,
+    ReportsLoss,
+    Row,
+    StorageEngine,
+    Walks,
+)
 from dynamokv.types import Consistency, Durability, Level, RateLimit
 from dynamokv.util.durations import Duration
 from dynamokv.util.resources import explained as _explained
@@ -181,6 +189,7 @@ __all__ = [  # noqa: RUF022  # In the order of ``sorted``, also the constant.
     "DiskFull",
     "DistributedKVStore",
     "DropsRanges",
+    "Walks",
     "Durability",
     "Duration",
     "DynamoKVError",

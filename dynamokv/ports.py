@@ -304,7 +304,7 @@ class StorageEngine(Protocol):
 class Walks(Protocol):
     """An optional extension of ``StorageEngine``: read a few rows from either end of a wide range,
     for a page of an ordered bucket. Without it, the member uses ``scan``, and reads the whole range
-    for each page in reverse."""
+    for each page in reverse. A subclass that overrides ``scan`` needs its own ``walk``."""
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
         """A lazy iterator over the rows with start <= key < end, in key order or in reverse. Its

@@ -1,31 +1,24 @@
 """In-memory storage engine: a dict, and the reference that durable engines are compared with.
 
-Threads: ``get``, ``scan`` and ``stats`` may run during an ``apply``. They rely on two dict
-operations that are atomic with and without the GIL: reading or setting one key, and ``dict.copy``.
-Iterating the live dict is not atomic, and ``list(d.items())`` may not be: its allocations can start
-a garbage collection, which runs other code. So a scan works on copies.
-
-The keys are also grouped by their first bytes, which name a partition. A scan sorts only the groups
-of its range. Otherwise each page of a listing would cost as much as the whole store.
+Threads: reads may run during an ``apply``. To read or set one key of a dict is atomic with and
+without the GIL, but to iterate is not. So scans and walks take their keys from ``SortedKeys``.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import ROW_SLACK_BYTES
 from dynamokv.ports import Bound, Row, Stat
+from dynamokv.storage.sorted_keys import SortedKeys
 
-GROUP_BYTES: Final = 2
-"""The first bytes that the keys of a group share."""
-
-ROW_BYTES: Final = 192
-"""What CPython needs for a row beside its bytes: two ``bytes`` objects, and an entry in each of two
-dicts, which are between one and two thirds full."""
+ROW_BYTES: Final = 160
+"""What CPython needs for a row beside its bytes: two ``bytes`` objects, an entry in a list, and
+one in a dict, which is between one and two thirds full."""
 
 RESERVE: Final = 1 / 8
 """How far a ``BoundedMemoryEngine`` may exceed its bound. The first half is for writes that were
@@ -46,9 +39,7 @@ class MemoryEngine:
         self.forgot = False
         self.rows: dict[bytes, bytes] = {} if rows is None else rows
         self.size_bytes = sum(len(key) + len(value) for key, value in self.rows.items())
-        self._groups: dict[bytes, dict[bytes, None]] = {}
-        for key in self.rows:
-            self._groups.setdefault(key[:GROUP_BYTES], {})[key] = None
+        self._keys = SortedKeys(self.rows)
 
     def get(self, key: bytes) -> bytes | None:
         """The value, or ``None``."""
@@ -63,27 +54,23 @@ class MemoryEngine:
                 rows[key] = value
                 self.size_bytes += len(value) - len(old)
             elif value is not None:
-                self._groups.setdefault(key[:GROUP_BYTES], {})[key] = None
+                self._keys.add(key)
                 rows[key] = value
                 self.size_bytes += len(key) + len(value)
             elif old is not None:
                 self.size_bytes -= len(key) + len(old)
                 del rows[key]
-                self._groups.get(key[:GROUP_BYTES], {}).pop(key, None)
+                self._keys.discard(key)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end in key order, as of this call."""
-        first, last = start[:GROUP_BYTES], end[:GROUP_BYTES]
-        groups = self._groups.copy()
-        found = []
-        for group in sorted([group for group in groups if first <= group <= last]):
-            keys = sorted(groups[group].copy())
-            found += [
-                (key, row)
-                for key in keys[bisect_left(keys, start) : bisect_left(keys, end)]
-                if (row := self.rows.get(key)) is not None
-            ]
-        return iter(found)
+        keys = chain.from_iterable(self._keys.slices(start, end))
+        return iter([(key, row) for key in keys if (row := self.rows.get(key)) is not None])
+
+    def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        """As for ``ports.Walks``."""
+        keys = chain.from_iterable(self._keys.slices(start, end, reverse=reverse))
+        return ((key, self.rows.get(key)) for key in keys)
 
     def drop(self, start: bytes, end: bytes) -> None:
         """Delete all rows with start <= key < end."""

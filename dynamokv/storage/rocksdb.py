@@ -23,6 +23,7 @@ Workarounds for rocksdict:
   more rows, while ``iter()`` has a status to check.
 - A scan keeps the object of its upper bound. rocksdict 0.3.29 gives RocksDB a pointer into it, and
   keeps no reference, so the scan would end wherever the freed memory says.
+- A reverse walk checks its lower bound itself, because that option has no effect in 0.3.29.
 - Snapshots serve single keys only. Iterators of a snapshot in rocksdict 0.3.29 read the present
   state.
 """
@@ -44,6 +45,7 @@ from dynamokv.errors import ConfigError, CorruptionError, DataDirLocked, DiskFul
 from dynamokv.limits import KiB, MiB
 from dynamokv.ports import Row
 from dynamokv.storage.files import FULL, RealFiles
+from dynamokv.storage.walks import newest_rows
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
 from dynamokv.util.resources import table_descriptors
@@ -61,7 +63,7 @@ PAUSE_SECONDS_MIN: Final = 0.001
 PAUSE_SECONDS_MAX: Final = 0.05
 
 COUNTERS: Final = {"reads": "number.keys.read", "disk_reads": "block.cache.data.add"}
-"""Compactions and scans miss the block cache too, but only a ``get`` adds its block to it."""
+"""Compactions and scans miss the block cache too, but only gets and walks add blocks to it."""
 
 _COUNT: Final = re.compile(r"^rocksdb\.(\S+) COUNT : (\d+)$", re.MULTILINE)
 
@@ -162,12 +164,23 @@ class RocksDBEngine:
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over a snapshot of the rows with start <= key < end, in key order. Raises as
         ``get`` does, also from the iterator."""
+        return self._read(start, end, reverse=False, is_short=False)
+
+    def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        """As for ``ports.Walks``. RocksDB skips deleted rows itself, and does not show them."""
+        return self._read(start, end, reverse=reverse, is_short=True)
+
+    def _read(
+        self, start: bytes, end: bytes, *, reverse: bool, is_short: bool
+    ) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:
             return iter(())
         try:
             while True:
                 held = self._held
-                pieces = Pieces(self._db, start, end, self._directory)
+                pieces = Pieces(
+                    self._db, start, end, self._directory, reverse=reverse, is_short=is_short
+                )
                 before = held.rows(start, end) if held is not None else []
                 if self._held is held:
                     break
@@ -178,7 +191,10 @@ class RocksDBEngine:
                 self._scans.add(pieces)
         except Exception as error:
             raise _read_error(self._directory, error) from error
-        return merged(pieces, before) if before else present(pieces)
+        if not before:
+            return present(pieces)
+        rows = newest_rows([before[::-1] if reverse else before, present(pieces)], reverse=reverse)
+        return ((key, value) for key, value in rows if value is not None)
 
     def stats(self) -> Mapping[str, int | float]:
         """Return RocksDB's statistics. ``rows`` is an estimate. ``failed`` is 1 when writes are
@@ -508,6 +524,9 @@ def _mentions(text: str, signs: tuple[str, ...], numbers: Iterable[int]) -> bool
     return any(sign in text for sign in (*signs, *map(os.strerror, numbers)))
 
 
+SHORT_PIECE_BYTES: Final = 1 * KiB
+"""What a walk reads ahead: a few rows, because it mostly ends soon."""
+
 PIECE_BYTES: Final = 64 * KiB
 """Read-ahead of a scan: large enough for few calls, small enough to discard."""
 
@@ -539,16 +558,34 @@ class Held:
 
 class Pieces:
     """Reads the rows with start <= key < end in pieces, as of its creation. The iterator is
-    released at its end, or by ``close``: an open one would keep the directory locked."""
+    released at its end, or by ``close``: an open one would keep the directory locked.
 
-    def __init__(self, store: rocksdict.Rdict, start: bytes, end: bytes, directory: Path) -> None:
+    With ``is_short``, it reads little ahead, and adds its blocks to the cache.
+    """
+
+    def __init__(
+        self,
+        store: rocksdict.Rdict,
+        start: bytes,
+        end: bytes,
+        directory: Path,
+        *,
+        reverse: bool,
+        is_short: bool,
+    ) -> None:
         bounds = rocksdict.ReadOptions()
         bounds.set_iterate_upper_bound(end)
-        bounds.fill_cache(False)  # type: ignore[call-arg]  # its stub lacks the argument
+        bounds.fill_cache(is_short)  # type: ignore[call-arg]  # its stub lacks the argument
         rows = store.iter(bounds)
-        rows.seek(start)
+        if reverse:
+            rows.seek_to_last()
+        else:
+            rows.seek(start)
         self._rows: rocksdict.RdictIter | None = rows
+        self._start = start
         self._end = end  # the iterator points into this object
+        self._reverse = reverse
+        self._piece_bytes = SHORT_PIECE_BYTES if is_short else PIECE_BYTES
         self._directory = directory
 
     def take(self) -> list[tuple[bytes, bytes]]:
@@ -558,8 +595,16 @@ class Pieces:
             raise StorageError(f"cannot continue a scan of {self._directory}: {CLOSED}")
         taken: list[tuple[bytes, bytes]] = []
         size_bytes = 0
-        key_here, value_here, advance = rows.key, rows.value, rows.next
-        while size_bytes < PIECE_BYTES and (key := key_here()) is not None:
+        key_here, value_here, advance = (
+            rows.key,
+            rows.value,
+            rows.prev if self._reverse else rows.next,
+        )
+        while (
+            size_bytes < self._piece_bytes
+            and (key := key_here()) is not None
+            and key >= self._start
+        ):
             value = value_here()
             taken.append((key, value))
             size_bytes += len(key) + len(value)
@@ -581,22 +626,3 @@ def present(pieces: Pieces) -> Iterator[tuple[bytes, bytes]]:
     """All rows of the scan, as they are now."""
     while piece := pieces.take():
         yield from piece
-
-
-def merged(pieces: Pieces, before: Sequence[Row]) -> Iterator[tuple[bytes, bytes]]:
-    """All rows of the scan, with the keys of ``before`` at their earlier values."""
-    at = 0
-    for row in present(pieces):
-        while at < len(before) and before[at][0] <= row[0]:
-            yield from _existing(before[at])
-            at += 1
-        if at == 0 or before[at - 1][0] != row[0]:
-            yield row
-    for old in before[at:]:
-        yield from _existing(old)
-
-
-def _existing(row: Row) -> Iterator[tuple[bytes, bytes]]:
-    key, value = row
-    if value is not None:
-        yield key, value

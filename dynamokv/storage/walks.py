@@ -1,26 +1,43 @@
-"""Walks (``ports.Walks``) over an engine that has only ``scan``."""
+"""Walks (``ports.Walks``): a lazy merge for the engines, and a fallback on ``scan``."""
 
 from __future__ import annotations
 
+import heapq
 from collections import deque
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Iterable, Iterator, Sequence
+from operator import itemgetter
+from typing import Final, cast
 
-from dynamokv.ports import Row, StorageEngine
+from dynamokv.ports import Row, StorageEngine, Walks
 
 TAIL_KEYS: Final = 4096
-"""The keys that a reverse walk keeps of each scan."""
+"""The keys that a reverse walk keeps of each scan. It keeps no values, which may be large."""
 
 
-def walk_by_scans(
-    engine: StorageEngine, start: bytes, end: bytes, *, reverse: bool
-) -> Iterator[Row]:
-    """In reverse, this scans what is left of the range once for every ``TAIL_KEYS`` rows. It keeps
-    no values, which may be large."""
-    if not reverse:
-        yield from engine.scan(start, end)
-        return
-    while tail := deque((key for key, _ in engine.scan(start, end)), TAIL_KEYS):
+def walk(engine: StorageEngine, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+    """Walk any engine. A subclass or wrapper with its own ``scan`` may change the rows, for example
+    decrypt them. So a ``walk`` that it only inherits is not used."""
+    for kind in type(engine).__mro__:
+        if "walk" in vars(kind):
+            return cast("Walks", engine).walk(start, end, reverse=reverse)
+        if "scan" in vars(kind):
+            break
+    return _scan_in_reverse(engine, start, end) if reverse else engine.scan(start, end)
+
+
+def _scan_in_reverse(engine: StorageEngine, start: bytes, end: bytes) -> Iterator[Row]:
+    while start < end:
+        tail = deque((key for key, _ in engine.scan(start, end)), TAIL_KEYS)
         for key in reversed(tail):
             yield key, engine.get(key)
-        end = tail[0]
+        end = tail[0] if len(tail) == TAIL_KEYS else start
+
+
+def newest_rows(runs: Sequence[Iterable[Row]], *, reverse: bool) -> Iterator[Row]:
+    """Merge sorted runs, reading one row ahead in each. Of the rows of one key, that of the first
+    run wins, even if it is a deletion marker."""
+    last = None
+    for row in heapq.merge(*runs, key=itemgetter(0), reverse=reverse):
+        if row[0] != last:
+            last = row[0]
+            yield row

@@ -25,6 +25,7 @@ from dynamokv.errors import CorruptionError, DataDirLocked, DiskFull, StorageErr
 from dynamokv.ports import Quarantines, Row, StorageEngine
 from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.startup.opening import create_engine
+from dynamokv.storage.walks import walk
 from dynamokv.testing.crash_images import crash_image, crash_images_during, files_limited_to
 from dynamokv.testing.simulation.memory import apply_to_dict
 from dynamokv.types import NODE_ID_BYTES
@@ -48,6 +49,7 @@ class EngineConformance:
 
     They cover reads, scans, threads, locking, reopening, a crash during a write, a full disk, and a
     real member. Those of ``drop`` and ``checkpoint`` are skipped if the engine lacks these methods.
+    Those of ``walk`` then use ``scan``, as a member does.
 
     A crash is a copy of the open store's directory, so no test can tell whether ``sync`` really
     reaches the disk. For a full disk, the size of this process's files is limited during one call.
@@ -175,6 +177,7 @@ class EngineConformance:
             if rng.random() < 0.2:
                 inside = sorted(row for row in expected.items() if key <= row[0] < end)
                 assert list(store.scan(key, end)) == inside
+                check_walks(store, key, end, inside)
                 self._check_count(store, len(expected))
 
     def test_stats_have_the_rows_and_the_size(self, tmp_path: Path) -> None:
@@ -204,6 +207,7 @@ class EngineConformance:
             for end in bounds:
                 inside = [(key, key) for key in sorted(keys) if start <= key < end]
                 assert list(store.scan(start, end)) == inside, f"from {start!r} to {end!r}"
+                check_walks(store, start, end, inside)
 
     def test_a_scan_shows_the_moment_of_its_call(self, tmp_path: Path) -> None:
         store = self.open(tmp_path)
@@ -238,6 +242,20 @@ class EngineConformance:
         store.apply([(b"b", b"2")], sync=True)
         assert all_rows(store) == {b"a": b"1", b"b": b"2"}
 
+    def test_a_walk_has_each_lasting_row_once_between_writes(self, tmp_path: Path) -> None:
+        store, rng = self.open(tmp_path), random.Random(4)
+        lasting = [b"%03d" % n for n in range(600)]
+        store.apply([(key, b"lasting") for key in lasting], sync=False)
+        for reverse in (False, True):
+            rows = []
+            for row in walk(store, b"", END, reverse=reverse):
+                rows.append(row)
+                if len(rows) % 100 == 1:
+                    keys = [key + b"+" for key in rng.sample(lasting, 20)]
+                    store.apply([(key, rng.choice((b"", None))) for key in keys], sync=False)
+            assert [key for key, _ in rows] == sorted(dict(rows), reverse=reverse)
+            assert sorted(key for key, value in rows if value) == lasting
+
     # --- threads ----------------------------------------------------------------------------------
 
     def test_each_call_may_come_from_another_thread(self, tmp_path: Path) -> None:
@@ -263,6 +281,8 @@ class EngineConformance:
             while not is_done.is_set():
                 rows = all_rows(store)
                 always = [rows.get(b"always"), *(store.get(b"always") for _ in range(20))]
+                walked = dict(walk(store, b"9", END, reverse=bool(reader)))
+                always.append(walked.get(b"always"))
                 assert None not in always, "a row was missing while a batch replaced it"
                 for key, value in [*rows.items(), *((b"always", it) for it in always)]:
                     assert int(value or 0) >= newest.get(key, 0), f"{key!r} has an older value"
@@ -383,6 +403,7 @@ class EngineConformance:
         assert [key for key, _ in begun] == keys[1:]
         assert store.get(b"b\x00") is None
         assert all_rows(store) == dict.fromkeys((b"a", b"c", b"c\x00"), b"1")
+        check_walks(store, b"", END, list(all_rows(store).items()))
         self._check_count(store, 3)
         store.apply([(b"ba", b"2")], sync=False)
         for start, end in ((b"b", b"ba"), (b"c", b"c"), (b"c", b"a")):
@@ -468,6 +489,9 @@ class QuarantineConformance:
         for start, end in ranges:
             with _raises(CorruptionError, "a scan of a quarantined range"):
                 list(damaged.scan(start, end))
+            for reverse in (False, True):
+                with _raises(CorruptionError, "a walk of a quarantined range"):
+                    list(walk(damaged, start, end, reverse=reverse))
         assert "quarantined" in damaged.stats()
 
     def test_healing_keeps_rewritten_rows_and_drops_the_rest(self, damaged: StorageEngine) -> None:
@@ -499,6 +523,16 @@ def all_rows(store: StorageEngine) -> dict[bytes, bytes]:
     keys = [key for key, _ in rows]
     assert keys == sorted(set(keys)), "a scan must have each key once, in order"
     return dict(rows)
+
+
+def check_walks(store: StorageEngine, start: bytes, end: bytes, expected: Sequence[Row]) -> None:
+    """Check that the walks of a range in both directions have these rows."""
+    for reverse in (False, True):
+        call = f"walk({start!r}, {end!r}, {reverse=})"
+        rows = list(walk(store, start, end, reverse=reverse))
+        inside = sorted({key for key, _ in rows if start <= key < end}, reverse=reverse)
+        assert [key for key, _ in rows] == inside, f"{call} must keep to its order and its bounds"
+        assert sorted(row for row in rows if row[1] is not None) == list(expected), call
 
 
 def _random_batch(rng: random.Random) -> list[Row]:

@@ -67,6 +67,6 @@ def test_it_counts_about_what_python_allocates(value_bytes):
         traces = tracemalloc.take_snapshot().statistics("filename")
     finally:
         tracemalloc.stop()
-    ours = ("memory.py", "random.py")
+    ours = ("memory.py", "random.py", "sorted_keys.py")
     allocated = sum(one.size for one in traces if one.traceback[0].filename.endswith(ours))
     assert allocated <= engine.memory_bytes <= 1.3 * allocated

@@ -16,7 +16,7 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.storage import rocksdb
 from dynamokv.storage.rocksdb import RocksDBEngine
-from dynamokv.testing.conformance import END, EngineConformance, all_rows
+from dynamokv.testing.conformance import END, EngineConformance, all_rows, check_walks
 
 pytest.importorskip("rocksdict")
 
@@ -53,6 +53,7 @@ AFTER: Final = {b"a": b"1", b"b": b"2", b"d": b"3", b"f": b"1", b"g": b"2"}
 
 def seen_by(engine: RocksDBEngine) -> list[object]:
     keys = [bytes([byte]) for byte in range(ord("a"), ord("i"))]
+    check_walks(engine, b"", END, list(engine.scan(b"", END)))
     parts = [list(engine.scan(start, end)) for start in keys for end in keys]
     return [[(key, engine.get(key)) for key in keys], all_rows(engine), parts]
 

@@ -54,7 +54,7 @@ from dynamokv.protocol.base.effects import After, Changed, Send, Write, WriteFai
 from dynamokv.runtime.commits.stream_jobs import StreamJobs
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.walks import walk_by_scans
+from dynamokv.storage.walks import walk
 from dynamokv.types import Durability
 from dynamokv.util.logs import get_logger
 
@@ -226,8 +226,7 @@ class CommitQueue:
 
     def walk_visible(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
         """The rows of a range that reads may show, lazily, from either end."""
-        walk = getattr(self.engine, "walk", None) or partial(walk_by_scans, self.engine)
-        return walk(start, end, reverse=reverse)
+        return walk(self.engine, start, end, reverse=reverse)
 
     def is_changing(self, start: bytes, end: bytes) -> bool:
         """Whether a write of a row in this range is queued or under way."""

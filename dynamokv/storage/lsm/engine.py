@@ -43,7 +43,7 @@ from dynamokv.storage.lsm.sstable.table import MISSING, TableDamaged
 from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.streams import Streams
 from dynamokv.storage.lsm.tree import Range, within
-from dynamokv.storage.lsm.view import View, scan_view
+from dynamokv.storage.lsm.view import View, scan_view, walk_view
 from dynamokv.storage.lsm.wal.batch import encode_batch, encode_row_record
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 from dynamokv.storage.lsm.write_stall import SYNC_AHEAD_BYTES, WriteStall
@@ -73,8 +73,9 @@ class ProcessLock(Protocol):
 class LSMEngine:
     """The default durable storage engine: a log-structured merge (LSM) tree in a directory.
 
-    Implements ``ports.StorageEngine``, ``ports.Quarantines``, ``ports.ReportsLoss``,
-    ``ports.Bounded`` and ``ports.SharesVolume``. Unrelated files in the directory are left alone.
+    Implements ``ports.StorageEngine``, ``ports.Walks``, ``ports.Quarantines``,
+    ``ports.ReportsLoss``, ``ports.Bounded`` and ``ports.SharesVolume``. Unrelated files in the
+    directory are left alone.
 
     Args:
         directory: the data directory; created if it does not exist.
@@ -282,11 +283,18 @@ class LSMEngine:
             CorruptionError: part of the range is, or may be, in a damaged part of a file. The
                 iterator may also raise it.
         """
+        return scan_view(self._view_for(start, end), start, end, self._damaged)
+
+    def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        """As for ``ports.Walks``; each deletion marker comes too. Raises as ``scan`` does."""
+        return walk_view(self._view_for(start, end), start, end, self._damaged, reverse=reverse)
+
+    def _view_for(self, start: bytes, end: bytes) -> View:
         view = self.store.view
         if self._closed:
             raise _was_closed(self.directory)
         view.check_lost(start, end)
-        return scan_view(view, start, end, self._damaged)
+        return view
 
     def remains(self, key: bytes) -> bytes | None:
         """Return the newest readable value of a quarantined key, which may be out of date."""

@@ -2,7 +2,8 @@
 
 Every change creates a new view, so that a reader never sees half of one.
 
-A range scan merges the memtables and SSTables of one view, in key order.
+A range scan merges the memtables and SSTables of one view, in key order. It works in large
+slices, for throughput. A walk merges them row by row, because it mostly ends after a few.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.sstable.bloom_filter import MASK_SHIFT, OPEN, masks
 from dynamokv.storage.lsm.sstable.table import MISSING, Found, Table, TableDamaged
 from dynamokv.storage.lsm.tree import LevelTree
+from dynamokv.storage.walks import newest_rows
 
 _MASKS: Final = masks()
 
@@ -187,6 +189,23 @@ def _rows(
             for key, value in rows:
                 if value is not None:
                     yield key, value
+    except TableDamaged as error:
+        damaged(error)
+        raise
+    except OSError as error:
+        raise storage_error("cannot read an SSTable", error) from error
+
+
+def walk_view(
+    view: View, start: bytes, end: bytes, damaged: Callable[[TableDamaged], None], *, reverse: bool
+) -> Iterator[Row]:
+    """The newest rows of a range, with deletion markers. Raises as ``scan_view`` does."""
+    runs = [memtable.walk(start, end, reverse=reverse) for memtable in view.memtables()]
+    for run in view.runs(start, end):
+        tables = reversed(run) if reverse else run
+        runs.append(chain.from_iterable(it.walk(start, end, reverse=reverse) for it in tables))
+    try:
+        yield from newest_rows(runs, reverse=reverse)
     except TableDamaged as error:
         damaged(error)
         raise

@@ -46,7 +46,7 @@ class MemoryDisk(MemoryEngine):
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end in key order. Reads the whole table, because simulations
-        also change ``rows`` themselves."""
+        also change ``rows`` themselves. Walks fall back on it too."""
         return iter(sorted([(key, row) for key, row in self.rows.items() if start <= key < end]))
 
     def flush(self) -> None:

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from dynamokv.storage.lsm.memtable import SORTED_KEYS, Memtable
+from dynamokv.storage.lsm.memtable import Memtable
 
 
 @pytest.mark.sampled
@@ -18,7 +18,7 @@ def test_a_range_is_in_order_between_writes(seed: int) -> None:
     for _ in range(12):
         batch = [
             (b"%05d" % random.randrange(20_000), random.choice((b"value", None)))
-            for _ in range(random.choice((1, 10, 2 * SORTED_KEYS)))
+            for _ in range(random.choice((1, 10, 4000)))
         ]
         memtable.apply(batch)
         rows.update(batch)
@@ -27,31 +27,7 @@ def test_a_range_is_in_order_between_writes(seed: int) -> None:
         assert memtable.between(start, end) == wanted
 
 
-def test_one_scan_sorts_a_part_of_the_new_keys() -> None:
-    """The first scan after many writes held up the event loop, until all keys were sorted."""
-    memtable = Memtable()
-    memtable.apply([(b"%06d" % number, b"") for number in reversed(range(3 * SORTED_KEYS))])
-    for done in (1, 2, 3, 3):
-        assert memtable.between(b"000001", b"000003") == [(b"000001", b""), (b"000002", b"")]
-        assert len(memtable._sorted[b"00"]) == done * SORTED_KEYS
-
-
-def test_a_scan_of_one_partition_compares_no_keys_of_others() -> None:
-    """After each new key, a scan took a pass over all keys. Requests waited for that."""
-    compared = set()
-
-    class Key(bytes):
-        def __lt__(self, other: bytes) -> bool:
-            compared.add(self[:2])
-            return super().__lt__(other)
-
-    memtable = Memtable()
-    memtable.apply([(Key(b"%04d" % number), b"") for number in reversed(range(1000))])
-    assert len(memtable.between(b"03", b"04")) == 100
-    assert compared == {b"03"}
-
-
-def test_keys_and_bounds_may_be_shorter_than_a_prefix() -> None:
+def test_keys_and_bounds_may_be_short() -> None:
     keys = [bytes(key) for size in range(4) for key in product((0, 1, 255), repeat=size)]
     memtable = Memtable(dict.fromkeys(keys[::2]))
     memtable.apply([(key, None) for key in keys[1::2]])

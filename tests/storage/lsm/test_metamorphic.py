@@ -21,6 +21,7 @@ from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.storage.memory import MemoryEngine
+from dynamokv.testing.conformance import check_walks
 from dynamokv.testing.disk import SimulatedDisk
 from tests.storage.lsm.stores import NoLock
 from tests.support.soak import SOAK
@@ -141,6 +142,7 @@ class Run:
 
     def scan(self, bounds: tuple[bytes, bytes]) -> None:
         assert list(self.engine.scan(*bounds)) == list(self.memory.scan(*bounds))
+        check_walks(self.engine, *bounds, list(self.memory.scan(*bounds)))
         self.answers += 1
 
     def drop(self, bounds: tuple[bytes, bytes]) -> None:

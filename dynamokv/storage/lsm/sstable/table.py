@@ -231,6 +231,35 @@ class Table:
             if rows:
                 yield rows
 
+    def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        """Rows with start <= key < end from either end, with deletion markers. Unlike ``rows``, it
+        reads one block at a time, through the block cache."""
+        first, following = self.file.keys
+        ranges = [(max(start, first), min(end, following))]
+        for low, high in self.meta.dropped:
+            around = (it for a, b in ranges for it in ((a, min(b, low)), (max(a, high), b)))
+            ranges = [(a, b) for a, b in around if a < b]
+        for low, high in reversed(ranges) if reverse else ranges:
+            for rows in self._walk_blocks(low, high, reverse=reverse):
+                yield from reversed(rows) if reverse else rows
+
+    def _walk_blocks(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[list[Row]]:
+        index = None
+        while start < end:
+            # The range of a block ends with its last key and a zero byte.
+            key = end.removesuffix(b"\0") if reverse else start
+            if index is None or not index.last_keys[0] <= key <= index.last_keys[-1]:
+                index = next(iter(self._slices(key)))
+            at = bisect_left(index.last_keys, key)
+            block = self._blocks.get(cache_key := self._id | index.offsets[at])
+            if block is None:
+                block = self.file.read_block(index, at)
+                self._blocks.offer(cache_key, block)
+            rows = decode_block(block)
+            yield rows[bisect_left(rows, start, key=_key_of) : bisect_left(rows, end, key=_key_of)]
+            low, high = self.file.block_keys(index, at)
+            start, end = (start, low) if reverse else (high, end)
+
     def block_keys(self, key: bytes) -> Range:
         """The key range of the block for a key, which must not lie behind the table's last one."""
         index = next(iter(self._slices(key)))

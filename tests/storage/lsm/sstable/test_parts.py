@@ -63,6 +63,21 @@ def test_parts_answer_like_the_whole_index(path, meta):
     assert table.index_bytes == pytest.approx(whole.index_bytes, rel=0.01)
 
 
+def test_a_walk_crosses_parts_and_leaves_out_dropped_ranges(path, meta):
+    rng = Random(0)
+
+    def some_range():
+        return sorted(b"%040d" % rng.randrange(1500) + bytes(rng.randrange(3)) for _ in range(2))
+
+    for turn in range(24):
+        (start, end), *dropped = (some_range() for _ in range(1 + turn % 3))
+        table = (unpinned if turn % 2 else open_table)(path, replace(meta, dropped=dropped))
+        rows = [row for row in ROWS if start <= row[0] < end]
+        rows = [row for row in rows if not any(a <= row[0] < b for a, b in dropped)]
+        assert list(table.walk(start, end, reverse=False)) == rows
+        assert list(table.walk(start, end, reverse=True)) == rows[::-1]
+
+
 def test_a_look_up_without_a_cache_reads_only_small_pieces(path):
     files = ReadChanges(lambda _, data: data)
     table = unpinned(path, build(path, ROWS, Format(64, Compression.NONE, 64)), files, 0)

@@ -1,0 +1,69 @@
+"""Sorted set of keys: a B+ tree of two levels, which gives the rows of a dict their order.
+
+The writer sorts each new key in. If readers sorted, the first one after many writes would hold up
+the event loop, and each page of a wide partition would cost as much as all its keys.
+
+One thread writes and any thread reads, without a lock. To change a list in one place, and to copy
+it, is atomic with and without the GIL. So:
+
+- A reader searches a copy of a leaf, because positions in the leaf itself shift.
+- The root is replaced whole, and a leaf that is split keeps its keys for readers of the old root.
+- A reader finds its next leaf by a key, not by a position.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+LEAF_KEYS: Final = 256
+"""The keys of a new leaf, which is split at twice as many. A copy takes a few microseconds."""
+
+
+class SortedKeys:
+    """Leaves of keys, with a separator between each two: the least key that the second may hold."""
+
+    __slots__ = ("_root",)
+
+    def __init__(self, keys: Iterable[bytes] = ()) -> None:
+        ordered = sorted(keys)
+        leaves = [ordered[at : at + LEAF_KEYS] for at in range(0, len(ordered), LEAF_KEYS)]
+        self._root = ordered[LEAF_KEYS::LEAF_KEYS], leaves or [[]]
+
+    def add(self, key: bytes) -> None:
+        """Add a key that is not in the set."""
+        separators, leaves = self._root
+        leaf = leaves[at := bisect_right(separators, key)]
+        insort(leaf, key)
+        if len(leaf) >= 2 * LEAF_KEYS:
+            separators, leaves = separators.copy(), leaves.copy()
+            separators.insert(at, leaf[LEAF_KEYS])
+            leaves[at : at + 1] = leaf[:LEAF_KEYS], leaf[LEAF_KEYS:]
+            self._root = separators, leaves
+
+    def discard(self, key: bytes) -> None:
+        """Remove a key, if it is in the set."""
+        separators, leaves = self._root
+        leaf = leaves[at := bisect_right(separators, key)]
+        place = bisect_left(leaf, key)
+        if place < len(leaf) and leaf[place] == key:
+            del leaf[place]
+        if not leaf and separators:
+            separators, leaves = separators.copy(), leaves.copy()
+            del separators[max(at - 1, 0)], leaves[at]
+            self._root = separators, leaves
+
+    def slices(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[list[bytes]]:
+        """The keys with start <= key < end, in order or in reverse, a leaf at a time."""
+        while start < end:
+            separators, leaves = self._root
+            at = bisect_left(separators, end) if reverse else bisect_right(separators, start)
+            low = max(start, separators[at - 1]) if at else start
+            high = min(end, separators[at]) if at < len(separators) else end
+            leaf = leaves[at].copy()
+            keys = leaf[bisect_left(leaf, low) : bisect_left(leaf, high)]
+            if reverse:
+                keys.reverse()
+            yield keys
+            start, end = (start, low) if reverse else (high, end)
