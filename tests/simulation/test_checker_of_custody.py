@@ -219,6 +219,16 @@ def test_a_write_of_a_removed_member_that_the_ring_had_before_is_passed_on(story
     assert not story.findings(record)
 
 
+def test_a_write_that_a_receipt_has_replaced_is_collected_with_the_tombstone(story):
+    """No owner ever had that write, so reads were said to lack it once the row was gone."""
+    (unseen,) = records.dots_of(story.write())
+    tombstone = Version(Dot(b"deleting", unseen.time + 1), b"", True)
+    dead = records.encode(story.histories.update(EMPTY, {}, tombstone, unseen))
+    story.stores(story.owner, story.row(dead))
+    story.histories.watch(story.owner, None, [e.Write([story.row(None)])])
+    assert [*story.histories.collected.values()] == [{unseen, tombstone.dot}]
+
+
 # --- clocks ---------------------------------------------------------------------------------------
 
 

@@ -38,7 +38,7 @@ class SloppyHistories(Histories):
         durable: by name, the acknowledged writes.
         at_quorum: those that were acknowledged at ``QUORUM`` or above.
         has_exact_clocks: the order of siblings is checked.
-        collected: by name, the writes that a dead row knew when it was deleted.
+        collected: by name, the writes that a dead row knew or had replaced when it was deleted.
         owners: by epoch, those of each partition.
     """
 
@@ -132,7 +132,7 @@ class SloppyHistories(Histories):
                 if is_hint:
                     self._check_base(process, copy_in(key, value)[0], new.pop())
         elif held and not is_hint and self.writes_in(held) <= self.survival.collected:
-            self.collected[name] |= self.known_to(held)
+            self.collected[name] |= self.known_to(held) | self.writes_in(held)
             self.seen["dead rows deleted"] += 1
         if is_hint:
             self._hints[process][key] = copy_in(key, value)
