@@ -1,4 +1,4 @@
-"""A ring of 0.4.0 is upgraded one member at a time, while old and new clients use it."""
+"""A ring of 0.5.0 or 0.4.0 is upgraded one member at a time, while old and new clients use it."""
 
 import pytest
 
@@ -7,12 +7,13 @@ from tests.upgrade.test_regions import stages
 from tests.upgrade.test_under_load import Ring, assert_understood_all
 from tests.waiting import SECONDS, until
 
-pytestmark = pytest.mark.parametrize("old_source", ["a8c0bafc"], indirect=True)
+RELEASE_0_5, RELEASE_0_4 = "2b447205", "a8c0bafc"
 
 SMALL = {"partitions": 8, "durability": "os"}
 
 
 @pytest.mark.chaos
+@pytest.mark.parametrize("old_source", [RELEASE_0_5, RELEASE_0_4], indirect=True)
 @pytest.mark.parametrize(
     ("size", "settings"),
     [(3, {}), (3, {"leave_on_exit": True}), (2, {})],
@@ -25,7 +26,8 @@ def test_a_ring_is_upgraded_under_load(old_release, tmp_path, size, settings):
         ring.check()
 
 
-@pytest.mark.program
+@pytest.mark.chaos
+@pytest.mark.parametrize("old_source", [RELEASE_0_4], indirect=True)
 def test_the_sloppy_levels_name_the_upgrade(old_release):
     """Also for reads that the own replica or a leased copy could answer."""
     address = old_release.join("127.0.0.1:0", partitions=8).status()["address"]
@@ -47,7 +49,14 @@ def test_the_sloppy_levels_name_the_upgrade(old_release):
             assert (status["ready"], "upgrade" in status["not_ready_because"]) == (False, True)
 
 
-@pytest.mark.program
+@pytest.mark.parametrize(
+    "old_source",
+    [
+        pytest.param(RELEASE_0_5, marks=pytest.mark.program),
+        pytest.param(RELEASE_0_4, marks=pytest.mark.chaos),
+    ],
+    indirect=True,
+)
 def test_a_ring_with_regions_is_upgraded_under_load(old_release, tmp_path):
     """Both regions are mixed at first, and later an upgraded region meets an old member."""
     with Ring(old_release, tmp_path, 6, regions=["eu"] * 3 + ["us"] * 3, **SMALL) as ring:
