@@ -28,6 +28,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.blocks import SourceCopied
+from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 
 TASK: Final = "handoff"
@@ -98,8 +99,7 @@ class OwnershipHandoff(Mechanism):
         if not due or state.health.refusal:
             self.due = now + RETRY_SECONDS
             return []
-        # The writes of an earlier topology are in the store once the present one is.
-        if state.ring.stored_epoch < state.ring.epoch or not rate.turn(now, TASK):
+        if not all(map(self._has_all_rows, due)) or not rate.turn(now, TASK):
             self.due = now + (rate.pause(now) if state.health.writable else RETRY_SECONDS)
             return []
         # An owner refuses a page as a whole. So a partition that has failed gets one of its own.
@@ -107,6 +107,14 @@ class OwnershipHandoff(Mechanism):
         effects = self._send(fresh or [min(due, key=lambda p: self._failed[p][1])], now)
         self.due = math.inf if self._calls.open else now + rate.pause(now)
         return effects
+
+    def _has_all_rows(self, partition: int) -> bool:
+        """Whether the writes of earlier topologies are in the store. They are once the present one
+        is. A full disk refuses it, so there it is enough that no write is under way."""
+        state, rows = self.state, row_keys.partition_range(partition)
+        is_stored = state.ring.stored_epoch >= state.ring.epoch
+        is_full = state.node_id in state.peers.full
+        return is_stored or (is_full and not state.reader.is_changing(*rows))
 
     def _send(self, partitions: list[int], now: float) -> list[Effect]:
         """Read a page from the first of these partitions, and send each owner its part."""

@@ -15,7 +15,7 @@ from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.rounds import Agreed, Round, RoundStep
 from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.fakes import Store
-from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order
+from tests.protocol.membership.changing_ring import ChangingRing, core_of, fill, in_order
 from tests.protocol.repair.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
 from tests.protocol.single_node import ELSE, NOW, of, only, record
 from tests.testing.simulation.clusters import held, put, values
@@ -231,8 +231,8 @@ def test_moves_of_a_healthy_ring_send_nothing_twice():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("restarts", [False, True])
-def test_writes_without_hints_survive_joins_during_a_cut(restarts):
+@pytest.mark.parametrize("fault", ["none", "restart", "full disk"])
+def test_writes_without_hints_survive_joins_during_a_cut(fault):
     """They were acknowledged before the cut was noticed, and the moves went on without them."""
     ring = ChangingRing(5, partitions=8)
     ring.cluster.run(3.0)
@@ -245,13 +245,15 @@ def test_writes_without_hints_survive_joins_during_a_cut(restarts):
     newcomers = [ring.start(name) for name in ("n6", "n7", "n8")]
     ring.cluster.network.partition([alone.address], [it.address for it in newcomers])
     ring.cluster.run_until(lambda: all(it.ready for it in newcomers), 90, every=0.1)
-    if restarts:
+    if fault == "full disk":
+        fill(ring, alone)  # It cannot store the new topology, for which the handoff waited.
+    elif fault == "restart":
         ring.kill(alone)
         alone = ring.back(alone)
     ring.cluster.network.heal()
     ring.cluster.run(8.0)
     assert alone.state.counters["rows_handed_off"]
-    assert not all(held(alone, key) for key in keys)
+    assert all(held(alone, key) for key in keys) == (fault == "full disk")
     assert [values(ring.cluster, ring.members[0], key) for key in keys] == [["kept"]] * len(keys)
 
 
