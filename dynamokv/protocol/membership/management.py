@@ -4,8 +4,8 @@ change would move.
 Rules:
     - A call for a departure ends when the topology does not name the member any more. Its
       partitions have other owners by then.
-    - The ring also ends the leave of a member that is cut off. If that member has writes left, its
-      own call fails, because success tells the caller to delete its directory.
+    - The ring also ends the leave of a member that is cut off, or has a full disk. If that member
+      has writes left, its own call fails, because success tells the caller to delete its directory.
     - The request is repeated to whichever member decides, until the topology shows it. So it
       survives the loss of that member.
     - It is also repeated if the caller stops waiting, or is sent to another member because this one
@@ -47,8 +47,9 @@ LEARN_SECONDS: Final = 3.0
 _NOT_HERE: Final = "this member has left the ring, or is cut off from it: call another member"
 
 _LEFT_WHILE_AWAY: Final = (
-    "the ring has ended the leave while this member was cut off, so it may have the only copies of "
-    "some writes: keep its data directory, and run `python -m dynamokv rescue` on it"
+    "the ring has ended the leave while this member was cut off or its disk was full, so it may "
+    "have the only copies of some writes: keep its data directory, and run "
+    "`python -m dynamokv rescue` on it"
 )
 
 _STOPS: Final = (m.Management.HAND_OVER, m.Management.HAND_OVER_ON_GUESS, m.Management.STEP_ASIDE)
@@ -205,11 +206,11 @@ class Manager:
         return [] if _is_granted(request, member) else self._ask_leader(request)
 
     def _has_left_writes_behind(self, request: m.ChangeRequest) -> bool:
-        """Whether this member has missed the end of its own leave, and the ring may lack writes."""
-        state = self.state
+        """Whether this member's own leave has ended early, and the ring may lack writes."""
+        state, reports = self.state, self._join_server.changes.hint_reports
         is_own = (request.node_id, request.state) == (state.node_id, MemberState.LEAVING)
-        has_missed_records = state.ring.epoch > self._last_epoch_as_member + 1
-        return is_own and has_missed_records and not state.custody.is_empty
+        is_early = reports.was_dropped_early(self._last_epoch_as_member)
+        return is_own and is_early and not state.custody.is_empty
 
     def _pursue_in_background(self, request: m.ChangeRequest) -> list[Effect]:
         state, member = self.state, self._member(request)

@@ -49,6 +49,7 @@ class HintReports(Mechanism):
         self.handlers = {HintsLeft: self._on_report}
         self._state, self._wake_leader = state, wake_leader
         self._reports: dict[bytes, HintsLeft] = {}
+        self._own_report: HintsLeft | None = None
 
     def hints_left(self, member: NodeId) -> int:
         """The number of hints that a departing member has last reported."""
@@ -68,6 +69,19 @@ class HintReports(Mechanism):
             return self._reports.get(member) != HintsLeft(state.ring.epoch, 0)
         return self.hints_left(member) > 0
 
+    def was_dropped_early(self, last_epoch: int) -> bool:
+        """Whether the ring has ended this member's leave before it had handed everything over.
+        The last topology that it knew with a place for it had this epoch."""
+        state = self._state
+        if state.ring.epoch > last_epoch + 1:
+            return True
+        # A release without the sloppy levels awaits no report.
+        if state.features.strict or self._own_report == HintsLeft(last_epoch, 0):
+            return False
+        # A full disk is never awaited. But it was reached, so the owners could fetch its rows.
+        is_full = state.node_id in state.peers.full or not state.health.writable
+        return not (is_full and state.hints.is_empty)
+
     def tick(self, now: float) -> list[Effect]:
         """Report at once when the last hint is gone."""
         state, me = self._state, self._state.node_id
@@ -81,7 +95,7 @@ class HintReports(Mechanism):
             return []
         if not state.hints.total and state.custody.owed():
             return []
-        report = HintsLeft(ring.epoch, state.hints.total)
+        self._own_report = report = HintsLeft(ring.epoch, state.hints.total)
         self._on_report(me, report)
         peers = sorted(state.member_ids_up() - {me})
         told = [peer for peer in peers if state.features.supports(peer, Feature.SLOPPY_LEVELS)]

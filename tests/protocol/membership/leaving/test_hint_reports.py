@@ -9,7 +9,7 @@ from dynamokv.protocol.membership.agreeing.progress import blocked_by
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Failed, Management
 from dynamokv.wire.stored.keys import name_of
-from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
+from tests.protocol.membership.changing_ring import ChangingRing, core_of, fill, in_order, record_of
 from tests.testing.simulation.clusters import held, put, put_of, values
 
 pytestmark = pytest.mark.slow
@@ -109,6 +109,7 @@ def test_a_store_with_hints_is_kept_if_the_leader_does_not_wait():
     ring, holder, ticket, _ = departing()
     warnings = warnings_of(ring)
     core_of(ring.leader()).life.changes.hint_reports.is_awaited = lambda _: False
+    holder.state.features.strict.add(ring.leader().state.node_id)
     assert ring.result(holder, ticket) == {}
     assert not core_of(holder).life.has_handed_over
     assert "rescue" in warnings[0]
@@ -126,6 +127,36 @@ def test_a_leave_that_the_ring_ends_during_a_cut_says_to_keep_the_directory():
     ring.cluster.run_until(lambda: ticket in holder.replies, 30, every=0.1)
     assert type(failed := holder.replies[ticket]) is Failed
     assert "keep its data directory" in str(failed)
+
+
+def test_a_leave_that_is_cut_off_in_its_last_epoch_says_so_too():
+    """The member had missed no record but the last, so the call succeeded."""
+    ring = ChangingRing(4, partitions=8)
+    *ring.members, leaving = in_order(ring)
+    core_of(leaving).handoff._send = lambda *_: []
+    leaving.state.custody.on_copied = lambda *_: None
+    ticket = ring.call(leaving, Management.LEAVE, leaving.address)
+    ring.cluster.run_until(lambda: not leaving.state.ring.owns_data, 30, every=0.1)
+    ring.cluster.run(1.0)
+    leader, epoch = ring.leader(), leaving.state.ring.epoch
+    ring.cluster.network.partition([leaving.address], [it.address for it in ring.members])
+    ring.cluster.run_until(lambda: not record_of(leader).member(leaving.state.node_id), 30)
+    ring.cluster.network.heal()
+    ring.cluster.run_until(lambda: ticket in leaving.replies, 30, every=0.1)
+    assert (leaving.state.ring.epoch, core_of(leaving).life.has_handed_over) == (epoch + 1, False)
+    assert "keep its data directory" in str(leaving.replies[ticket])
+
+
+def test_a_leave_with_hints_on_a_full_disk_says_so_too():
+    """The ring awaits no full disk, so the call succeeded with the only copies left behind."""
+    ring, holder = written_alone()
+    stall_delivery(holder)
+    fill(ring, holder)
+    ring.cluster.network.heal()
+    ring.cluster.run(3.0)
+    ticket = ring.call(holder, Management.LEAVE, holder.address)
+    ring.cluster.run_until(lambda: ticket in holder.replies, 30, every=0.1)
+    assert "keep its data directory" in str(holder.replies[ticket])
 
 
 def test_a_departing_member_acknowledges_no_sloppy_write():
