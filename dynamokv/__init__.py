@@ -96,6 +96,8 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.atomic.calls import AtomicEntry
     from dynamokv.api.blocking import BlockingStore, Bucket, Store
     from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
+    from dynamokv.api.counters.asynchronous import AsyncCounterBucket
+    from dynamokv.api.counters.blocking import CounterBucket
     from dynamokv.api.feeds.messages import AsyncSubscription, Message, Subscription
     from dynamokv.api.feeds.watch import AsyncWatch, Watch
     from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
@@ -225,6 +227,8 @@ __all__ = [  # noqa: RUF022  # In the order of ``sorted``, also the constant.
     "Row",
     "SerializationError",
     "SetBucket",
+    "CounterBucket",
+    "AsyncCounterBucket",
     "SiblingsError",
     "StorageEngine",
     "StorageError",

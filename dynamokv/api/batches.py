@@ -46,6 +46,9 @@ T = TypeVar("T")
 Decode: TypeAlias = Callable[[Key, m.GetDone, int], Any]
 """Makes the result for a key from a reply, and the key's position in it."""
 
+ValueOf: TypeAlias = Callable[[Scope, bytes, Any, bytes, Key], Any]
+"""Makes the result for a key from its record, as ``calls.value_of`` does."""
+
 PAUSE_SECONDS: Final = limits.QUEUE_SECONDS
 """Before refused reads are repeated: time for the member's queue to drain."""
 
@@ -57,18 +60,19 @@ def batch_get(
     default: Any,
     consistency: Level | None,
     timeout: Duration | None,
+    value_of: ValueOf = calls.value_of,
 ) -> Call[BatchResult[Any]]:
     """Read the values of many keys: from the table of copies, and the others from the ring."""
 
     def value(key: Key, reply: m.GetDone, at: int) -> Any:
         seal = reply.seals[at] if reply.seals else calls.NO_SEAL
-        return calls.value_of(scope, reply.records[at], default, seal, key)
+        return value_of(scope, reply.records[at], default, seal, key)
 
     level = scope.level_of(consistency)
     scope.budget_of(timeout)
     result: BatchResult[Any] = BatchResult()
     names = names_of(scope, keys, result)
-    if missed := _collect_copies(session, scope, names, default, result, level):
+    if missed := _collect_copies(session, scope, names, default, result, level, value_of):
         sealed = scope.resolver is keep_all
         yield from _read(
             session, scope, names, missed, level, timeout, value, result, sealed=sealed
@@ -153,6 +157,7 @@ def _collect_copies(
     default: Any,
     result: BatchResult[Any],
     level: int,
+    value_of: ValueOf,
 ) -> list[Key]:
     """Put the keys that the table of copies has into the result. Returns the others."""
     if level not in calls.LEASED_LEVELS and not (
@@ -165,7 +170,7 @@ def _collect_copies(
             missed.append(key)
             continue
         try:
-            result[key] = calls.value_of(scope, copy[SEAL_BYTES:], default, copy[:SEAL_BYTES], key)
+            result[key] = value_of(scope, copy[SEAL_BYTES:], default, copy[:SEAL_BYTES], key)
         except Exception as error:  # a resolver of the application may raise anything
             raise_interrupt(error)
             result.errors[key] = error

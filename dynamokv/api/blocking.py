@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from dynamokv.api.asynchronous import AsyncBucket, AsyncStore
     from dynamokv.api.atomic.blocking import AtomicBucket
     from dynamokv.api.cached.decorator import CacheDecorator
+    from dynamokv.api.counters.blocking import CounterBucket
     from dynamokv.api.feeds.messages import Subscription
     from dynamokv.api.feeds.watch import Watch
     from dynamokv.api.locks.blocking import Election, Lock
@@ -280,7 +281,7 @@ class BlockingStore(BaseStore, PointsAtCalls, Generic[V]):
     ) -> Receipt:
         """Read ``key``, and store ``fn(value)`` in its place. This is not atomic: a concurrent
         write is kept as a second value (a sibling). So ``lambda n: n + 1`` loses increments with
-        every resolver: for counters, use ``atomic()``. If the bucket was given no resolver, the
+        every resolver: to count, use ``counters()``. If the bucket was given no resolver, the
         next update discards all but the newest sibling, and the logger ``dynamokv.resolvers``
         warns, once for each bucket.
 
@@ -609,6 +610,22 @@ class BlockingStore(BaseStore, PointsAtCalls, Generic[V]):
         # With this resolver, a listing shows each key that has any live sibling.
         scope = self._scope.within(name, "keep_all", ttl, consistency, timeout)
         return SetBucket(self._run, scope, self._session)
+
+    def counters(
+        self,
+        name: Key,
+        *,
+        ttl: Duration | None = None,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> CounterBucket:
+        """Return the counters of the bucket ``name``, with ``incr``, ``decr`` and ``get``.
+        Concurrent increments add up, at every consistency level. The options are those of
+        ``bucket``, whose calls neither see nor change counters."""
+        from dynamokv.api.counters.blocking import CounterBucket
+
+        scope = self._scope.within(name, "latest", ttl, consistency, timeout).counters()
+        return CounterBucket(self._run, scope, self._session)
 
     def lock(
         self, name: Key, *, ttl: Duration = 30.0, on_lost: Callable[[], object] | None = None

@@ -12,7 +12,8 @@ from typing import Any, Protocol, TypeVar, cast
 
 from dynamokv.api import listing, record_reads, ring_level, waiting
 from dynamokv.api.atomic.blocking import AtomicBucket
-from dynamokv.api.calls import Call, Key, Scope
+from dynamokv.api.calls import Call, Key, Scope, Writing
+from dynamokv.api.counters.calls import assign
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.hints import hint_holders
 from dynamokv.api.large.calls import LargeEntries
@@ -24,6 +25,7 @@ from dynamokv.errors import DynamoKVError
 from dynamokv.ring.record import RingRecord
 from dynamokv.util.interrupts import ignoring
 from dynamokv.wire.messages import Management
+from dynamokv.wire.stored.counters import Count
 
 T = TypeVar("T")
 
@@ -111,6 +113,12 @@ class Internals:
     def write_batches(self, names: list[bytes], sizes: list[int]) -> list[list[bytes]]:
         """Split names, whose values have these sizes, into batches for one write request each."""
         return [[names[at] for at in it] for it in self._session.group(names, sizes, writes=True)]
+
+    def set_counter(self, name: bytes, count: Count | None, level: int) -> Call[None]:
+        """Give a counter this count and expiry, or delete it, after ``require_key_kinds``. The call
+        may be repeated after any error, and several may run in ``batches.together``."""
+        options = Writing(self.scope, 0, level, False, self.scope.budget_ms)
+        return assign(options, name, count)
 
     def large_entries(self) -> LargeEntries:
         """The calls for values that are stored in several parts."""

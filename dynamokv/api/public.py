@@ -8,6 +8,8 @@ from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.atomic.calls import AtomicEntry
 from dynamokv.api.blocking import BlockingStore, Bucket, Store
 from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
+from dynamokv.api.counters.asynchronous import AsyncCounterBucket
+from dynamokv.api.counters.blocking import CounterBucket
 from dynamokv.api.feeds.messages import AsyncSubscription, Message, Subscription
 from dynamokv.api.feeds.watch import AsyncWatch, Watch
 from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock

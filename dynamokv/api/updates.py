@@ -158,7 +158,7 @@ def _warn_of_discard(scope: Scope, key: Key) -> None:
         log.warning(
             "update() discards a concurrent value (a sibling) %s, because the default resolver "
             "takes only the newest. To keep such values, pass the same resolver in every process, "
-            'as in kv.bucket(name, resolver="union"); to count, use kv.atomic(name).incr(key). If '
+            'as in kv.bucket(name, resolver="union"); to count, use kv.counters(name).incr(). If '
             'the newest is meant to win, pass resolver="latest". This is logged once for a bucket',
             f"in the bucket {bucket!r}" if bucket else "of a key without a bucket",
         )

@@ -90,6 +90,7 @@ _COMMON: Final = "put delete update touch batch_put batch_delete wait estimated_
 _ORDINARY: Final = f"{_COMMON} extend publish batch_read"
 _ATOMIC: Final = f"{_COMMON} add compare_and_set pop incr decr expire clear"
 _SETS: Final = "add discard delete clear"
+_COUNTERS: Final = "incr decr reset delete clear estimated_count"
 _LISTINGS: Final = "keys items"
 _OF_STORES: Final = f"{_LISTINGS} partition_keys"
 _OF_BUCKET: Final = attrgetter("_bucket")
@@ -130,6 +131,12 @@ TRACED: Final = (
     TracedClass("api.atomic.asynchronous.AsyncAtomicBucket", _READS, _ATOMIC, _LISTINGS),
     TracedClass("api.sets.blocking.SetBucket", "get read __contains__", _SETS, _LISTINGS),
     TracedClass("api.sets.asynchronous.AsyncSetBucket", "get read", _SETS, _LISTINGS),
+    TracedClass(
+        "api.counters.blocking.CounterBucket", "get batch_get __contains__", _COUNTERS, _LISTINGS
+    ),
+    TracedClass(
+        "api.counters.asynchronous.AsyncCounterBucket", "get batch_get", _COUNTERS, _LISTINGS
+    ),
     TracedClass("api.locks.blocking.Lock", "locked", "acquire release __exit__"),
     TracedClass("api.locks.asynchronous.AsyncLock", "locked", "acquire release __aexit__"),
     TracedClass("api.cached.lookup.Lookup", "call call_async"),

@@ -41,6 +41,7 @@ from dynamokv.wire.schema import (
     is_sloppy,
     is_write,
 )
+from dynamokv.wire.stored import counters
 
 MEMBER: Final = b"member"
 """The name of the link to the member."""
@@ -243,6 +244,9 @@ class WorkerNode:
             # Its idempotency token lets the owners recognise a write that they have applied.
             request = request._replace(again=request.again or is_write(request))
         elif call.lost and type(request) is m.PutRequest:
+            if counters.is_change(request):
+                # No record shows whether it holds an increment, and a repetition could count twice.
+                return self._reply(id, call, m.Failed.because(0, m.FailedCode.INDETERMINATE, _LOST))
             # A put has no such token. Look at its keys first, to see which of them it has written.
             call.lookup = call.lookup or self._look_up(call, request)
             request = call.lookup.question(left_ms)

@@ -17,6 +17,7 @@ TWINS = (
     ("ordered/asynchronous.py", "AsyncOrderedBucket", "ordered/blocking.py", "OrderedBucket"),
     ("atomic/asynchronous.py", "AsyncAtomicBucket", "atomic/blocking.py", "AtomicBucket"),
     ("sets/asynchronous.py", "AsyncSetBucket", "sets/blocking.py", "SetBucket"),
+    ("counters/asynchronous.py", "AsyncCounterBucket", "counters/blocking.py", "CounterBucket"),
     ("management.py", "AsyncManagement", "management.py", "BlockingManagement"),
     ("management.py", "AsyncMemberRole", "management.py", "BlockingMemberRole"),
     ("management.py", "AsyncClientRole", "management.py", "BlockingClientRole"),

@@ -34,7 +34,8 @@ from dynamokv.wire.stored.registers import Register
 from tests.cost.counting import Cost, cost_of
 from tests.cost.general_path import general_get, put_with_context
 from tests.cost.member import Loop, Member, Still, Writes
-from tests.cost.ring import Ring
+from tests.cost.ring import Ring, allow_counters
+from tests.support.handles import runtime_of
 
 HERE, FIRST, SECOND = samples.NODES
 CLIENT: Final = bytes(5)
@@ -188,6 +189,35 @@ def _in_member(*, puts: bool, at_once: bool, level: int = Consistency.QUORUM) ->
     return cost
 
 
+def _increments(*, at_once: bool) -> Cost:
+    """Of one counter, in a member."""
+    with closing(Loop()) as loop:
+        member = Member(loop, Consistency.QUORUM)
+        allow_counters(runtime_of(member))
+        views = member.counters("views")
+
+        async def work() -> None:
+            calls = [views.incr("home") for _ in range(OPERATIONS)]
+            await asyncio.gather(*calls) if at_once else [await call for call in calls]
+
+        cost = cost_of(lambda: loop.run_until_complete(work()), OPERATIONS)
+        assert loop.run_until_complete(views.get("home")) == 4 * OPERATIONS, "it was not done"
+    return cost
+
+
+def _by_all_owners(*, counts: bool) -> Cost:
+    """In all three members, which take turns to coordinate one key or counter."""
+    with tempfile.TemporaryDirectory() as folder, closing(Ring(folder, leases=False)) as ring:
+        store = ring.store()
+        write = store.counters("views").incr if counts else store.put
+
+        def work() -> None:
+            for ring.serving in range(3):
+                write("home", 1)
+
+        return cost_of(work, 3)
+
+
 def _in_store(*, at_once: bool) -> Cost:
     """Records on their way into a store of files, with the tree of their partition."""
     with tempfile.TemporaryDirectory() as folder:
@@ -242,6 +272,10 @@ REQUESTS: Final[dict[str, Callable[[], Cost]]] = {
     "member: put": partial(_in_member, puts=True, at_once=False),
     "member: get in company": partial(_in_member, puts=False, at_once=True),
     "member: put in company": partial(_in_member, puts=True, at_once=True),
+    "member: incr of a counter": partial(_increments, at_once=False),
+    "member: incr of a counter in company": partial(_increments, at_once=True),
+    "ring: put": partial(_by_all_owners, counts=False),
+    "ring: incr of a counter": partial(_by_all_owners, counts=True),
     **{
         f"member: {verb} at {level}": partial(
             _in_member, puts=verb == "put", at_once=False, level=Consistency.parse(level)

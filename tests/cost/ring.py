@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import socket
+from dataclasses import replace
 from functools import partial
 from itertools import product
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from benchmarks.micro import samples
 from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Scope
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.protocol.coordinator.batch import first_owner
@@ -27,6 +30,11 @@ from tests.cost.member import Loop, Peers, Still
 from tests.support.handles import scope_of
 
 TERM = 0.5
+
+
+def allow_counters(member):
+    ring = member.state.ring
+    ring.topology = replace(ring.topology, level=FEATURE_LEVEL)
 
 
 class Wires(Peers):
@@ -60,7 +68,7 @@ class Ring:
 
     def __init__(self, folder, *, leases):
         self.loop, self.clock = Loop(), Still()
-        self._steps = []
+        self._steps, self.serving = [], 0
         self.members = [self._member(number, leases) for number in range(3)]
         path, greeting = Path(folder, "socket"), m.Identified(0, samples.NODES[0], 1)
         self._server = DirectServer(self.loop, path, greeting, self._serve)
@@ -97,6 +105,20 @@ class Ring:
         self._settle()
         self.clock.seconds += 0.001
 
+    def store(self):
+        """The worker's ordinary keys and counters. The member ``serving`` gets their calls."""
+        allow_counters(self.members[0])
+        store = BlockingStore()
+        store._scope = Scope(clock=self.clock)
+        store._session = SimpleNamespace(running=lambda: self.members[0], call=self._call)
+        return store
+
+    def _call(self, request):
+        assert self._worker.send(request)
+        self._server._read(*self._server._streams)
+        self._settle()
+        return self._worker.receive()
+
     def key_of(self, number):
         """A key that this member coordinates."""
         owner = partial(first_owner, self.members[0].state)
@@ -113,16 +135,13 @@ class Ring:
             self._steps.pop(0)()
 
     def _serve(self, request: Any, send):
-        self.members[0].calls.submit(request, Answer(send, request.id), has_turn=True)
+        self.members[self.serving].calls.submit(request, Answer(send, request.id), has_turn=True)
 
     def _run(self, call):
         try:
             request = next(call)
             while True:
-                assert self._worker.send(request)
-                self._server._read(*self._server._streams)
-                self._settle()
-                request = call.send(self._worker.receive())
+                request = call.send(self._call(request))
         except StopIteration as done:
             return done.value
 

@@ -30,6 +30,10 @@ CALLS_MAX = {
     "member: put": 93,
     "member: get in company": 24,
     "member: put in company": 33,
+    "member: incr of a counter": 101,
+    "member: incr of a counter in company": 30,
+    "ring: put": 198,
+    "ring: incr of a counter": 198,
     "member: get at LOCAL_QUORUM": 61,
     "member: get at SLOPPY_QUORUM": 61,
     "member: get at ONE": 11,
@@ -56,3 +60,5 @@ def test_no_request_costs_more_than_it_did() -> None:
     found = json.loads(subprocess.run(run, check=True, capture_output=True, text=True).stdout)
     assert found.keys() == CALLS_MAX.keys() == REQUESTS.keys()
     assert {name: calls for name, (calls, _) in found.items() if calls > CALLS_MAX[name]} == {}
+    for place in "member", "ring":
+        assert found[f"{place}: incr of a counter"][0] <= 1.3 * found[f"{place}: put"][0]

@@ -34,14 +34,17 @@ from dynamokv.causality.vector_clock import (
     update,
 )
 from dynamokv.errors import StorageError
+from dynamokv.protocol.coordinator.counters import CounterWrite
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.identity import new_fallback_actor
 from dynamokv.types import Actor
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import PutError, PutRequest
 from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored import counters
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import (
+    NOTHING_SEEN,
     SEAL_BYTES,
     open_token,
     own_dot,
@@ -89,6 +92,8 @@ def make(
     if not token:
         return make_plain(state, request, [key], [value])[0]
     held = state.store.read_for_write(key)
+    if token[:1] in counters.CHANGES:
+        return _make_counter(state, request, key, value, token, held, None)
     if token == sealed_context(held or records.ABSENT, key, _context_key(state)):
         # The usual case: the writer has seen just what is here, so it replaces all of that.
         return make_plain(state, request, [key], [value])[0]
@@ -111,7 +116,53 @@ def make_as_fallback(
     held = state.hints.newest_record(key, state.ring.replicas(partition))
     actor = actors[partition] = actors.get(partition) or new_fallback_actor(state.rng)
     token = token or sealed_context(held, key, _context_key(state))
-    return _make_over(state, request, key, value, token, held, actor)
+    make_one = _make_counter if token[:1] in counters.CHANGES else _make_over
+    return make_one(state, request, key, value, token, held, actor)
+
+
+def _make_counter(
+    state: NodeState,
+    request: PutRequest,
+    key: bytes,
+    value: bytes,
+    token: bytes,
+    held: bytes | None,
+    fallback: Actor | None,
+) -> NewVersion | PutError:
+    """``_make_over`` for the change of a counter that ``token`` names. It returns no context."""
+    if not counters.is_counter_row(key):
+        return PutError.CONTEXT
+    wall_ms, actor = state.clock.wall_ms(), fallback or state.dots.actor
+    amount, read = value[: counters.AMOUNT_BYTES], value[counters.AMOUNT_BYTES :]
+    if held and token == counters.INCREMENT and not counters.is_long(held):
+        time = state.hybrid.tick(wall_ms, records.time_of(held, actor))
+        if record := counters.with_raised_share(held, actor, time, amount, wall_ms):
+            return _new(NewVersion, (record, b""))
+    versions, known = records.decode(held) if held else EMPTY
+    try:
+        seen = open_token(token[1:] or NOTHING_SEEN, key, _context_key(state))
+    except ValueError:
+        return PutError.CONTEXT
+    horizon = 0
+    if not fallback:
+        _check_amnesia(state, key, seen, known)
+        actor = state.dots.actor
+        # Until its peers have confirmed this disk, it may be an old copy with a deleted counter.
+        horizon = 0 if state.peers.unheard else state.horizons.collected.get(partition_of(key), 0)
+    before = KeyState(versions, join_contexts(known, seen))
+    write = CounterWrite(before, actor, partial(state.hybrid.tick, wall_ms), horizon)
+    number, expires_ms = counters.decode_amount(amount), _expires_ms(request, wall_ms)
+    if token == counters.INCREMENT:
+        write.increment(number, wall_ms, expires_ms)
+    else:
+        write.reset(read, number if token[:1] == counters.ASSIGN else None, expires_ms)
+    # ``sibling_cap`` does not apply, because nothing is folded while any member is down.
+    if len(write.state.versions) > max(CONTEXT_ENTRIES_MAX, len(versions)):
+        return PutError.SIBLINGS
+    record = records.encode(write.state)
+    if not fallback and counters.is_long(record):
+        record = with_floor(state, key, record)
+    return NewVersion(record, b"")
 
 
 def _make_over(

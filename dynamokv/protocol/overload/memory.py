@@ -25,6 +25,7 @@ from dynamokv.ports import Bound
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.wire.messages import PutRequest
 from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest, calls_of
+from dynamokv.wire.stored import counters
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import open_token, own_dot
 from dynamokv.wire.stored.keys import is_lock_row
@@ -53,6 +54,8 @@ def put_grows(
 def _value_grows(
     key: bytes, value: bytes, token: bytes, record: bytes | None, context_key: bytes
 ) -> bool:
+    if token[:1] in counters.CHANGES:
+        return not record and token[:1] != counters.DELETE
     replaced = records.decode(record).versions if record else ()
     if token:
         try:

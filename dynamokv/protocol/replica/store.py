@@ -24,6 +24,7 @@ from dynamokv.protocol.replica.health import ReplicaHealth
 from dynamokv.protocol.replica.horizons import HorizonTable, KeptOut, has_ended
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.counters import is_counter_row
 from dynamokv.wire.stored.keys import partition_of
 
 LAG_SAMPLES = 1024
@@ -139,7 +140,8 @@ class ReplicaStore:
             # The peer has a write of this member that this store lacks. Under the same actor id,
             # the next write's vector clock would cover that write, and erase it.
             self._dots.take_new_actor()
-        if len(theirs) > records.SHORT_ENTRIES:
+        has_many_shares = incoming[records.VERSION_COUNT] > records.SHORT and is_counter_row(key)
+        if len(theirs) > records.SHORT_ENTRIES or has_many_shares:
             # The vector clock is long. Ask for what the next write needs to prune it: a newer
             # horizon, and a ring whose members all read pruned clocks.
             horizons.want(partition_of(key), theirs)

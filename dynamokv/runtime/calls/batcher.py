@@ -9,6 +9,7 @@ Rules:
       for keys of the same owners. A write with a context travels alone.
     - Writes of one key keep their order, even if they cannot share a batch. Before the second write
       is added, all waiting calls are sent. Reads of one key share one result.
+    - Increments have batches of their own, in which those of one counter are added up.
     - An owner serves its own reads of atomic keys. Other requests for these go to the first owner.
       While that owner has a batch of this process, further calls collect in the next batch.
       Otherwise concurrent callers, whose next keys have different first owners, would fall apart
@@ -26,7 +27,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import chain, repeat
+from itertools import chain, count, repeat
 from typing import Any, Final
 
 from dynamokv import limits
@@ -35,6 +36,7 @@ from dynamokv.protocol.coordinator.batch import common_owners
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.stored import counters
 from dynamokv.wire.stored.keys import partition_of
 
 CALLS_MAX: Final = 32
@@ -60,6 +62,8 @@ SMOOTHING: Final = 8
 """The average size of a read is taken over about this many batches."""
 
 _new: Final = tuple.__new__
+
+_INCREMENT: Final = [counters.INCREMENT]
 
 _NOT_TOGETHER: Final = (m.FailedCode.REGROUP, m.FailedCode.RATE_LIMITED)
 """Nothing was done, and a single call may succeed."""
@@ -134,6 +138,8 @@ class Batcher:
             if request.action != Action.READ or not self._state.ring.owns(request.names[0]):
                 return self._add_atomic(ticket, request)
             options, size = (kind, request.budget_ms), self._read_bytes
+        elif kind is m.PutRequest and request.contexts == _INCREMENT and not request.expires_ms:
+            options, size = (counters.INCREMENT, request[2:7]), counters.AMOUNT_BYTES
         else:
             return self._add_alone(ticket, request)
         names, writes = request.names, kind is m.PutRequest
@@ -141,7 +147,7 @@ class Batcher:
             return self._add_alone(ticket, request)
         name = names[0]
         if writes:
-            if name in self._written:
+            if name in self._written and not request.contexts:
                 self.flush(every_put=True)
                 begun = True
             self._written.add(name)
@@ -285,6 +291,8 @@ class Batcher:
         if type(request) is m.AtomicRequest:
             packed = [atomic.encode_call(call) for _, call in calls]
             joined: Any = m.AtomicBatch(0, 0, request.budget_ms, names, packed, [])
+        elif type(request) is m.PutRequest and request.contexts:
+            joined = _added_up([call for _, call in calls])
         elif type(request) is m.PutRequest:
             joined = request._replace(names=names, values=[call.values[0] for _, call in calls])
         else:
@@ -336,7 +344,18 @@ class Batcher:
 
     def _writes(self, batch: _Batch, reply: m.PutDone) -> None:
         _, epoch, needed, replicas, sloppy, hinted, contexts, errors = reply
-        for at, (caller, _) in enumerate(batch.calls):
+        indexes = dict(zip(batch.names, count()))
+        for caller, request in batch.calls:
+            at = indexes[request.names[0]]
             context, error = contexts[at : at + 1], errors and errors[at : at + 1]
             done = (caller, epoch, needed, replicas, sloppy, hinted, context, error)
             self._answer(caller, _new(m.PutDone, done))
+
+
+def _added_up(increments: list[m.PutRequest]) -> m.PutRequest:
+    """One request with the sum of the increments of each counter."""
+    sums: dict[bytes, int] = {}
+    for it in increments:
+        sums[it.names[0]] = sums.get(it.names[0], 0) + counters.decode_amount(it.values[0])
+    values = [*map(counters.encode_amount, sums.values())]
+    return increments[0]._replace(names=[*sums], values=values, contexts=_INCREMENT * len(sums))

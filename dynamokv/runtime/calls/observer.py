@@ -17,6 +17,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import INCREMENT, TOUCH, WRITE
 from dynamokv.wire.messages.inspection import SlowCall
 from dynamokv.wire.schema import is_of_lease_holder, is_write
+from dynamokv.wire.stored import counters
 from dynamokv.wire.stored.keys import is_lease_name
 
 SLOW_SECONDS: Final = 0.05
@@ -124,6 +125,8 @@ def _action_of(request: Any) -> str:
         return "touch"
     if type(request) is m.ListRange:
         return "range"
+    if type(request) is m.PutRequest and counters.is_change(request):
+        return counters.CHANGES[request.contexts[0][:1]]
     if type(request) is m.PutRequest and request.delete:
         return "delete"
     return "put" if is_write(request) else "get"

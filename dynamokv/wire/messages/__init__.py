@@ -498,7 +498,8 @@ class PutRequest(NamedTuple):
 
     ``contexts`` are tokens, ``b""`` for none; the list is empty if there is none at all. The values
     expire ``ttl_ms`` after the put by the coordinator's wall clock, or at ``expires_ms``, which
-    keeps the expiry of an earlier write. 0 means no expiry.
+    keeps the expiry of an earlier write. 0 means no expiry. For a counter, the context names a
+    change instead (``stored/counters.py``).
     """
 
     id: int

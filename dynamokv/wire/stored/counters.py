@@ -24,11 +24,13 @@ from collections.abc import Iterable
 from struct import Struct
 from typing import Any, Final
 
-from dynamokv.causality.hlc import time_at
+from dynamokv.causality.hlc import COUNTER_BITS, time_at
 from dynamokv.causality.vector_clock import Version
 from dynamokv.types import Actor
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.key_kinds import COUNTERS
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, split_name
 
 SHARE, BASE, RESET = b"\xffS", b"\xffB", b"\xffR"
 """The tags of the parts. No CBOR item begins like them."""
@@ -48,7 +50,12 @@ DELETE, ASSIGN = b"-", b"="
 """Before the token of a read, as the context of a put: delete the counter, or give it a count. The
 value is that count, and then a reset with the offsets of what was read."""
 
-CHANGES: Final = frozenset({INCREMENT, DELETE, ASSIGN})
+CHANGES: Final = {INCREMENT: "incr", DELETE: "delete", ASSIGN: "reset"}
+
+
+def is_counter_row(key: bytes) -> bool:
+    """Whether this is the row key of a counter."""
+    return COUNTERS in key and split_name(key[ROW_PREFIX_BYTES:])[1].startswith(COUNTERS)
 
 
 def is_change(put: Any) -> bool:
@@ -195,3 +202,30 @@ def count_of(record: bytes, wall_ms: int) -> Count | None:
     if parts.foreign:
         raise ValueError("the record holds a value that is no part of a counter")
     return parts.count(wall_ms)
+
+
+def is_long(record: bytes) -> bool:
+    """Whether a counter has so many parts or actors that a later horizon is worth a round."""
+    return max(record[records.VERSION_COUNT], record[records.ENTRY_COUNT]) > records.SHORT
+
+
+def with_raised_share(held: bytes, actor: Actor, time: int, amount: bytes, wall_ms: int) -> bytes:
+    """The record after the usual increment, without decoding it: the actor's last write is an open
+    share, whose expiry all shares and bases have. Empty in any other case."""
+    at, heads = records.version_heads(held)
+    start, last, expiries = 0, 0, set()
+    for writer, written, _, expires_ms, length in heads:
+        tag = held[at : at + 2]
+        if tag != RESET:
+            expiries.add(expires_ms)
+        if writer == actor and tag == SHARE and length == _SHARE.size:
+            start, last = at, written
+        at += length
+    if not start or len(expiries) > 1 or 0 < expiries.pop() <= wall_ms:
+        return b""
+    _, _, rest_ms, total = _SHARE.unpack_from(held, start)
+    head, end = records.with_later_dot(held, actor, last, time), start + _SHARE.size
+    if not head or time >= last + (rest_ms << COUNTER_BITS):
+        return b""
+    total = encode_amount(int.from_bytes(total) + int.from_bytes(amount))
+    return head + held[len(head) : end - AMOUNT_BYTES] + total + held[end:]

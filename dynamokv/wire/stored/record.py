@@ -213,7 +213,7 @@ def check(record: bytes) -> Context:
 def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     """The time of a record that is one new value over ``held``, as ``encode_over`` makes it for
     another actor than ``own``; 0 for any other bytes, and for a long context. Such a record is
-    valid, and is its own merge with ``held``."""
+    valid, and is its own merge with ``held``. So is one from ``with_later_dot``."""
     try:
         layout = _ONE_VALUE[record[5]]
         start, context, dot, flags, length = layout.unpack_from(record)
@@ -222,12 +222,43 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     time: int
     actor, time = _ENTRY.unpack(dot)
     if start != _FEW_START or flags or layout.size + length != len(record) or actor == own:
-        return 0
+        return _time_beside(record, held, own) if held and len(held) == len(record) else 0
     if context == dot:
         # The dots of an actor sort by time, behind the actor's id.
         return time if not held or (held[4:6] == _ONE and actor < held[_CONTEXT] < dot) else 0
     known = context_bytes(held or ABSENT)
     return time if known != context == _covering(known, dot) else 0
+
+
+def _time_beside(record: bytes, held: bytes, own: Actor) -> int:
+    """``time_over`` for a record with a few siblings, of which one has a later dot."""
+    _, _, version_count, actor_count = _HEAD.unpack_from(held)
+    start = _HEAD.size + _ENTRY.size * actor_count
+    ours = dict(_ENTRY.iter_unpack(held[_HEAD.size : start]))
+    news = {*_ENTRY.iter_unpack(record[_HEAD.size : start])} - ours.items()
+    if len(news) != 1 or not 1 < version_count <= SHORT_ENTRIES:
+        return 0
+    time: int
+    [(actor, time)] = news
+    head = with_later_dot(held, actor, ours.get(actor, 0), time)
+    is_new = actor != own and time > known_until(ours, actor)
+    return time if is_new and head and record.startswith(head) else 0
+
+
+def with_later_dot(record: bytes, actor: Actor, time: int, later: int) -> bytes:
+    """The head of a record after an actor has replaced its version of this time with one of the
+    same length and expiry. Empty unless the record has that version as the actor's last write."""
+    head, dot = head_of(record), _ENTRY.pack(actor, time)
+    # The dot of a last write is also its actor's entry in the context.
+    return head.replace(dot, _ENTRY.pack(actor, later)) if head.count(dot) > 1 else b""
+
+
+def version_heads(record: bytes) -> tuple[int, Iterable[tuple[Actor, int, int, int, int]]]:
+    """Where the values begin, and the actor, time, flags, expiry and length of each version."""
+    _, _, version_count, actor_count = _HEAD.unpack_from(record)
+    start = _HEAD.size + _ENTRY.size * actor_count
+    end = start + _VERSION.size * version_count
+    return end, _VERSION.iter_unpack(record[start:end])
 
 
 def _covering(context: bytes, dot: bytes) -> bytes:

@@ -23,6 +23,7 @@ from dynamokv.wire.messages.atomic import (
     decode_call,
     encode_outcome,
 )
+from dynamokv.wire.stored.counters import DELETE, INCREMENT, encode_amount
 from dynamokv.wire.stored.keys import atomic_name, name_of
 from tests.protocol.extensions.paxos.requests import delete, increment, read
 from tests.protocol.single_node import SingleNode, get_request, put_request
@@ -529,3 +530,14 @@ def test_a_key_that_no_fallback_member_has_fails_only_its_own_read() -> None:
     calls.batcher.flush()
     calls.batcher.reply(calls.begun[0][0], m.Failed.because(0, m.FailedCode.NO_COPY, ""))
     assert ([ticket for ticket, _ in calls.begun[1:]], calls.answers) == ([1, 2], {})
+
+
+def test_increments_of_one_counter_are_added_up_and_a_reset_keeps_its_place() -> None:
+    calls = Calls()
+    for ticket, key in enumerate("aba", 1):
+        calls.put(ticket, key, encode_amount(-ticket), contexts=[INCREMENT])
+    calls.put(4, "a", contexts=[DELETE])
+    (ticket, joined), (last, _) = calls.begun
+    assert (joined.values, last) == ([encode_amount(-4), encode_amount(-2)], 4)
+    calls.batcher.reply(ticket, m.PutDone(0, 1, 2, [], False, [], [b"", b""], [0, 2]))
+    assert {at: it.errors for at, it in calls.answers.items()} == {1: [0], 2: [2], 3: [0]}

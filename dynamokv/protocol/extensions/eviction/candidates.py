@@ -3,7 +3,7 @@
 Rules:
     - An ordinary key is marked only if all of its siblings are, and expires with the last of them.
     - A lock is no candidate: it ends by its owners' timers, not by a wall clock.
-    - Nor is a set: the removals in an expired sibling still count.
+    - Nor is a set or a counter: the removals in an expired sibling still count.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.stored import evictable
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.counters import is_counter_row
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_row, is_lock_row
 from dynamokv.wire.stored.registers import latest
 from dynamokv.wire.stored.set_values import SET_HEADER
@@ -54,7 +55,7 @@ class Candidate(NamedTuple):
 
 def candidate_of(key: bytes, record: bytes) -> Candidate | None:
     """What can be removed from a row, if anything."""
-    if is_lock_row(key):
+    if is_lock_row(key) or is_counter_row(key):
         return None
     found = _atomic(key, record) if is_atomic_row(key) else _ordinary(key, record)
     if found is None or found.is_marked:

@@ -1,0 +1,1 @@
+"""Counters that merge, as returned by ``kv.counters(name)``."""

@@ -1,0 +1,191 @@
+"""The calls of counters that merge. ``wire/stored/counters.py`` explains their records.
+
+An increment is one put, which is never repeated. A reset or a delete reads first, so that it also
+removes the increments that its coordinator has missed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from dynamokv import errors
+from dynamokv.api import batches, calls, listing
+from dynamokv.api.calls import Call, Key, Level, Scope, Writing
+from dynamokv.api.receipts import BatchResult
+from dynamokv.api.replies import error_of, put_error
+from dynamokv.api.resolvers import keep_all
+from dynamokv.api.ring_level import has_key_kinds, require_key_kinds
+from dynamokv.api.sessions.access import Access
+from dynamokv.util.durations import Duration
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import INTEGER_MAX
+from dynamokv.wire.stored import counters
+from dynamokv.wire.stored.context import token_of
+from dynamokv.wire.stored.counters import Count, CounterParts
+from dynamokv.wire.stored.keys import partition_of, partition_range
+
+DELETES_AT_ONCE: Final = 64
+"""Counters that ``clear`` deletes concurrently. Each needs a request of its own."""
+
+NO_OWNER: Final = (
+    "no owner of the counter can be reached, so its count is unknown, and nothing was changed: "
+    "wait for an owner"
+)
+
+
+def get(
+    session: Access, scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
+) -> Call[int | None]:
+    """The count; ``None`` for a missing counter."""
+    request = calls.get_request(scope, key, consistency, timeout)
+    if not has_key_kinds(session):
+        yield from require_key_kinds(session, scope._replace(budget_ms=request.budget_ms))
+    record = calls.read_here(session, scope, key, consistency, timeout)
+    if record is None:
+        reply = yield request
+        if type(reply) is not m.GetDone:
+            raise error_of(reply)
+        record = reply.records[0]
+    return _count_in(scope, record, None, b"", key)
+
+
+def batch_get(
+    session: Access,
+    scope: Scope,
+    keys: Iterable[Key],
+    default: int | None,
+    consistency: Level | None,
+    timeout: Duration | None,
+) -> Call[BatchResult[Any]]:
+    """The counts of many keys, with ``default`` for a missing counter."""
+    yield from require_key_kinds(session, scope._replace(budget_ms=scope.budget_of(timeout)))
+    call = batches.batch_get(session, scope, keys, default, consistency, timeout, _count_in)
+    return (yield from call)
+
+
+def _count_in(scope: Scope, record: bytes, default: int | None, _: bytes, key: Key) -> int | None:
+    try:
+        count = counters.count_of(record, scope.clock.wall_ms())
+    except ValueError:
+        raise errors.SerializationError(
+            f"the counter {key!r} holds another value, which a client of an earlier release has "
+            "written: delete() the counter"
+        ) from None
+    return count.value if count else default
+
+
+def add(session: Access, options: Writing, key: Key, delta: int, sign: int) -> Call[None]:
+    """Add ``sign * delta``."""
+    if type(delta) is not int or abs(delta) > INTEGER_MAX:
+        given = "a larger one" if type(delta) is int else type(delta).__name__
+        raise errors.UsageError(
+            f"delta must be an int of 64 bits, not {given}: count in whole units, such as cents"
+        )
+    name, amount = options.scope.name(key), counters.encode_amount(sign * delta)
+    if not has_key_kinds(session):
+        yield from require_key_kinds(session, options.scope._replace(budget_ms=options.budget_ms))
+    _check((yield options.request([name], [amount], [counters.INCREMENT])))
+
+
+def reset(session: Access, options: Writing, key: Key, *, delete: bool) -> Call[None]:
+    """Delete a counter, or set it to 0 with its present expiry."""
+    scope, name = options.scope, options.scope.name(key)
+    yield from require_key_kinds(session, scope._replace(budget_ms=options.budget_ms))
+    options, parts, token = yield from _read(options, name)
+    count = None if delete else parts.count(scope.clock.wall_ms())
+    yield from _replace(options, name, parts, token, count._replace(value=0) if count else None)
+
+
+def assign(options: Writing, name: bytes, count: Count | None) -> Call[None]:
+    """Give a counter this count and expiry, or delete it. The caller has passed the gate of the
+    ring's level. A repetition does no harm."""
+    options, parts, token = yield from _read(options, name)
+    yield from _replace(options, name, parts, token, count)
+
+
+def _read(options: Writing, name: bytes) -> Call[tuple[Writing, CounterParts, bytes]]:
+    """The options with the time that is left, the parts of a counter, and their context."""
+    monotonic = options.scope.clock.monotonic
+    began = monotonic()
+    reply = yield m.GetRequest(0, 0, options.budget_ms, options.level, True, [name])
+    if type(reply) is not m.GetDone:
+        raise error_of(reply)
+    if not reply.has_owner:
+        raise errors.Unavailable(1, 0, (), NO_OWNER)
+    left_ms, record = options.budget_ms - round((monotonic() - began) * 1000), reply.records[0]
+    options = options._replace(budget_ms=max(1, left_ms))
+    return options, CounterParts.of(record), token_of(record, reply.seals[0])
+
+
+def _replace(
+    options: Writing, name: bytes, parts: CounterParts, token: bytes, count: Count | None
+) -> Call[None]:
+    amount, expires_ms = count or (0, 0)
+    value = counters.encode_amount(amount) + counters.encode_reset(0, parts.offsets_after_reset())
+    context = (counters.ASSIGN if count else counters.DELETE) + token
+    options = options._replace(ttl_ms=0, expires_ms=expires_ms)
+    _check((yield options.request([name], [value], [context])))
+
+
+def _check(reply: Any) -> None:
+    if type(reply) is not m.PutDone:
+        raise error_of(reply)
+    if m.PutError.SIBLINGS in reply.errors:
+        raise errors.TooManySiblings(
+            "the counter has too many shares, so nothing was counted. They are combined only while "
+            "all members are up: start or remove the members that are down"
+        )
+    if any(reply.errors):
+        raise put_error(reply.errors[0])
+
+
+# --- listings -------------------------------------------------------------------------------------
+
+
+def pages(
+    scope: Scope, prefix: Key, after: Key | None = None, *, with_hidden: bool = False
+) -> listing.Pages:
+    """The keys with any live sibling. Only their values tell which counters are deleted."""
+    return listing.Pages(scope._replace(resolver=keep_all), prefix, after, with_hidden=with_hidden)
+
+
+def page(session: Access, scope: Scope, listed: listing.Pages) -> Call[list[tuple[Key, int]]]:
+    """The next counters, with their counts."""
+    keys = yield from listed.keys(session)
+    if not keys:
+        return []
+    found = yield from batch_get(session, scope, keys, None, None, None)
+    found.raise_for_errors()
+    return [(key, count) for key, count in found.items() if count is not None]
+
+
+def estimated_count(session: Access, scope: Scope) -> Call[int]:
+    """The number of counters, estimated from those in the first partitions."""
+    listed, count = pages(scope, b""), 0
+    while not listed.over:
+        count += len((yield from page(session, scope, listed)))
+        whole = partition_of(listed.start)
+        if count >= listing.COUNTED and listed.start == partition_range(whole)[0]:
+            return round(count * listed.partitions / whole)
+    return count
+
+
+def clear(session: Access, scope: Scope, prefix: Key) -> Call[int]:
+    """Delete the counters whose keys begin with the prefix. Returns their number."""
+    listed, count = pages(scope, prefix, with_hidden=True), 0
+    options = calls.writing(scope, None, None, None, None)
+    while not listed.over:
+        names = [*map(scope.name, (yield from listed.keys(session)))]
+        for at in range(0, len(names), DELETES_AT_ONCE):
+            some = [_clear_one(options, name) for name in names[at : at + DELETES_AT_ONCE]]
+            count += sum((yield from batches.together(some)))
+    return count
+
+
+def _clear_one(options: Writing, name: bytes) -> Call[bool]:
+    options, parts, token = yield from _read(options, name)
+    # To delete a deleted counter again would put off its collection.
+    if parts.shares or parts.bases or parts.foreign:
+        yield from _replace(options, name, parts, token, None)
+    return parts.count(options.scope.clock.wall_ms()) is not None

@@ -1,0 +1,123 @@
+"""The writes of a counter that merges: increments, resets, and the folding of old shares.
+
+They are puts whose context names the change, so they take every path of a put. Only their records
+are made here. ``wire/stored/counters.py`` explains shares, bases and resets. A partition's
+*horizon* is a time below which this owner holds every write, and no more are made.
+
+Rules:
+    - An increment replaces only the latest share of its own actor. A member that may have lost a
+      write takes a new actor id, so a forgotten total never replaces a larger one.
+    - Only shares that closed before the horizon are folded. An open one could be replaced
+      meanwhile, and would count twice. Both times are hybrid, so clock skew cannot break this.
+    - Nothing is folded until the horizon has passed every cut, or the new base would not count.
+    - An offset stays until its share has closed before the horizon. A reset expires no earlier, so
+      that it is not collected while the old total can still return.
+    - An increment joins the counter's present expiry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from typing import Final
+
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.causality.vector_clock import Dot, KeyState, Version, known_until, pruned
+from dynamokv.types import Actor
+from dynamokv.wire.stored.counters import (
+    CounterParts,
+    FoldedShares,
+    Share,
+    ShareOffset,
+    encode_reset,
+)
+from dynamokv.wire.stored.record import LONG_AGO_MS
+
+REST_MIN_MS: Final = 10_000
+"""How long an actor's first share may rest. It is short, so that a crash leaves little behind."""
+
+REST_MAX_MS: Final = 3_600_000
+"""Each further share may rest twice as long as the last one did, up to this. So rare increments add
+few shares while a member is down, when nothing is folded."""
+
+
+class CounterWrite:
+    """Changes the ``state`` of one counter.
+
+    Args:
+        tick: returns a new hybrid time above the given one.
+        horizon: 0 if there is none, as at a fallback replica.
+    """
+
+    def __init__(
+        self, state: KeyState, actor: Actor, tick: Callable[[int], int], horizon: int
+    ) -> None:
+        self.state, self._actor, self._tick, self._horizon = state, actor, tick, horizon
+
+    def increment(self, amount: int, wall_ms: int, expires_ms: int) -> None:
+        """Add an amount. ``expires_ms`` applies if that creates the counter."""
+        parts = CounterParts(self.state.versions)
+        count = parts.count(wall_ms)
+        expires_ms = count.expires_ms if count else expires_ms
+        own = [it for it in parts.shares if it.dot.actor == self._actor and it.alive(wall_ms)]
+        self._drop({it for it in self.state.versions if not it.alive(wall_ms)} - {*parts.resets})
+        self._fold()
+        time = self._next_time()
+        share = Share(time, REST_MIN_MS, 0)
+        for last in own[-1:]:
+            if time < parts.closes(last) and last.expires_ms == expires_ms:
+                share = parts.shares[last]
+                self._drop([last])
+            else:
+                # No shorter than before, so that an actor's shares close, and fold, in order.
+                rest_ms = max(2 * wall_ms_of(time - last.dot.time), parts.shares[last].rest_ms)
+                share = Share(time, min(rest_ms, REST_MAX_MS), 0)
+        self._add(time, share._replace(total=share.total + amount).encode(), expires_ms)
+
+    def reset(self, read: bytes, count: int | None, expires_ms: int) -> None:
+        """Replace all parts with this count, or with none. ``read`` is a reset with the offsets of
+        the parts that the context covers, and this replica may lack."""
+        parts, time = CounterParts(self.state.versions), self._next_time()
+        parts.merge_reset(read)
+        offsets = {
+            actor: it
+            for actor, it in parts.offsets_after_reset().items()
+            if actor != self._actor and it.closes >= self._horizon
+        }
+        self._drop({*self.state.versions})
+        cut = time + 1  # An owner with such a horizon knows of this reset.
+        self._add_reset(time, cut, offsets)
+        if count is not None:
+            # As a base, the count does not add up with that of a repeated or concurrent call.
+            self._add(self._next_time(), FoldedShares(cut, count).encode(), expires_ms)
+
+    def _fold(self) -> None:
+        """Replace the closed shares with a base for each expiry, and drop needless offsets."""
+        parts, horizon = CounterParts(self.state.versions), self._horizon
+        if horizon <= max([parts.cut, *(it.cut for it in parts.bases.values())]):
+            return
+        closed = {it for it in parts.shares if parts.closes(it) < horizon}
+        if closed or len(parts.bases) > len(parts.sums(())):
+            self._drop({*closed, *parts.bases})
+            for expires_ms, total in sorted(parts.sums(closed).items()):
+                self._add(self._next_time(), FoldedShares(horizon, total).encode(), expires_ms)
+        used = {it.dot.actor for it in parts.shares if it not in closed and parts.offset_of(it)}
+        offsets = {a: it for a, it in parts.offsets.items() if a in used or it.closes >= horizon}
+        if offsets != parts.offsets or len(parts.resets) > 1:
+            self._drop(parts.resets)
+            self._add_reset(self._next_time(), parts.cut, offsets)
+
+    def _add_reset(self, time: int, cut: int, offsets: dict[Actor, ShareOffset]) -> None:
+        ends = [wall_ms_of(it.closes) + 1 for it in offsets.values()]
+        self._add(time, encode_reset(cut, offsets), max(ends, default=LONG_AGO_MS))
+
+    def _next_time(self) -> int:
+        return self._tick(max(known_until(self.state.context, self._actor), self._horizon))
+
+    def _drop(self, replaced: Collection[Version]) -> None:
+        kept = tuple([it for it in self.state.versions if it not in replaced])
+        self.state = KeyState(kept, self.state.context)
+
+    def _add(self, time: int, value: bytes, expires_ms: int) -> None:
+        versions, context = self.state
+        new = Version(Dot(self._actor, time), value, False, expires_ms)
+        self.state = pruned(tuple(sorted((*versions, new))), {**context, self._actor: time})
