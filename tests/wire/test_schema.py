@@ -474,7 +474,12 @@ def test_every_request_with_a_time_budget_is_answered_at_close():
         RelayAccept,
     }  # what they carry is answered, to another member
     assert having(Trait.ANSWERED_AT_CLOSE) >= with_budget - passed_on
-    assert having(Trait.TIMED) == with_budget - {m.StatusRequest, m.ManageRequest, m.Inspect}
+    assert having(Trait.TIMED) == with_budget - {
+        m.StatusRequest,
+        m.ManageRequest,
+        m.Inspect,
+        m.RaiseLevel,
+    }
 
 
 def test_the_calls_are_those_that_can_be_forwarded():

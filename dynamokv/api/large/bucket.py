@@ -214,8 +214,8 @@ class LargeBucket(AtomicBucket[Any]):
         self._sweep_seen(result)
         return result
 
-    def clear(self) -> int:
-        count = super().clear()
+    def clear(self, prefix: Key = "") -> int:
+        count = super().clear(prefix)
         self.sweep()
         return count
 

@@ -13,6 +13,7 @@ effects, which the runtime carries out. A *record* holds a key's versions and th
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum
 from itertools import repeat
 from typing import Final
@@ -70,6 +71,7 @@ class GetOp(QuorumOperation):
     waiting: list[NodeId]
     spare: list[NodeId]
     stage, version, backoff, hedges = COLLECT, 0, 0.0, 0
+    _new_reads: Callable[..., ReadSet] = ReadSet
 
     @classmethod
     def take_over(
@@ -110,7 +112,7 @@ class GetOp(QuorumOperation):
         keys, owners = state.ring.locate_all(self.request.names)
         owner_sets = state.ring.owner_sets(keys) if owners is None else (owners,)
         self.quorum = quorum = quorum_of(state, self.request.level, *owner_sets, is_read=True)
-        self.reads = self._new_reads(keys, is_split=owners is None)
+        self.reads = self._new_reads(keys, quorum, is_split=owners is None)
         self.stage, self.waiting, now = COLLECT, [], state.clock.monotonic()
         is_alone = quorum.needed == 1 and state.node_id in quorum.owners
         if is_alone and state.health.why_not(eligibility.READ_ALONE) is eligibility.JUST_STARTED:
@@ -130,9 +132,6 @@ class GetOp(QuorumOperation):
         if quorum.result is LOST:
             return self._lose(state, *quorum.why_not(state))
         return self._ask_first(state, peers, now) + self._advance(state)
-
-    def _new_reads(self, keys: list[bytes], *, is_split: bool) -> ReadSet:
-        return ReadSet(keys, self.quorum, is_split=is_split)
 
     def _ask_first(self, state: NodeState, peers: list[NodeId], now: float) -> list[Effect]:
         """Ask as many of these owners as R needs, and set the timer for a hedge."""

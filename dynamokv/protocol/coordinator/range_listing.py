@@ -72,8 +72,8 @@ class RangeOp(GetOp):
     request: ListRange  # type: ignore[assignment]
     reads: RangeAnswers
 
-    def _new_reads(self, keys: list[bytes], *, is_split: bool) -> ReadSet:
-        return RangeAnswers(keys, self.quorum, self.request)
+    def _new_reads(self, keys: list[bytes], quorum: Quorum, *, is_split: bool) -> ReadSet:
+        return RangeAnswers(keys, quorum, self.request)
 
     def _reply(self, state: NodeState) -> list[Effect]:
         self.stage, self.replied, self.done = REPAIR, True, True

@@ -29,6 +29,7 @@ from dynamokv.types import Consistency
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.messages.features import RaiseLevel
 from dynamokv.wire.stored.keys import partition_of
 
 PAUSE_SECONDS: Final = 0.05
@@ -103,6 +104,8 @@ def _needs_of(state: ProcessState, request: Any) -> list[Group]:
 def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:
     if type(request) in (m.Scan, m.ReadPage):
         return range(partition_of(request.start), min(request.until, len(state.ring.owners)))
+    if type(request) is RaiseLevel:
+        return request.partitions
     names = [request.name] if type(request) is m.Touch else getattr(request, "names", ())
     return [partition_of(state.ring.locate(name)[0]) for name in names]
 

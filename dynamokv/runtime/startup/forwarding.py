@@ -72,6 +72,6 @@ def _client_of(member: Runtime, config: NodeConfig) -> Runtime:
     client = ClientRuntime(member.loop, core, transport)
     client.on_ring_lost = member.on_ring_lost
     client.begin()
-    topology = member.member.life.gossip.topology_for(b"", FEATURE_LEVEL)
-    client.executor.step(e.Received(b"", m.Announce(topology)))
+    encoded = member.member.life.gossip.topology_for(b"", FEATURE_LEVEL)
+    client.executor.step(e.Received(b"", m.Announce(encoded)))
     return client

@@ -16,6 +16,8 @@ from dynamokv.wire.messages.features import (
     NAMES_LEVEL,
     RELEASES,
     Feature,
+    LevelWanted,
+    RaiseLevel,
     WantLevel,
 )
 from tests.protocol.membership.changing_ring import ChangingRing, in_order, record_of
@@ -209,3 +211,62 @@ def test_a_client_passes_over_a_member_for_as_long_as_the_ring_refuses_it():
     assert sent(m.TopologyRequest, effects)[old].id == ASKS_FEATURES
     client.receive(old, m.Features(Feature.USE_TIMES))
     assert old in client.client.state.peers.up
+
+
+# --- at the request of an application
+
+RAISE = RaiseLevel(7, 1, 1000, int(Feature.KEY_KINDS))
+
+
+def beside(*levels):
+    """A member whose peers have named these levels."""
+    lone = SingleNode(number=2)
+    for peer, level in zip(lone.peers, levels, strict=False):
+        connect(lone, peer, level)
+    return lone
+
+
+def test_the_leader_is_asked_once_all_levels_are_known():
+    lone = beside(FEATURE_LEVEL)
+    effects = lone.step(e.Request(7, RAISE))
+    assert (reply(effects), sent(WantLevel, effects)) == (LevelWanted(7, lone.topology.epoch), {})
+    connect(lone, lone.peers[1], FEATURE_LEVEL)
+    lone.state.peers.slow.clear()  # so that another member leads
+    effects = lone.receive(CLIENT, RAISE._replace(version=lone.state.ring.version))
+    assert sent(WantLevel, effects) == {lone.state.leader(): WantLevel(RAISE.level)}
+
+
+@pytest.mark.parametrize(
+    ("levels", "down", "code"),
+    [
+        ((15, 14), [], m.FailedCode.UNSUPPORTED),
+        ((15, 14), [1], m.FailedCode.UNSUPPORTED),
+        ((15,), [1], m.FailedCode.UNAVAILABLE),
+        ((15, 15), [0, 1], m.FailedCode.UNAVAILABLE),
+        ((15, 15), [1], None),
+    ],
+)
+def test_a_member_that_is_down_counts_with_its_last_release(levels, down, code):
+    lone = beside(*levels)
+    for number in down:
+        lone.step(e.PeerDown(lone.peers[number]))
+    answer = reply(lone.step(e.Request(7, RAISE)))
+    assert getattr(answer, "code", None) == code
+    assert code is None or lone.state.ring.address_of(lone.peers[1]) in answer.detail
+
+
+def test_a_client_learns_of_the_level_in_a_format_that_it_reads():
+    lone = with_level(RAISE.level)
+    assert type(reply(lone.step(e.Request(7, RAISE)))) is LevelWanted
+    assert only(m.Refresh, lone.receive(CLIENT, RAISE)).epoch == lone.state.ring.epoch
+    formats = [lone.node.life.gossip.topology_for(CLIENT, level)[0] for level in (13, 14, 15)]
+    assert formats == [4, 4, 5]
+    assert "ordered buckets" in why_too_old(lone.state.ring.record, 14)
+
+
+def test_a_client_tells_old_members_from_absent_ones():
+    asking = Asking(level=14)
+    assert reply(asking.step(e.Request(7, RAISE))).code == m.FailedCode.UNSUPPORTED
+    for member in MEMBERS:
+        asking.step(e.PeerDown(member))
+    assert reply(asking.step(e.Request(8, RAISE))).code == m.FailedCode.UNAVAILABLE

@@ -27,7 +27,6 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Origin, Send
 from dynamokv.protocol.base.features import why_too_old
 from dynamokv.protocol.base.mechanism import Mechanism
-from dynamokv.protocol.coordinator.retries import is_recent
 from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
@@ -95,9 +94,10 @@ class RingLevel(Mechanism):
         for member in ring.member_ids:
             if named.get(member, level) < level:
                 return FailedCode.UNSUPPORTED, f"{ring.address_of(member)} {NO_KEY_KINDS}"
-        up = state.member_ids_up()
         # As for any call, a member that has only just come or gone is worth waiting for.
-        expected = up | {it for it, at in state.peers.changed_at.items() if is_recent(state, at)}
+        lately = state.clock.monotonic() - state.settings.restart_seconds
+        changed = [it for it, at in state.peers.changed_at.items() if at > lately]
+        expected = state.member_ids_up().union(changed)
         absent = [it for it in ring.member_ids if it not in expected]
         if GroupService(ring.record, expected).can_decide() and all(it in named for it in absent):
             return None

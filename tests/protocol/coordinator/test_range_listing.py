@@ -1,0 +1,148 @@
+"""The listing of a range: at its coordinator, at an owner, and under read leases."""
+
+from itertools import count
+
+import pytest
+
+from dynamokv import limits
+from dynamokv.causality.vector_clock import Dot, Version
+from dynamokv.errors import CorruptionError
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.replica import ranges
+from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.types import Consistency
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.ranges import FetchRange, ListRange, RangeFetched, RangeListed
+from dynamokv.wire.stored.key_kinds import item_key
+from dynamokv.wire.stored.keys import name_of
+from tests.protocol.extensions.leases.leasing import TERM, holding
+from tests.protocol.single_node import ELSE, SingleNode, no_reply, only, reply, sent
+from tests.support.records import record
+
+PREFIX = name_of(b"", item_key(b"p"))
+LISTING = ListRange(0, 0, 1000, 0, [PREFIX], b"", b"", False, 3, 100)
+VALUE = record(Version(Dot(ELSE, 1), b"value"))
+TOMBSTONE = record(Version(Dot(ELSE, 1), b"", True))
+EXPIRED = record(Version(Dot(ELSE, 1), b"value", False, 100))
+
+
+def keys(letters):
+    return [letter.encode() for letter in letters]
+
+
+def hold(lone, letters, held=VALUE):
+    rows = [(lone.state.ring.locate(PREFIX + key)[0], held) for key in keys(letters)]
+    lone.store.disk.apply(rows, sync=True)
+    return lone
+
+
+def ask(lone, **fields):
+    return lone.step(e.Request(1, LISTING._replace(**fields)))
+
+
+def fetch(lone, **fields):
+    ring = lone.state.ring
+    question = FetchRange(9, ring.version, 1000, [ring.locate(PREFIX)[0]], *LISTING[5:])
+    return lone.receive(lone.peers[0], question._replace(**fields))
+
+
+def damaged(*_, **__):
+    raise CorruptionError("block 7 is damaged")
+
+
+@pytest.mark.parametrize(
+    ("reverse", "own", "other", "cursor", "listed", "end"),
+    [
+        (False, "b", "a", b"", "ab", b""),
+        (False, "ac", "bd", b"", "abc", b"c"),
+        (False, "axy", "b", b"m", "ab", b"m"),
+        (True, "abx", "y", b"m", "yx", b"m"),
+        (True, "ac", "db", b"", "dcb", b"b"),
+    ],
+)
+def test_the_union_ends_where_the_shortest_answer_ends(reverse, own, other, cursor, listed, end):
+    lone = hold(SingleNode(), own)
+    effects = ask(lone, reverse=reverse)
+    assert no_reply(effects)
+    [(peer, question)] = sent(FetchRange, effects).items()
+    effects = lone.receive(peer, RangeFetched(question.id, keys(other), cursor))
+    assert reply(effects) == RangeListed(1, keys(listed), end)
+    assert not lone.node.pending.operations
+
+
+def test_another_owner_is_asked_after_a_wrong_answer():
+    lone = SingleNode()
+    [(peer, question)] = sent(FetchRange, ask(lone)).items()
+    assert {*sent(FetchRange, lone.receive(peer, m.DigestMatch(question.id)))} == {*lone.peers} - {
+        peer
+    }
+
+
+def test_a_copy_that_cannot_be_read_does_not_count():
+    lone = SingleNode()
+    lone.store.walk_visible = damaged
+    assert len(sent(FetchRange, ask(lone))) == 2
+    assert only(m.Refused, fetch(lone)).reason == m.RefusedReason.STORAGE
+
+
+def test_a_copy_in_doubt_does_not_count():
+    lone = SingleNode()
+    lone.node._on_loss(Cause.OLDER_COPY)
+    assert len(sent(FetchRange, ask(lone))) == 2
+    assert "doubt" in only(m.Refused, fetch(lone)).detail
+
+
+def test_a_member_with_a_stalled_disk_forwards():
+    lone = SingleNode()
+    lone.state.health.stalled = True
+    assert only(ListRange, ask(lone)).names == [PREFIX]
+
+
+@pytest.mark.parametrize("dead", [TOMBSTONE, EXPIRED, None])
+def test_dead_rows_end_an_answer_and_move_its_cursor(dead, monkeypatch):
+    monkeypatch.setattr(limits, "RANGE_ROWS_MAX", 4)
+    lone = SingleNode()
+    row = lone.state.ring.locate(PREFIX)[0]
+    lone.store.walk_visible = lambda *_, **__: ((row + b"%d" % n, dead) for n in range(1, 99))
+    assert only(RangeFetched, fetch(lone)) == RangeFetched(9, [], b"4")
+
+
+def test_the_callers_clock_decides_what_has_expired():
+    lone = hold(SingleNode(), "ab", EXPIRED)
+    assert only(RangeFetched, fetch(lone, wall_ms=99, stop=b"b")).sort_keys == [b"a"]
+
+
+def test_bytes_end_an_answer(monkeypatch):
+    monkeypatch.setattr(ranges, "STEP_BYTES", 2 * len(VALUE))
+    assert only(RangeFetched, fetch(hold(SingleNode(), "abc"))).cursor == b"b"
+
+
+def test_time_ends_an_answer():
+    lone = SingleNode()
+    row = lone.state.ring.locate(PREFIX)[0]
+
+    def slowly(*_, **__):
+        for number in count(1):
+            lone.wait(0.6 * ranges.STEP_SECONDS)
+            yield row + b"%d" % number, TOMBSTONE
+
+    lone.store.walk_visible = slowly
+    assert only(RangeFetched, fetch(lone)).cursor == b"3"
+
+
+@pytest.mark.parametrize("obstacle", ["missed write", "ended lease", "level", "damage", "distrust"])
+def test_a_lease_holder_lists_alone_only_while_its_copy_is_current(obstacle):
+    lone = holding()
+    lone.compare()
+    assert reply(ask(hold(lone, "a"))) == RangeListed(1, [b"a"], b"")
+    if obstacle == "missed write":
+        lone.state.leases.copies.drop_others([lone.state.ring.locate(PREFIX + b"b")[0]], [7])
+    elif obstacle == "ended lease":
+        lone.wait(2 * TERM)
+    elif obstacle == "damage":
+        lone.store.walk_visible = damaged
+    elif obstacle == "distrust":
+        lone.state.leases.copies.clear()
+    effects = ask(lone, level=Consistency.ALL if obstacle == "level" else Consistency.QUORUM)
+    assert no_reply(effects)
+    assert sent(FetchRange, effects)
