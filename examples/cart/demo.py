@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
 import random
-import subprocess
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -23,72 +21,13 @@ import dynamokv
 HERE = Path(__file__).parent
 sys.path.insert(0, str(HERE.parents[1]))
 
-from examples.helpers.balancer import Balancer, free_ports, serving  # noqa: E402
+from examples.helpers.balancer import Balancer, serving  # noqa: E402
+from examples.helpers.instances import PATIENCE_SECONDS, Instances  # noqa: E402
 from examples.helpers.network import Network  # noqa: E402
 
 SHOPPERS = 4
 CUSTOMERS = [f"customer-{number}" for number in range(30)]
 """Enough that some of their carts have all three owners on one side of the partition."""
-
-PATIENCE_SECONDS = 60
-
-
-class Shop:
-    """The instances of the service, by the ports of their pages.
-
-    Attributes:
-        ports: where their members listen.
-        members: the addresses at which these reach each other, through the ``network``.
-    """
-
-    def __init__(self, folder: str, network: Network) -> None:
-        self.folder = folder
-        self.network = network
-        self.seeds: list[str] = []
-        self.ports: dict[int, int] = {}
-        self.members: dict[int, str] = {}
-        self.running: dict[int, subprocess.Popen[bytes]] = {}
-
-    async def add(self, count: int) -> list[int]:
-        """Start more instances."""
-        ports = free_ports(3 * count)
-        pages = ports[::3]
-        for page, port, public in zip(pages, ports[1::3], ports[2::3], strict=True):
-            self.ports[page], self.members[page] = port, f"127.0.0.1:{public}"
-            await self.network.forward(public, port)
-        self.seeds = self.seeds or list(self.members.values())
-        for page in pages:
-            self.start(page)
-        return pages
-
-    def start(self, page: int) -> None:
-        """Start one, or start it again where it was."""
-        settings = {
-            "DYNAMOKV_ADDRESS": f"127.0.0.1:{self.ports[page]}",
-            "DYNAMOKV_ADVERTISE": self.members[page],
-            "DYNAMOKV_SEEDS": ",".join(self.seeds),
-            "DYNAMOKV_DATA_DIR": f"{self.folder}/{page}",
-        }
-        options = ["--log-level=critical", f"--port={page}", f"--app-dir={HERE}"]
-        command = [sys.executable, "-m", "uvicorn", "app:app", *options]
-        self.running[page] = subprocess.Popen(command, env=os.environ | settings)
-        self.network.pids[self.ports[page]] = self.running[page].pid
-
-    async def settle(self) -> None:
-        """Wait until every instance has its share of the carts."""
-        async with dynamokv.DistributedKVStore(nodes=self.seeds) as kv:
-            for _ in range(10 * PATIENCE_SECONDS):
-                status = await kv.status()
-                if len(status["members"]) == len(self.running) and not status["changes"]:
-                    return
-                await asyncio.sleep(0.1)
-        raise TimeoutError(f"the ring has not settled: {status['changes']}")
-
-    async def stop(self, page: int) -> None:
-        """Stop one."""
-        process = self.running.pop(page)
-        process.terminate()
-        await asyncio.to_thread(process.wait)
 
 
 def url_of(page: int, customer: str) -> str:
@@ -142,7 +81,7 @@ async def shopping(url: str, bought: list[str]) -> AsyncIterator[None]:
         closing.set()
 
 
-async def partition(http: httpx2.AsyncClient, instances: Shop) -> None:
+async def partition(http: httpx2.AsyncClient, instances: Instances) -> None:
     """Customers shop on both sides of a cut, from its first moment on. They ask the instances
     directly, so no balancer repeats a request, and one failure ends the demo."""
     pages = random.sample([*instances.running], 5)
@@ -172,7 +111,7 @@ async def partition(http: httpx2.AsyncClient, instances: Shop) -> None:
     print(f"the network is repaired, and all five show {', '.join(merged.values())} in every cart")
 
 
-async def one_day(http: httpx2.AsyncClient, instances: Shop) -> None:
+async def one_day(http: httpx2.AsyncClient, instances: Instances) -> None:
     """All that happens to the shop."""
     pages, bought = await instances.add(3), list[str]()
     await asyncio.gather(*(answer(http, page) for page in pages))
@@ -181,8 +120,7 @@ async def one_day(http: httpx2.AsyncClient, instances: Shop) -> None:
     balancer = Balancer(pages)
     async with serving(balancer) as url:
         async with shopping(url, bought):
-            instances.running[pages[1]].kill()
-            instances.running[pages[1]].wait()
+            instances.kill(pages[1])
             print("one is killed while people shop")
             await pause()
             instances.start(pages[1])
@@ -209,7 +147,7 @@ async def run(folder: str) -> None:
     # The server closes idle connections, which would fail a request that is just using one.
     limits = httpx2.Limits(max_keepalive_connections=0)
     async with Network() as network, httpx2.AsyncClient(timeout=30, limits=limits) as http:
-        instances = Shop(folder, network)
+        instances = Instances(HERE, folder, network)
         try:
             await one_day(http, instances)
         finally:

@@ -6,12 +6,13 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 
 import httpx2
 import uvicorn
 from starlette.requests import Request
 from starlette.responses import Response
+from starlette.types import ASGIApp
 
 PATIENCE_SECONDS = 2.0
 """An instance that takes longer counts as gone, and the next one is asked."""
@@ -53,8 +54,15 @@ class Balancer:
 @asynccontextmanager
 async def serving(balancer: Balancer) -> AsyncIterator[str]:
     """Its address, while it serves."""
+    async with aclosing(balancer.http), serving_app(balancer) as url:
+        yield url
+
+
+@asynccontextmanager
+async def serving_app(app: ASGIApp) -> AsyncIterator[str]:
+    """The address of any application, while it serves in this process."""
     port = free_ports(1)[0]
-    options = uvicorn.Config(balancer, port=port, log_level="critical", lifespan="off")
+    options = uvicorn.Config(app, port=port, log_level="critical", lifespan="off")
     server = uvicorn.Server(options)
     task = asyncio.create_task(server.serve())
     try:
@@ -62,7 +70,6 @@ async def serving(balancer: Balancer) -> AsyncIterator[str]:
     finally:
         server.should_exit = True
         await task
-        await balancer.http.aclose()
 
 
 def free_ports(count: int) -> list[int]:
