@@ -3,6 +3,9 @@
 Proportions and key distributions are YCSB's. A record is one value instead of ten fields, so an
 update writes all of it. Each value ends with a checksum of its key and its other bytes. So every
 read detects a missing, damaged or misplaced value, whoever wrote it, but not a stale one.
+
+Workload E models threaded conversations, and has records of its own. Each conversation is one
+partition key, so a scan ends with its conversation. Inserts land between the initial records.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ import itertools
 import random
 import zlib
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -24,13 +27,29 @@ WORKLOADS: Final = {
     "B": {"read": 95, "update": 5},
     "C": {"read": 100},
     "D": {"read": 95, "insert": 5},
+    "E": {"scan": 95, "insert": 5},
     "F": {"read": 50, "read-modify-write": 50},
 }
-"""The percentage of each operation. Workload E is missing, because it needs ordered scans."""
+"""The percentage of each operation."""
 
-P99_TARGETS_MS: Final = {"read": 10, "update": 50, "insert": 50, "read-modify-write": 50}
+P99_TARGETS_MS: Final = {
+    "read": 10,
+    "scan": 50,
+    "update": 50,
+    "insert": 50,
+    "read-modify-write": 50,
+}
 RECORD_BYTES: Final = 1000
 CHECKSUM_BYTES: Final = 4
+
+SCAN_RECORDS_MAX: Final = 100
+"""As in YCSB, the length of a scan is uniform from 1 to this."""
+
+CONVERSATION_RECORDS: Final = 1000
+"""Enough that only one scan in twenty is cut short by the end of its conversation."""
+
+INSERTED: Final = "+"
+"""Workload E inserts under the key of an initial record, followed by this mark and a number."""
 
 SKEW: Final = 0.99
 ZETA_OF_SKEW: Final = -99.423513
@@ -57,21 +76,40 @@ class Binding(Protocol):
     def modify(self, key: str, change: Callable[[Any], bytes], /) -> Awaitable[object]:
         """Read the value, and write ``change(value)``. As in YCSB, this need not be atomic."""
 
+    def post(self, conversation: str, records: Mapping[str, bytes], /) -> Awaitable[object]:
+        """Insert records that can be scanned. Their keys begin with ``conversation``."""
+
+    def scan(self, conversation: str, start: str, limit: int, /) -> Awaitable[list[Any]]:
+        """Return pairs of key and value in the order of their keys, from ``start`` on."""
+
 
 class RingBinding:
     """The binding of an asyncio store or bucket of dynamokv."""
 
     def __init__(self, store: Any) -> None:
         self.get, self.put, self._read = store.get, store.put, store.read
+        self._store = store
 
     async def modify(self, key: str, change: Callable[[Any], bytes]) -> None:
         """Read the value, and put the changed value with the context of that read."""
         entry = await self._read(key)
         await self.put(key, change(entry.value), context=entry.context)
 
+    async def post(self, conversation: str, records: Mapping[str, bytes]) -> None:
+        """Put the records into the conversation's ordered bucket."""
+        (await self._store.ordered(conversation).batch_put(records)).raise_for_errors()
+
+    async def scan(self, conversation: str, start: str, limit: int) -> list[Any]:
+        """Read one page of that bucket."""
+        page = self._store.ordered(conversation).items(start=start, limit=limit)
+        return [item async for item in page]
+
 
 class YcsbLoad(Load):
-    """One process's load of a workload, on a store that has ``initial_records(range(records))``."""
+    """One process's load of a workload.
+
+    The store must have ``initial_records(range(records))``, or for E, those of ``load_posts``.
+    """
 
     def __init__(
         self, store: Binding, workload: str, records: int, size: int = RECORD_BYTES
@@ -85,13 +123,17 @@ class YcsbLoad(Load):
         calls = {
             "read": self._read,
             "update": self._update,
-            "insert": self._insert,
+            "insert": self._post if workload == "E" else self._insert,
+            "scan": self._scan,
             "read-modify-write": self._modify,
         }
         super().__init__(calls, self._recent_key if workload == "D" else self._popular_key, mix)
 
     def _popular_key(self) -> str:
-        return _key(zlib.crc32(self._rank().to_bytes(8)) % self._records)
+        return _key(self._popular_number())
+
+    def _popular_number(self) -> int:
+        return zlib.crc32(self._rank().to_bytes(8)) % self._records
 
     def _recent_key(self) -> str:
         """YCSB's distribution "latest". A process knows only its own acknowledged inserts."""
@@ -110,6 +152,17 @@ class YcsbLoad(Load):
         self._inserted.append(key)
         self._rank = zipfian(self._records + len(self._inserted))
 
+    async def _post(self, _: str) -> None:
+        number = random.randrange(self._records)
+        key = f"{_post_key(number)}{INSERTED}{next(self._new_numbers)}"
+        await self._store.post(_conversation(number), {key: _new_value(key, self._size)})
+
+    async def _scan(self, _: str) -> None:
+        first, limit = self._popular_number(), random.randint(1, SCAN_RECORDS_MAX)
+        end = min(self._records, first - first % CONVERSATION_RECORDS + CONVERSATION_RECORDS)
+        found = await self._store.scan(_conversation(first), _post_key(first), limit)
+        _check_scan(range(first, end), limit, found)
+
     async def _modify(self, key: str) -> None:
         await self._store.modify(key, partial(self._changed, key))
 
@@ -123,6 +176,12 @@ def initial_records(
 ) -> Iterator[tuple[str, bytes]]:
     """The keys and values to store before a workload runs."""
     return ((key, _new_value(key, size)) for key in map(_key, numbers))
+
+
+async def load_posts(store: Binding, numbers: range, size: int = RECORD_BYTES) -> None:
+    """Store one batch of the initial records of workload E."""
+    for conversation, same in itertools.groupby(numbers, _conversation):
+        await store.post(conversation, {key: _new_value(key, size) for key in map(_post_key, same)})
 
 
 def zipfian(count: int) -> Callable[[], int]:
@@ -151,6 +210,14 @@ def _key(number: int) -> str:
     return f"user{number}"
 
 
+def _conversation(number: int) -> str:
+    return f"conversation{number // CONVERSATION_RECORDS}:"
+
+
+def _post_key(number: int) -> str:
+    return f"{_conversation(number)}{number:010}"
+
+
 def _new_value(key: str, size: int) -> bytes:
     body = random.randbytes(size - CHECKSUM_BYTES)
     return body + xxh32_digest(key.encode() + body)
@@ -161,3 +228,14 @@ def _check(key: str, value: object) -> None:
         xxh32_digest(key.encode() + value[:-CHECKSUM_BYTES]) != value[-CHECKSUM_BYTES:]
     ):
         raise WrongValue(f"a read of {key} returned {value!r:.60}, which was not written to it")
+
+
+def _check_scan(numbers: range, limit: int, found: list[tuple[str, object]]) -> None:
+    """A scan has the initial records ``numbers`` up to its limit, and any inserts among them."""
+    for key, value in found:
+        _check(key, value)
+    keys, initial = [key for key, _ in found], set(map(_post_key, numbers[:limit]))
+    expected = sorted(initial.union(key for key in keys if key.partition(INSERTED)[0] in initial))
+    for key, due in itertools.zip_longest(keys, expected[:limit]):
+        if key != due:
+            raise WrongValue(f"a scan of {limit} from {expected[0]} had {key} in place of {due}")

@@ -1,8 +1,9 @@
 """YCSB's workloads, on a dictionary: their operations, their keys, and the check of values."""
 
 import asyncio
+import bisect
 import random
-from collections import Counter
+from collections import Counter, defaultdict
 from unittest.mock import AsyncMock
 
 import pytest
@@ -90,6 +91,50 @@ def test_every_read_checks_its_value(spoil):
     store = Dictionary()
     store.values = {key: spoil(value) for key, value in store.values.items()}
     assert store.thousand_calls("F").errors == {"WrongValue": 1000}
+
+
+class Conversations:
+    """Two sorted lists, of which the second is short. ``page`` cuts a scan out of one."""
+
+    def __init__(self, page=lambda rows, at, limit: rows[at : at + limit]):
+        self.rows, self.limits, self.page = defaultdict(list), set(), page
+        asyncio.run(ycsb.load_posts(self, range(1200), 20))
+
+    async def post(self, conversation, records):
+        for record in records.items():
+            bisect.insort(self.rows[conversation], record)
+
+    async def scan(self, conversation, start, limit):
+        self.limits.add(limit)
+        rows = self.rows[conversation]
+        return self.page(rows, bisect.bisect(rows, (start,)), limit)
+
+    def calls(self, count):
+        return asyncio.run(ycsb.YcsbLoad(self, "E", 1200, 20).offer(64 * count, 1 / 64))
+
+
+def test_e_scans_up_to_a_hundred_records_among_its_inserts():
+    store = Conversations()
+    counts = {kind: it.total() for kind, it in store.calls(1000).histograms.items()}
+    assert counts == {"scan": 950, "insert": 50}
+    assert store.limits == set(range(1, 101))
+    assert (len(store.rows), sum(map(len, store.rows.values()))) == (2, 1250)
+
+
+WRONG_PAGES = {
+    "short": lambda rows, at, limit: rows[at:][: limit - 1],
+    "long": lambda rows, at, limit: rows[at:][: limit + 1],
+    "late": lambda rows, at, limit: rows[at + 1 :][:limit],
+    "gaps": lambda rows, at, limit: rows[at::2][:limit],
+    "repeats": lambda rows, at, limit: [rows[at], *rows[at:]][:limit],
+    "reversed": lambda rows, at, limit: rows[at:][:limit][::-1],
+    "damaged": lambda rows, at, limit: [(key, value[1:]) for key, value in rows[at:][:limit]],
+}
+
+
+@pytest.mark.parametrize("fault", WRONG_PAGES)
+def test_a_scan_checks_its_page(fault):
+    assert Conversations(WRONG_PAGES[fault]).calls(20).errors["WrongValue"] > 10
 
 
 def test_a_ring_modifies_with_the_context_of_its_read():

@@ -78,6 +78,7 @@ def test_a_missing_peer_is_named_with_its_install_command(monkeypatch):
         ("ycsb --parts network --stores redis", "network.F.redis"),
         ("ycsb --parts network --stores etcd", "network.F.etcd"),
         ("ycsb --parts network --stores mongodb", "network.F.mongodb"),
+        *((f"ycsb --parts peers --stores {it}", f"peers.E.{it}") for it in ycsb.PEERS),
         ("ycsb --parts rings", "rings.F.six"),
         ("ycsb --parts latency sustained", "sustained.A.redis"),
         ("ycsb --against=a8c0bafc", "peers.F.revision"),
@@ -89,7 +90,7 @@ def test_a_store_returns_what_was_written_and_is_compared(command, figure, tmp_p
         pytest.skip(how)
     if store == "revision" and not revisions.exists("a8c0bafc"):
         pytest.skip("release 0.4.0 is not in this checkout's history")
-    assert main([*command.split(), "--quick", "--cases=F", f"--output={output}"]) == 0
+    assert main([*command.split(), "--quick", "--cases", "E", "F", f"--output={output}"]) == 0
     found = {row["name"]: row["median"] for row in json.loads(output.read_bytes())["rows"]}
     assert found[f"ycsb.{figure}.ratio"] > 0
     assert found["ycsb.failed"] == 0

@@ -49,8 +49,8 @@ def test_without_a_ring_it_runs_every_workload_and_leaves_no_file(tmp_path):
     output, errors = process.communicate()
     assert (process.returncode, errors) == (0, "")
     runs = json.loads(output)["runs"]
-    assert "".join(run["workload"] for run in runs) == "AAAABBBBCCCCDDDDFFFF"
-    assert [run["offered"] is None for run in runs] == [True, False, False, False] * 5
+    assert "".join(run["workload"] for run in runs) == "AAAABBBBCCCCDDDDEEEEFFFF"
+    assert [run["offered"] is None for run in runs] == [True, False, False, False] * 6
     assert sum(run["calls"] for run in runs) > 20
     assert not list(tmp_path.iterdir())
 
@@ -66,12 +66,22 @@ def test_a_running_ring_gets_only_the_given_rates(kv, capsys):
 
 
 @pytest.mark.slow
-def test_a_wrong_value_fails_the_command(kv, capsys, monkeypatch):
+@pytest.mark.parametrize(("options", "expected"), [([], "ABCDF"), (["--workloads=E"], "E")])
+def test_a_running_ring_gets_ordered_keys_only_on_request(kv, capsys, options, expected):
+    assert main(["bench", kv.address, *SMALL, "--rate=400", "--json", *options]) == 0
+    output, errors = capsys.readouterr()
+    assert "".join(run["workload"] for run in json.loads(output)["runs"]) == expected
+    assert ("0.5.0" in errors) == (not options)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workload", "CE")
+def test_a_wrong_value_fails_the_command(workload, kv, capsys, monkeypatch):
     async def load_nothing(self):
         pass
 
     monkeypatch.setattr(bench.Benchmark, "_fill", load_nothing)
-    assert main(["bench", kv.address, *SMALL, "--workloads=C"]) == 1
+    assert main(["bench", kv.address, *SMALL, f"--workloads={workload}"]) == 1
     assert "WrongValue" in capsys.readouterr().out
 
 
@@ -99,7 +109,7 @@ def test_clearing_is_retried_and_then_left_to_the_user():
 @pytest.mark.parametrize(
     ("argument", "named"),
     [
-        ("--workloads=AE", "ordered scans"),
+        ("--workloads=AG", "ABCDEF"),
         ("--rate=0", "at least 1"),
         ("--consistency=most", "most"),
         ("--cluster=shop", "running ring"),

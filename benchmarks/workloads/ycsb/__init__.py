@@ -4,7 +4,7 @@ Three asyncio instances make the calls of `dynamokv bench`. Each is a member wit
 settings, or a client of another store. The stores take short turns, and each ratio compares two
 turns of one round. A store that is not installed is named and skipped.
 
-  peers      A, B, C, D and F on loopback, against Redis, etcd and MongoDB. A1 is A with one caller.
+  peers      A to F on loopback, against Redis, etcd and MongoDB. A1 is A with one caller.
   latency    the highest rate of A with a p99 of 10 ms for reads and 50 ms for writes, against
              Redis. With --mostly-reads, that of B.
   sustained  one long turn of A, over flushes and compactions, against Redis.
@@ -42,8 +42,9 @@ CASES: Final = {
     "C": "C, only reads",
     "D": "D, latest records",
     "F": "F, read-modify-write",
+    "E": "E, short scans",
 }
-"""Each name begins with the letter of its workload."""
+"""Each name begins with the letter of its workload. E is last, because it loads more records."""
 
 
 class Part(NamedTuple):
@@ -160,6 +161,12 @@ async def _throughput(part: str, stores: Stores, counts: Counts, results: Result
     order = list(stores)
     for case in (case for case in PARTS[part].cases if case in counts.cases):
         progress(GROUPS[group := f"ycsb.{part}.{case}"])
+        if case == "E":
+            if counts.revision and not await stores["revision"].has_ordered_buckets():
+                results.notes.append(f"skipped: E, as {counts.revision} has no ordered buckets")
+                continue
+            for store in stores.values():
+                await store.load(ordered=True)
         callers = 1 if case == "A1" else counts.callers
         for number in range(1 + counts.rounds):
             await results.turns.next()

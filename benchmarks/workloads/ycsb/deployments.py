@@ -16,7 +16,7 @@ from benchmarks.workloads.ycsb.peers import PEERS, PeerBinding
 from dynamokv import AsyncNode
 from dynamokv.bench.child import ROOT, Child, Processes
 from dynamokv.bench.load import Load, Outcomes, merged
-from dynamokv.bench.ycsb import Binding, RingBinding, YcsbLoad, initial_records
+from dynamokv.bench.ycsb import Binding, RingBinding, YcsbLoad, initial_records, load_posts
 
 INSTANCES: Final = 3
 BATCH_RECORDS: Final = 128
@@ -49,9 +49,14 @@ class Deployment:
     records: int
     failures: Outcomes
 
-    async def load(self) -> None:
-        """Write all records, a share from each instance."""
-        jobs = (it.run(_load, n, self.records) for n, it in enumerate(self.instances))
+    async def has_ordered_buckets(self) -> bool:
+        """Whether the release of this ring can run workload E."""
+        return await self.instances[0].run(MemberBinding.has_ordered_buckets)
+
+    async def load(self, *, ordered: bool = False) -> None:
+        """Write all records, or the ``ordered`` ones of workload E, a share from each instance."""
+        job = _load_ordered if ordered else _load
+        jobs = (it.run(job, n, self.records) for n, it in enumerate(self.instances))
         await asyncio.gather(*jobs)
         await background.wait_until_done(self.ring)
 
@@ -96,6 +101,9 @@ class MemberBinding(RingBinding):
         super().__init__(node)
         self.handle = node
 
+    def has_ordered_buckets(self) -> bool:
+        return hasattr(self.handle, "ordered")
+
     async def insert_all(self, records: Mapping[str, bytes]) -> None:
         (await self.handle.batch_put(records)).raise_for_errors()
 
@@ -113,6 +121,11 @@ async def _load(store: MemberBinding | PeerBinding, instance: int, records: int)
     share = initial_records(range(instance, records, INSTANCES))
     while batch := dict(itertools.islice(share, BATCH_RECORDS)):
         await store.insert_all(batch)
+
+
+async def _load_ordered(store: Binding, instance: int, records: int) -> None:
+    for first in range(0, records, BATCH_RECORDS)[instance::INSTANCES]:
+        await load_posts(store, range(records)[first : first + BATCH_RECORDS])
 
 
 async def _generate(

@@ -27,6 +27,9 @@ WAIT_MS: Final = 10_000
 CONNECTIONS_MAX: Final = 900
 """redis-py fails a call that finds its pool full. A process can usually open 1,024 files."""
 
+LAST: Final = "~"
+"""Appended to a conversation's name, it sorts after all of its keys."""
+
 Routes = Mapping[int, int]
 """The port of each server, and the port at which the other servers reach it."""
 
@@ -37,6 +40,8 @@ class PeerBinding(NamedTuple):
     get: Callable[[str], Awaitable[Any]]
     put: Callable[[str, bytes], Awaitable[object]]
     insert_all: Callable[[Mapping[str, bytes]], Awaitable[object]]
+    post: Callable[[str, Mapping[str, bytes]], Awaitable[object]]
+    scan: Callable[[str, str, int], Awaitable[list[Any]]]
 
     async def modify(self, key: str, change: Callable[[Any], bytes]) -> None:
         await self.put(key, change(await self.get(key)))
@@ -46,14 +51,23 @@ class PeerBinding(NamedTuple):
 async def _redis_client(port: int) -> AsyncIterator[PeerBinding]:
     import redis
 
-    async def write(records: Mapping[str, bytes]) -> None:
-        pipeline = client.pipeline(transaction=False).mset(records).wait(1, WAIT_MS)
-        _, replicas = await pipeline.execute()
+    async def write(records: Mapping[str, bytes], index: str = "") -> None:
+        pipeline = client.pipeline(transaction=False).mset(records)
+        if index:
+            pipeline.zadd(index, dict.fromkeys(records, 0))
+        *_, replicas = await pipeline.wait(1, WAIT_MS).execute()
         if not replicas:
             raise TimeoutError(f"no replica had the write after {WAIT_MS} ms")
 
+    async def post(conversation: str, records: Mapping[str, bytes]) -> None:
+        await write(records, index=conversation)
+
+    async def scan(conversation: str, start: str, limit: int) -> list[Any]:
+        keys = await client.zrangebylex(conversation, f"[{start}", "+", 0, limit)
+        return list(zip(map(bytes.decode, keys), await client.mget(keys), strict=True))
+
     async with redis.asyncio.Redis(host=HOST, port=port, max_connections=CONNECTIONS_MAX) as client:
-        yield PeerBinding(client.get, lambda key, value: write({key: value}), write)
+        yield PeerBinding(client.get, lambda key, value: write({key: value}), write, post, scan)
 
 
 @contextlib.contextmanager
@@ -101,8 +115,17 @@ async def _etcd_client(port: int) -> AsyncIterator[PeerBinding]:
         puts = [client.transactions.put(key.encode(), value) for key, value in records.items()]
         await client.transaction([], puts, [])
 
+    def put(key: str, value: bytes) -> Any:
+        return client.put(key.encode(), value)
+
+    async def scan(conversation: str, start: str, limit: int) -> list[Any]:
+        # The client's get_range takes no limit.
+        end = (conversation + LAST).encode()
+        request = aetcd.rpc.RangeRequest(key=start.encode(), range_end=end, limit=limit)
+        return [(it.key.decode(), it.value) for it in (await client.kvstub.Range(request)).kvs]
+
     async with aetcd.Client(HOST, port, options={"grpc.enable_http_proxy": 0}) as client:
-        yield PeerBinding(get, lambda key, value: client.put(key.encode(), value), insert_all)
+        yield PeerBinding(get, put, insert_all, lambda _, records: insert_all(records), scan)
 
 
 @contextlib.contextmanager
@@ -145,10 +168,14 @@ async def _mongodb_client(port: int) -> AsyncIterator[PeerBinding]:
     async def insert_all(records: Mapping[str, bytes]) -> None:
         await collection.insert_many({"_id": key, "value": value} for key, value in records.items())
 
+    async def scan(conversation: str, start: str, limit: int) -> list[Any]:
+        found = collection.find({"_id": {"$gte": start, "$lt": conversation + LAST}})
+        return [(it["_id"], it["value"]) for it in await found.sort("_id").limit(limit).to_list()]
+
     concerns = {"w": "majority", "journal": True, "readConcernLevel": "majority"}
     async with pymongo.AsyncMongoClient(HOST, port, directConnection=True, **concerns) as client:
         collection = client.ycsb.records
-        yield PeerBinding(get, put, insert_all)
+        yield PeerBinding(get, put, insert_all, lambda _, records: insert_all(records), scan)
 
 
 async def _start(opener: Callable[[Path, Routes], object], parent: Processes, net: Network) -> int:

@@ -1,7 +1,8 @@
 """``dynamokv bench``: YCSB's workloads, on a temporary ring or on a running one.
 
 A running ring is written only in a bucket with a random name. That bucket is cleared after the
-instances have exited, so that none of them can write to it again.
+instances have exited, so that none of them can write to it again. Workload E runs there only on
+request, because clearing does not undo a ring's first use of ordered keys.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ from dynamokv.cli.text import ProgressBar, show
 CLEAR_ATTEMPTS: Final = 3
 """Clearing goes on after an error or a Ctrl-C, but a user who insists can end it."""
 
+ONE_WAY: Final = "a ring that has used ordered keys cannot go back to dynamokv 0.5.0"
+
 _COUNTS: Final = (
     ("records", 1, 10_000, "records to load"),
     ("size", CHECKSUM_BYTES, RECORD_BYTES, "bytes of a record"),
@@ -40,10 +43,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--workloads",
         type=_workloads,
-        default="".join(WORKLOADS),
         metavar="LETTERS",
         help="A: half updates, B: 5%% updates, C: only reads, D: 5%% inserts and reads of the "
-        "latest, F: half read-modify-writes (default: all; E needs ordered scans)",
+        "latest, E: 5%% inserts and short scans, F: half read-modify-writes (default: all, but "
+        f"with RING not E, because {ONE_WAY})",
     )
     for name, least, default, text in _COUNTS:
         text += f" (default: {default})"
@@ -82,9 +85,13 @@ def run(arguments: argparse.Namespace) -> int:
         if arguments.ring is None:
             if arguments.config or arguments.cluster or arguments.region or arguments.secret_file:
                 raise UsageError("these options are for a running ring: pass its URL or '-' too")
+            arguments.workloads = arguments.workloads or list(WORKLOADS)
             return _measure(arguments, None, bucket)
         with connection.connected(arguments, [arguments.ring]) as store:
             print(f"Writing to the temporary bucket {bucket}.", file=sys.stderr)
+            if not arguments.workloads:
+                arguments.workloads = [it for it in WORKLOADS if it != "E"]
+                print(f"E runs only with --workloads E, because {ONE_WAY}.", file=sys.stderr)
             try:
                 return _measure(arguments, store.config, bucket)
             finally:
@@ -128,9 +135,7 @@ def _clear(store: connection.Store, bucket: str) -> None:
 def _workloads(word: str) -> list[str]:
     letters = list(dict.fromkeys(word.upper().replace(",", "")))
     if not letters or not WORKLOADS.keys() >= set(letters):
-        raise argparse.ArgumentTypeError(
-            f"choose among {''.join(WORKLOADS)}, not {word!r}. {report.WITHOUT_E}"
-        )
+        raise argparse.ArgumentTypeError(f"choose among {''.join(WORKLOADS)}, not {word!r}")
     return letters
 
 

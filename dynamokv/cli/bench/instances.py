@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 from dynamokv import AsyncClient, AsyncNode, ClientConfig, NodeConfig
 from dynamokv.bench.child import Child, Processes
 from dynamokv.bench.load import Load, Outcomes, merged
-from dynamokv.bench.ycsb import RingBinding, YcsbLoad, initial_records
+from dynamokv.bench.ycsb import RingBinding, YcsbLoad, initial_records, load_posts
 from dynamokv.cli.bench import report
 from dynamokv.cli.text import REDRAW_SECONDS, ProgressBar
 
@@ -46,6 +46,9 @@ class Instance:
 
     async def fill(self, numbers: range, size: int) -> None:
         (await self._bucket.batch_put(dict(initial_records(numbers, size)))).raise_for_errors()
+
+    async def fill_ordered(self, numbers: range, size: int) -> None:
+        await load_posts(RingBinding(self._bucket), numbers, size)
 
     def choose(self, workload: str, records: int, size: int) -> None:
         self._load = YcsbLoad(RingBinding(self._bucket), workload, records, size)
@@ -111,9 +114,12 @@ class Benchmark:
     async def _fill(self) -> None:
         records, size = self._options.records, self._options.size
         batch = max(1, min(BATCH_RECORDS, BATCH_BYTES // size))
+        workloads = self._options.workloads
+        jobs = {Instance.fill_ordered if it == "E" else Instance.fill for it in workloads}
         for first in range(0, records, batch):
             self._bar.show(first / records, f"loading {records:,} records")
-            await self._children[0].run(Instance.fill, range(records)[first : first + batch], size)
+            for job in jobs:
+                await self._children[0].run(job, range(records)[first : first + batch], size)
 
     async def _run_workload(self, workload: str) -> None:
         records, size, rates = self._options.records, self._options.size, self._options.rate

@@ -18,7 +18,6 @@ from dynamokv.bench.ycsb import P99_TARGETS_MS, WORKLOADS
 from dynamokv.cli.text import printable, table
 
 PERCENTILES: Final = {"p50": 0.5, "p99": 0.99, "p99.9": 0.999}
-WITHOUT_E: Final = "Workload E needs ordered scans, which dynamokv does not have."
 WITHOUT_PLOTS: Final = "The plots need Plotly: pip install plotly"
 COLOURS: Final = ("#2f6f9f", "#d9822b")
 """Of reads and of writes."""
@@ -73,7 +72,6 @@ def summary(result: dict[str, Any]) -> str:
         "consistency {consistency}\n".format_map(result),
         *table([head, *(row for run in shown for row in _rows(run, runs))]),
         "\nTimes are in ms. 'met at' is the highest measured rate with p99 within its target.",
-        WITHOUT_E,
         *result["errors"],
     ]
     return "\n".join(lines)
