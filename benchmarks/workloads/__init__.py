@@ -15,6 +15,7 @@ SUMMARIES: Final = {
     "ring.encrypted": "an encrypted ring against a plain ring",
     "ring.shared": "a process that shares a member against a client; failover time",
     "ring.inspecting": "how soon top names a hot key; the error of buckets; their cost",
+    "ring.ordered": "pages and puts of ordered buckets, and counters, against ordinary calls",
     "micro": "the parts of a request, each alone",
     "micro.startup": "time to import, connect and restart",
     "micro.stdlib": "our named tuples and event loop, against those of the standard library",

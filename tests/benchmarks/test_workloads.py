@@ -113,6 +113,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("encrypted", ()),
         ("shared", ()),
         ("watch", ()),
+        ("ordered", (".failed",)),
         ("idle", (".written", ".files", ".cpu")),
         ("limited", ()),
         ("switching", ()),
