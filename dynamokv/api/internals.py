@@ -73,6 +73,10 @@ class Internals:
         """Send the requests of a call, and return its result."""
         return cast("T", self._handle._run(call))
 
+    def has_key_kinds(self) -> bool:
+        """Whether this process knows that its ring may have items and counters."""
+        return ring_level.has_key_kinds(self._session)
+
     def require_key_kinds(self) -> None:
         """Let the ring take items and counters. Raises ``UpgradeRequired`` or ``Unavailable``."""
         self.run(ring_level.require_key_kinds(self._session, self.scope))

@@ -44,7 +44,7 @@ CURE: Final = "restore another backup, or move this file aside and make a new ba
 """A new backup copies again what was in a file that is gone."""
 
 _TIME: Final = "%Y%m%dT%H%M%SZ"
-_FIELDS: Final = [bytes, str, int, int, int, list, list, list]
+_FIELDS: Final = [bytes, str, int, int, int, list, list, list, bool]
 
 _log = get_logger("dynamokv.backup")
 
@@ -60,6 +60,7 @@ class BackupManifest(NamedTuple):
         lists: its lists in order, each as [name, size].
         data: the data files that it needs, each as [name, size, how many of these bytes].
         table: its partitions, as they are stored (``partitions.py``); none before version 2.
+        has_key_kinds: it has ordered items or counters.
     """
 
     ring: bytes
@@ -70,6 +71,13 @@ class BackupManifest(NamedTuple):
     lists: list[list[Any]]
     data: list[list[Any]]
     table: list[Any]
+    has_key_kinds: bool = False
+
+    def encoded(self) -> bytes:
+        """Its file. Only ordered items and counters need version 3, which keeps away the releases
+        that would restore an item into the wrong partition, and a counter as siblings."""
+        version, fields = (3, self[:]) if self.has_key_kinds else (2, self[:-1])
+        return frames.header(BackupFileKind.MANIFEST, version) + frames.frame(list(fields))
 
     @property
     def partitions(self) -> list[Partition]:
@@ -263,8 +271,10 @@ def manifest_in(item: Any) -> BackupManifest:
     Raises:
         ValueError: it is none.
     """
-    if type(item) is list and len(item) == len(_FIELDS) - 1:
+    if type(item) is list and len(item) == len(_FIELDS) - 2:
         item = [*item, []]  # version 1
+    if type(item) is list and len(item) == len(_FIELDS) - 1:
+        item = [*item, False]  # version 2
     if type(item) is not list or [type(field) for field in item] != _FIELDS:
         raise ValueError("the backup manifest does not have the expected fields")
     manifest = BackupManifest(*item)

@@ -52,12 +52,15 @@ class BackupFileKind(IntEnum):
 
 
 VERSIONS: Final = {BackupFileKind.DATA: 1, BackupFileKind.LIST: 1, BackupFileKind.MANIFEST: 2}
-"""The version that is written of each kind. All earlier ones are read."""
+"""The version that is usually written of each kind."""
+
+NEWEST: Final = VERSIONS | {BackupFileKind.MANIFEST: 3}
+"""The versions up to which files are read."""
 
 
-def header(kind: BackupFileKind) -> bytes:
+def header(kind: BackupFileKind, version: int | None = None) -> bytes:
     """The start of a file."""
-    return _HEADER.pack(MAGIC, VERSIONS[kind], kind)
+    return _HEADER.pack(MAGIC, version or VERSIONS[kind], kind)
 
 
 def frame(item: Any) -> bytes:
@@ -72,14 +75,18 @@ def item_in(data: bytes) -> Any:
     Raises:
         ValueError: these bytes are no frame, or a damaged one.
     """
+    return codec.decode(decompressed(data))
+
+
+def decompressed(data: bytes) -> bytes:
+    """The item of one frame, still encoded. Raises ``ValueError`` like ``item_in``."""
     body = _body_of(data)
     try:
         if not 0 <= frame_content_size(body) <= ITEM_BYTES_MAX:
             raise ValueError("a frame of the backup file declares an impossible uncompressed size")
-        raw = ZstdDecompressor().decompress(body)
+        return ZstdDecompressor().decompress(body)
     except ZstdError as error:
         raise ValueError(f"a frame of the backup file cannot be decompressed: {error}") from error
-    return codec.decode(raw)
 
 
 def items_in(data: bytes, kind: BackupFileKind) -> Iterator[Any]:
@@ -99,10 +106,10 @@ def check_header(data: bytes, kind: BackupFileKind) -> None:
     magic, version, found = _HEADER.unpack_from(data)
     if magic != MAGIC or found != kind:
         raise ValueError(f"the file is not a {kind.name.lower()} file of a dynamokv backup")
-    if not 0 < version <= VERSIONS[kind]:
+    if not 0 < version <= NEWEST[kind]:
         raise ValueError(
             f"the backup file has format version {version}, but this library reads up to version "
-            f"{VERSIONS[kind]}: upgrade dynamokv"
+            f"{NEWEST[kind]}: upgrade dynamokv"
         )
 
 

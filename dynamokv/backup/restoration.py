@@ -102,6 +102,9 @@ def restore(
     time, the restore waits up to two minutes. If they are further behind, it warns, and assigns
     lower versions than the keys had: correct the clocks, and restore again.
 
+    A counter is set to its saved count, which replaces an increment made at that moment. If the
+    ring has it with another count, a warning names both.
+
     Args:
         store: a member or client of the ring.
         place: the backup target: a directory, or ``s3://BUCKET/PATH``.
@@ -119,6 +122,8 @@ def restore(
         BackupError: the backup does not exist, or the target cannot be read.
         TooManySiblings: keys that the ring does not take whole were left out, and all others
             were written.
+        UpgradeRequired: the backup has ordered items or counters, and a member runs a release
+            without them. Nothing was written.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=True)
@@ -126,8 +131,11 @@ def restore(
         catalog = Catalog(target)
         name = catalog.chosen(name)
         manifest = catalog.manifest(name)
+        reader = BackupReader(catalog, manifest)
+        if manifest.has_key_kinds:
+            writes.allow_key_kinds()
         try:
-            for number, (key, record) in enumerate(BackupReader(catalog, manifest).rows(), 1):
+            for number, (key, record) in enumerate(reader.rows(), 1):
                 writes.add(key, record)
                 if not number % KEYS_A_REPORT:
                     progress(Progress(number / manifest.keys, number, 0))

@@ -27,6 +27,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope, is_shown
 from dynamokv.api.internals import Internals
 from dynamokv.api.read_ahead import ReadAhead, Span
+from dynamokv.api.replies import shown
 from dynamokv.api.resolvers import keep_all
 from dynamokv.backup.pace import Pacer
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
@@ -35,6 +36,8 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 from dynamokv.wire.messages.pages import UNKNOWN, Content
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.counters import CounterParts
+from dynamokv.wire.stored.key_kinds import COUNTERS, KeyKind, kind_of, own_key, split_item
 from dynamokv.wire.stored.keys import (
     ROW_PREFIX_BYTES,
     atomic_name,
@@ -124,7 +127,19 @@ class RingRows:
         missing = [row for row in rows if row[0] not in brought]
         for start in range(0, len(missing), READ_AT_ONCE):
             read |= self._read(missing[start : start + READ_AT_ONCE])
-        return {key: record for key, _ in rows if (record := brought.get(key) or read.get(key))}
+        return {
+            key: record
+            for key, _ in rows
+            if (record := brought.get(key) or read.get(key))
+            and not (COUNTERS in key and self._is_deleted_counter(key, record))
+        }
+
+    def _is_deleted_counter(self, key: bytes, record: bytes) -> bool:
+        """A listing shows such a counter for as long as its reset is needed."""
+        if kind_of(key[ROW_PREFIX_BYTES:]) is not KeyKind.COUNTER:
+            return False
+        parts = CounterParts.of(record)
+        return not (parts.foreign or parts.count(self.scope.clock.wall_ms()))
 
     def _spans(self, without: Container[int]) -> list[Span]:
         runs = groupby(range(self.partitions), without.__contains__)
@@ -209,6 +224,15 @@ def ask_atomic(
     prefix, key = split_name(name)
     bucket = scope._replace(prefix=prefix)
     return atomic_calls.ask(bucket, key, None, action, content, expected, ttl_ms)
+
+
+def described(name: bytes) -> str:
+    """A storage name in words, for a message."""
+    kind, bucket = kind_of(name), split_name(name)[0][1:]
+    text = f"the {'counter' if kind is KeyKind.COUNTER else 'key'} {shown(own_key(name))!r}"
+    if kind is KeyKind.ITEM:
+        text += f" under the partition key {shown(split_item(name)[0])!r}"
+    return f"{text} in the bucket {shown(bucket)!r}" if bucket else text
 
 
 def split_name(name: bytes) -> tuple[bytes, bytes]:

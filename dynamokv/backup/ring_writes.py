@@ -8,7 +8,9 @@ Rules:
     - A key is written with all of its siblings, or not at all. If the ring refuses one, as its
       ``sibling_cap`` may demand, the key gets back what it had. The other keys are still written,
       because a backup cannot be corrected, and the error comes at the end.
-    - A set is merged, and written as a new one (``sets``).
+    - A set is merged, and written as a new one (``sets``). A counter gets its count (``counters``).
+    - The ring's level is raised before the first ordered item or counter. A member of an earlier
+      release would misplace it.
     - A key that the ring has stays as it is, unless the caller wants it replaced. So an interrupted
       restore is simply repeated. Only a key with a part of its siblings is written again.
     - Of a key that is added twice, the last record counts. It replaces the first one even if the
@@ -44,15 +46,16 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.internals import Internals
 from dynamokv.api.large.heads import PARTS_BUCKET, head_in
-from dynamokv.api.replies import error_of, put_error, shown
+from dynamokv.api.replies import error_of, put_error
 from dynamokv.api.sets.stored import StoredSet, is_set
 from dynamokv.backup import sets
+from dynamokv.backup.counters import CounterWrites, count_in
 from dynamokv.backup.pace import Pacer
-from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic, single_version, split_name
+from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic, described, single_version
 from dynamokv.backup.written_names import WrittenNames
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, Version
-from dynamokv.errors import Indeterminate, TooManySiblings
+from dynamokv.errors import DynamoKVError, Indeterminate, TooManySiblings
 from dynamokv.types import Consistency
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
@@ -60,6 +63,8 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Action
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import token_of
+from dynamokv.wire.stored.counters import Count
+from dynamokv.wire.stored.key_kinds import COUNTERS, SEPARATOR, KeyKind, kind_of
 from dynamokv.wire.stored.keys import atomic_name, is_atomic_name, is_lease_name
 
 WRITE_AT_ONCE: Final = 2048
@@ -74,7 +79,7 @@ BATCH_SECONDS: Final = 1.5 * limits.QUEUE_SECONDS
 which a member refuses the requests of applications."""
 
 SINGLES_AT_ONCE: Final = 256
-"""Atomic and expiring keys among them, each of which may need requests of its own."""
+"""Counters, and atomic and expiring keys among them, which may need requests of their own."""
 
 BATCHES_UNDER_WAY: Final = 2
 
@@ -178,11 +183,25 @@ class RingWrites:
         self._catch_up_seconds = CATCH_UP_SECONDS
         self._has_warned = False
         self._refused: set[bytes] = set()
+        self._counters = CounterWrites(self._store, overwrite=overwrite)
+        self._allows_key_kinds = False
+
+    def allow_key_kinds(self) -> None:
+        """Let the ring take ordered items and counters. Raises ``UpgradeRequired``."""
+        if not self._allows_key_kinds:
+            try:
+                self._store.require_key_kinds()
+            except DynamoKVError:
+                self.flush()  # so that nothing is written after the error
+                raise
+            self._allows_key_kinds = True
 
     def add(self, name: bytes, record: bytes) -> None:
         """Write this record under this storage name, now or with later ones."""
         if is_lease_name(name):
             return
+        if SEPARATOR in name and kind_of(name) is not KeyKind.ORDINARY:
+            self.allow_key_kinds()
         if name.startswith(_LABEL):
             self._labels[name] = record
         elif is_atomic_name(name) and head_in(records.decode(record).versions[0].value):
@@ -194,7 +213,7 @@ class RingWrites:
     def _queue(self, name: bytes, record: bytes) -> None:
         self._rows[name] = record
         self._bytes += len(record)
-        self._singles += records.is_passing(record) or is_atomic_name(name)
+        self._singles += records.is_passing(record) or is_atomic_name(name) or COUNTERS in name
         is_full = len(self._rows) >= self._at_once or self._bytes >= WRITE_BYTES_AT_ONCE
         if is_full or self._singles >= SINGLES_AT_ONCE:
             self._begin()
@@ -217,10 +236,11 @@ class RingWrites:
             TooManySiblings: keys were left out, because the ring does not take them whole.
         """
         self.flush()
+        self._counters.finish()
         if self._refused:
             raise TooManySiblings(
                 f"keys with more siblings than this ring takes were left out: "
-                f"{len(self._refused):,}, such as {_described(min(self._refused))}; all other keys "
+                f"{len(self._refused):,}, such as {described(min(self._refused))}; all other keys "
                 "were written. Raise the members' sibling_cap, and repeat. A large set needs a "
                 f"sibling for each MiB, and a key may have {limits.RECORD_BYTES_MAX // limits.MiB} "
                 "MiB in all"
@@ -244,13 +264,19 @@ class RingWrites:
             for name, record in wanted.items()
             if is_atomic_name(name)
         }
-        plain = {name: record for name, record in wanted.items() if name not in atomic}
-        written: set[bytes] = set()
+        counts = {
+            name: count_in(name, record, wall_ms)
+            for name, record in wanted.items()
+            if COUNTERS in name and kind_of(name) is KeyKind.COUNTER
+        }
+        plain = {name: it for name, it in wanted.items() if not (name in atomic or name in counts)}
+        written = self._restore_counters(counts, again)
         if atomic:
             written.update(self._restore_atomic(atomic, replaced))
         began = self._scope.clock.monotonic()
         end = self._pace.begin(lambda: self._write(plain, wall_ms, replaced, written))
-        under_way.append(_RowBatch(set(rows), set(living), again, written, began, end))
+        with_value = living.keys() - {name for name, count in counts.items() if not count}
+        under_way.append(_RowBatch(set(rows), with_value, again, written, began, end))
 
     def _count(self, batch: _RowBatch) -> None:
         """Wait for the end of a batch, count its keys, and choose the size of the next one."""
@@ -289,7 +315,7 @@ class RingWrites:
         written.update(contexts)
         taken = yield from self._put_in_turns(new, rows, contexts)
         for name, count in taken.items():
-            _log.warning("%s is left out: it has too many siblings for this ring", _described(name))
+            _log.warning("%s is left out: it has too many siblings for this ring", described(name))
             self._refused.add(name)
             if count:
                 yield from self._take_back(name, found[name][0], rows[name][:count], rows[name])
@@ -358,6 +384,14 @@ class RingWrites:
             for part in parts
         ]
 
+    def _restore_counters(self, counts: dict[bytes, Count | None], again: set[bytes]) -> set[bytes]:
+        """``_write`` for counters. Returns those that it has written."""
+        if not (counts := {name: it for name, it in counts.items() if it or name in again}):
+            return set()
+        if chosen := self._pace.run(partial(self._counters.choose, counts, again)):
+            self._pace.run(partial(self._counters.write, {name: counts[name] for name in chosen}))
+        return set(chosen)
+
     def _may_replace(self, name: bytes, saved: Version) -> bool:
         """Whether an atomic row may replace a value. The parts of a head are extended to its
         expiry, because a backup may have copied them before their writer did that."""
@@ -368,7 +402,7 @@ class RingWrites:
             _log.warning(
                 "%s is a large entry whose parts are missing, so it replaces no value: restore "
                 "another backup, or import the bucket %s first",
-                _described(name),
+                described(name),
                 PARTS_BUCKET,
             )
         return is_whole
@@ -481,12 +515,6 @@ def _is_there(record: bytes, versions: Sequence[Version], wall_ms: int) -> bool:
     live = records.live_values(record, wall_ms)
     is_part = {*map(sets.content_of, live)} <= {sets.content_of(it.value) for it in versions}
     return not is_part or len(records.dots_of(record)) >= len(versions)
-
-
-def _described(name: bytes) -> str:
-    prefix, key = split_name(name)
-    bucket = f" in the bucket {shown(prefix[1:])!r}" if prefix[1:] else ""
-    return f"the key {shown(key)!r}{bucket}"
 
 
 def _check(reply: m.Message) -> None:

@@ -6,6 +6,8 @@ Rules:
       that a list never refers to bytes that a disk or a network has lost.
     - A list frame has keys of one partition only. So the next backup can copy the frames of an
       unchanged partition without decoding them.
+    - Copied frames are searched for ordered items and counters too. The earlier manifest may not
+      mention them, because a client of an earlier release may have written it.
     - A piece is stored while the next one is filled. Memory holds these two at most,
       whatever the size of the ring.
 """
@@ -29,7 +31,8 @@ from dynamokv.backup.targets import Target
 from dynamokv.errors import BackupDamaged
 from dynamokv.limits import KiB, MiB
 from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of
+from dynamokv.wire.stored.key_kinds import SEPARATOR, KeyKind, kind_of
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, partition_of
 
 FRAME_BYTES: Final = 512 * KiB
 """Bytes of records in a data frame. A restore decompresses the whole frame for one record."""
@@ -66,6 +69,7 @@ class BackupWriter:
         self._sizes: dict[str, int] = {}
         self._storing: list[Future[None]] = []
         self._partitions: dict[int, Partition] = defaultdict(Partition)
+        self._has_key_kinds = False
 
     def close(self) -> None:
         """Wait until no file is being written any more, also after an error."""
@@ -129,9 +133,10 @@ class BackupWriter:
                 )
         data = [[name, known[name], round(size)] for name, size in needed.items()]
         table = table_of(partitions, [name for name, _ in self._lists], list(needed))
-        manifest = BackupManifest(*ring, *times_ms, self.keys, self._lists, data, table)
-        content = frames.header(BackupFileKind.MANIFEST) + frames.frame(manifest)
-        self._write(f"{self._backup}/{MANIFEST}", content)
+        manifest = BackupManifest(
+            *ring, *times_ms, self.keys, self._lists, data, table, self._has_key_kinds
+        )
+        self._write(f"{self._backup}/{MANIFEST}", manifest.encoded())
         return manifest
 
     def _end_frame_if_full(self) -> None:
@@ -175,6 +180,7 @@ class BackupWriter:
     def _add_to_list(self, number: int, part: bytes) -> None:
         self._partitions[number].extend(Extent(self._name("list"), len(self._list), len(part)))
         self._list += part
+        self._has_key_kinds = self._has_key_kinds or _lists_key_kinds(part)
 
     def _end_piece(self) -> None:
         """Begin to write the data file and its list, once the piece before is stored."""
@@ -209,6 +215,17 @@ class BackupWriter:
             )
         self._sizes[name] = len(content)
         self.copied += len(content)
+
+
+def _lists_key_kinds(part: bytes) -> bool:
+    """Whether these frames of a list name an ordered item or a counter. Frames without the
+    separator, which both have, are not decoded."""
+    return any(
+        kind_of(entry.key[ROW_PREFIX_BYTES:]) is not KeyKind.ORDINARY
+        for frame in frames.split(part)
+        if SEPARATOR in frames.decompressed(frame)
+        for entry in lists.entries_in(frames.item_in(frame))
+    )
 
 
 def _end_of(record: bytes) -> int:

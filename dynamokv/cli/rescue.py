@@ -8,6 +8,7 @@ Rules:
       So it cannot meet the ring that serves.
     - The store keeps its rows, including those that say that its member was removed.
     - The records in its hints are copied too, because a sloppy write may have no other copy.
+    - The shares of a counter merge like any siblings, so one that several stores have counts once.
 """
 
 from __future__ import annotations

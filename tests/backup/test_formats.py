@@ -52,7 +52,7 @@ MANIFEST: Final = BackupManifest(
 FILES: Final[dict[BackupFileKind, Any]] = {
     BackupFileKind.DATA: RECORDS,
     BackupFileKind.LIST: lists.item_of(ENTRIES),
-    BackupFileKind.MANIFEST: list(MANIFEST),
+    BackupFileKind.MANIFEST: list(MANIFEST[:-1]),
 }
 
 
@@ -75,6 +75,15 @@ def test_a_manifest_of_version_1_has_no_partitions() -> None:
         (GOLDEN / "backup-manifest-v1.bin").read_bytes(), BackupFileKind.MANIFEST
     )
     assert manifest_in(item) == MANIFEST._replace(table=[])
+
+
+@pytest.mark.parametrize("version", [2, 3])
+def test_only_a_manifest_of_items_or_counters_has_version_3(version: int) -> None:
+    manifest = MANIFEST._replace(has_key_kinds=version == 3)
+    stored, made = (GOLDEN / f"backup-manifest-v{version}.bin").read_bytes(), manifest.encoded()
+    assert made[: frames.HEADER_BYTES] == stored[: frames.HEADER_BYTES]
+    (item,), (again,) = (frames.items_in(it, BackupFileKind.MANIFEST) for it in (stored, made))
+    assert (again, manifest_in(item)) == (item, manifest)
 
 
 def test_the_partition_table_names_files_by_position() -> None:

@@ -129,3 +129,24 @@ def test_the_other_kept_stores_of_a_directory_are_named(tmp_path, capsys, named)
     lines = [it for it in capsys.readouterr().err.splitlines() if "rescue it too" in it]
     others = sorted({"removed", "removed.1"} - {named})
     assert [it.split()[0] for it in lines] == [str(home.resolve() / it) for it in others]
+
+
+def test_items_and_counters_are_saved_and_no_increment_counts_twice(tmp_path, monkeypatch, caplog):
+    monkeypatch.chdir(tmp_path)
+    for amount, copy in ((1, "stale"), (10, "hinted")):
+        with dynamokv.join("127.0.0.1:0", data_dir="ring", partitions=8) as kv:
+            kv.ordered("lobby").put(copy, amount)
+            for key in ("only here", "in both"):
+                kv.counters("views").incr(key, amount)
+        shutil.copytree("ring", copy)
+    with closing(LSMEngine(tmp_path / "hinted")) as store:
+        for key, record in list(store.scan(b"", row_keys.END_OF_DATA)):
+            hint = row_keys.hint_row(bytes(16), key), StoredHint.pack(HintKind.DATA, 1, record)
+            store.apply([(key, None), hint], sync=True)
+    assert main(["rescue", "stale", "hinted", "saved"]) == 0
+    with dynamokv.join("127.0.0.1:0") as kv:
+        kv.counters("views").incr("in both", 3)
+        backup.restore(kv, "saved")
+        assert list(kv.ordered("lobby").items()) == [("hinted", 10), ("stale", 1)]
+        assert dict(kv.counters("views").items()) == {"only here": 11, "in both": 3}
+    assert "is 3 in the ring, and was saved as 11" in caplog.text
