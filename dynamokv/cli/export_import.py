@@ -52,7 +52,7 @@ def export_arguments(parser: argparse.ArgumentParser) -> None:
         action="append",
         type=fsencode,
         metavar="NAME",
-        help="export only this bucket, with its atomic keys and sets; may be repeated, and '' "
+        help="export only this bucket, with its keys of all kinds; may be repeated, and '' "
         "means the keys without a bucket (default: all keys)",
     )
     _add_adapter(parser, "copy this adapter's keys to where its library reads them in Redis")
@@ -139,7 +139,7 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--atomic",
         action="store_true",
-        help="create atomic keys, except for sets; integers from Redis become counters for incr",
+        help="make ordinary keys atomic; integers from Redis become counters for incr",
     )
     parser.add_argument(
         "--match",

@@ -190,3 +190,14 @@ def test_the_files_of_a_server_are_named(kv: Any, server: RedisServer) -> None:
 def test_the_missing_extra_is_named(kv: Any, tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "redis", None)
     refusal(kv, f"unix://{tmp_path}/socket", UsageError, r"pip install 'dynamokv\[redis\]'")
+
+
+@pytest.mark.slow
+def test_a_move_to_redis_says_that_it_leaves_out_items(
+    kv: Any, server: RedisServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    backup.export_for(kv, server.url, "celery", share=1)
+    assert "ordered items" not in caplog.text
+    kv.bucket("celery").ordered("p").put("s", b"x")
+    backup.export_for(kv, server.url, "celery", share=1)
+    assert ("ordered items" in caplog.text, server.client.dbsize()) == (True, 0)

@@ -35,3 +35,31 @@ def test_a_backup_builds_on_one_of_an_earlier_release(old_release, old_source, t
         with dynamokv.join("127.0.0.1:0", partitions=16) as restored:
             backup.restore(restored, tmp_path, name=name)
             assert dict(restored.items()) == expected
+
+
+@pytest.mark.parametrize("old_source", ["2b447205"], indirect=True)
+def test_release_0_5_refuses_files_with_items_or_counters(old_source, tmp_path):
+    def old(command, kv, name):
+        words = [sys.executable, "-m", "dynamokv", command, kv.address, tmp_path / name]
+        return subprocess.run(words, cwd=old_source, check=False, capture_output=True, text=True)
+
+    with (
+        dynamokv.join("127.0.0.1:0", partitions=4) as kv,
+        dynamokv.join("127.0.0.1:0", partitions=8) as other,
+    ):
+        kv.put("plain", 1)
+        backup.create(kv, tmp_path / "new")
+        assert old("restore", other, "new").returncode == 0
+        kv.delete("plain")
+        kv.ordered("lobby").put("large", "x" * 900_000)
+        kv.counters("views").incr("home", 7)
+        backup.create(kv, tmp_path / "new")
+        assert "version 3" in old("restore", other, "new").stderr
+        for bucket in ("", "views"):
+            with (tmp_path / "export").open("wb") as file:
+                backup.export_to(kv, file, bucket=bucket)
+            assert "nothing was imported" in old("import", other, "export").stderr
+        assert (list(other), other.buckets()) == (["plain"], [])
+        assert old("backup", kv, "old").returncode == 0
+        backup.restore(other, tmp_path / "old")
+        assert (list(other.ordered("lobby")), other.counters("views").get("home")) == (["large"], 7)

@@ -4,6 +4,8 @@ Rules:
     - The first row names the columns. The delimiter is the one with which it has a column ``key``.
     - Cells stay text, so that ``007`` keeps its zeros.
     - Without a column ``value``, the value is a dict of the columns that are no fields of an entry.
+    - ``partition_key`` and ``sort_key`` are fields only in place of ``key``, and ``counter`` only
+      beside ``value``. In other files, columns of these names are data.
     - A row with more or fewer cells than the first is refused: its cells may be in wrong columns.
     - Spaces in quotes are data. Those around a cell are layout if the first row has one at each
       delimiter. In other files they may be either, so they are refused. Only at the end of a value,
@@ -22,7 +24,7 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Any, Final
 
-from dynamokv.backup.exchange.entries import FIELDS, Foreign
+from dynamokv.backup.exchange.entries import FIELDS, ITEM_FIELDS, Foreign
 from dynamokv.backup.exchange.file_input import Entries, PeekableFile, Text, located
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
@@ -37,9 +39,12 @@ HEADER_CHARACTERS: Final = 1 << 14
 
 _EXCEL_HINT: Final = re.compile(r'"?sep=."?\s*')
 _BLANK_ROWS: Final = re.compile(rf"[\s{DELIMITERS}]*[\r\n]")
+_KEY_FIELDS: Final = ("key", *ITEM_FIELDS)
+_FLAG_FIELDS: Final = ("atomic", "set", "counter")
 _FLAGS: Final = {"true": True, "false": False}
 _SPACES: Final = re.compile(" *")
 _NUMBER: Final = re.compile(r"-?\d+(\.\d+)?")
+_COUNT: Final = re.compile(r"-?[0-9]+")
 _THOUSANDS: Final = re.compile(r"[1-9]\d{0,2}\.\d{3}")
 _ROUNDED: Final = re.compile(r"\d([.,]\d+)?[Ee]\+\d\d")
 """How a spreadsheet shows and saves a number of many digits."""
@@ -131,21 +136,33 @@ def _delimiter(text: Text) -> str:
         with suppress(csv.Error):
             lines = io.StringIO(head, newline="")
             names = next(csv.reader(lines, delimiter=delimiter, skipinitialspace=True))
-            if "key" in (name.strip().lower() for name in names):
+            if "key" in (found := _lowered(names)) or found.issuperset(ITEM_FIELDS):
                 return delimiter
     raise ValueError(
         "the first row must name the columns, and one of them 'key', as in: key,value (remove any "
-        "title above that row)"
+        "title above that row); ordered items have 'partition_key' and 'sort_key' instead"
     )
 
 
-def _columns(header: list[str]) -> list[str]:
+def _lowered(header: list[str]) -> set[str]:
+    return {name.strip().lower() for name in header}
+
+
+def _fields(header: list[str]) -> tuple[str, ...]:
+    """The names that are fields of an entry in a file with this first row."""
+    names = _lowered(header)
+    if "key" not in names:
+        return FIELDS + ITEM_FIELDS
+    return (*FIELDS, "counter") if "value" in names else FIELDS
+
+
+def _columns(header: list[str], fields: tuple[str, ...]) -> list[str]:
     names = [name.strip() for name in header]
-    columns = [name.lower() if name.lower() in FIELDS else name for name in names]
+    columns = [name.lower() if name.lower() in fields else name for name in names]
     named = [name for name in columns if name]
     if len(set(named)) < len(named):
         raise ValueError("two columns have the same name")
-    others = [name for name in named if name not in FIELDS]
+    others = [name for name in named if name not in fields]
     if "value" in columns and others:
         raise ValueError(
             f"unknown column {others[0]!r}: remove it, or rename the column 'value' to store each "
@@ -160,7 +177,9 @@ class _Columns:
     """Makes entries of the rows that follow this first row."""
 
     def __init__(self, header: list[_Cell]) -> None:
-        self._columns = _columns([cell.text for cell in header])
+        names = [cell.text for cell in header]
+        self._fields = _fields(names)
+        self._columns = _columns(names, self._fields)
         self._is_spaced = all(left.after or right.before for left, right in pairwise(header))
         self._has_warned = False
 
@@ -174,20 +193,23 @@ class _Columns:
                 "the row has a cell in a column without a name: name or remove the column"
             )
         cells = {name: self._text(name, cell, line) for name, cell in pairs if name}
-        entry = {name: _field(name, cell) for name in FIELDS if (cell := cells.get(name))}
-        others = {name: cell for name, cell in cells.items() if name not in FIELDS}
+        entry = {name: _field(name, cell) for name in self._fields if (cell := cells.get(name))}
+        others = {name: cell for name, cell in cells.items() if name not in self._fields}
+        if entry.get("counter") is True and _COUNT.fullmatch(count := cells["value"].strip()):
+            return entry | {"value": int(count)}
         return entry | {"value": Foreign(cells.get("value", others))}
 
     def _text(self, name: str, cell: _Cell, line: int) -> str:
-        if name in ("ttl", "expires", "atomic", "set"):
+        field = name if name in self._fields else None
+        if field in ("ttl", "expires", *_FLAG_FIELDS):
             return cell.text.strip()
-        if name == "key":
-            _check_key(cell)
+        if field in _KEY_FIELDS:
+            _check_key(name, cell)
         if cell.before and not cell.is_quoted and cell.text.startswith('"'):
             raise ValueError(f"a tab or a special space precedes the quote in the column {name!r}")
         if self._is_spaced or cell.is_quoted or not (cell.before or cell.after):
             return cell.text
-        if cell.before or name in ("bucket", "key"):
+        if cell.before or field in ("bucket", *_KEY_FIELDS):
             raise ValueError(
                 f"the cell in the column {name!r} {'begins' if cell.before else 'ends'} with a "
                 "space: remove the space, or put the cell in quotes to keep it"
@@ -203,9 +225,9 @@ class _Columns:
         return cell.text + cell.after
 
 
-def _check_key(cell: _Cell) -> None:
+def _check_key(column: str, cell: _Cell) -> None:
     if not cell.text:
-        raise ValueError("the row's cell in the column 'key' is empty")
+        raise ValueError(f"the row's cell in the column {column!r} is empty")
     if not cell.is_quoted and _ROUNDED.fullmatch(cell.text):
         raise ValueError(
             f"the key {cell.text} looks like a number that a spreadsheet has rounded: format the "
@@ -215,7 +237,7 @@ def _check_key(cell: _Cell) -> None:
 
 def _field(name: str, cell: str) -> Any:
     """A cell as the type of its field. If it is no flag, it stays text, which the field refuses."""
-    if name in ("atomic", "set"):
+    if name in _FLAG_FIELDS:
         return _FLAGS.get(cell.lower(), cell)
     return _seconds(cell) if name == "ttl" else cell
 

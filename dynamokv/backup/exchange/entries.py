@@ -9,8 +9,11 @@
 also takes ``ttl``, in seconds. Values have their ``plain_values``. One that another serializer has
 made is ``{"$stored": base64}``.
 
+An ordered item has ``partition_key`` and ``sort_key`` in place of ``key``. A counter has
+``"counter": true``, and its count as the value. Earlier releases refuse both.
+
 Rules:
-    - A key has an entry for each of its ``siblings``. Those of a set are merged into one.
+    - A key has an entry for each of its ``siblings``. Those of a set or a counter are merged.
     - ``"deleted": true`` marks a delete. It is exported only as the newest sibling, where it hides
       the others from the resolver ``latest``. An older one changes no read.
     - An unknown field is refused, so that a misspelt ``ttl`` does not make a key permanent.
@@ -32,7 +35,7 @@ from dynamokv.api.replies import shown
 from dynamokv.api.sets import stored as stored_sets
 from dynamokv.api.value_size import check_repeats
 from dynamokv.api.values import CBOR, decode_value, encode_value, evictable_value
-from dynamokv.backup import sets
+from dynamokv.backup import counters, sets
 from dynamokv.backup.plain_values import plain, stored, stored_in, value_of
 from dynamokv.backup.ring_rows import single_version, split_name
 from dynamokv.backup.ring_writes import DELETED, check_limits, copied_versions
@@ -41,13 +44,20 @@ from dynamokv.errors import SerializationError, ValueTooLarge
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.atomic import VALUE
 from dynamokv.wire.stored import evictable
+from dynamokv.wire.stored.key_kinds import KeyKind, kind_of, own_key, split_item
 from dynamokv.wire.stored.keys import is_atomic_name
 
 FIELDS: Final = ("bucket", "key", "value", "expires", "ttl", "atomic", "set")
 """What an entry may have in any format."""
 
-_ALL_FIELDS: Final = (*FIELDS, "evict", "sibling", "deleted")
-"""Those of JSON and CBOR. In CSV, the additional names are columns of data."""
+ITEM_FIELDS: Final = ("partition_key", "sort_key")
+"""What an ordered item has in place of ``key``."""
+
+_ALL_FIELDS: Final = (*FIELDS, *ITEM_FIELDS, "counter", "evict", "sibling", "deleted")
+"""Those of JSON and CBOR. In CSV, the last three are columns of data."""
+
+_NOT_OF_ITEMS: Final = ("key", "atomic", "set", "counter")
+_NOT_OF_COUNTERS: Final = ("atomic", "set", "evict", "sibling", "deleted")
 
 NO_TTL: Final = -1
 """What Redis reports as the ``ttl`` of a key without an expiry."""
@@ -83,6 +93,10 @@ def entries_of(
     """The entries of a key, oldest sibling first. There are none if all its values are deleted or
     have expired, and for an empty set."""
     wall_ms, place = scope.clock.wall_ms(), _place_of(name, types)
+    if kind_of(name) is KeyKind.COUNTER:
+        if (count := counters.count_in(name, record, wall_ms)) is None:
+            return []
+        return [place | {"value": count.value} | _expiry(count.expires_ms) | {"counter": True}]
     merged, found = sets.set_of(record, wall_ms), list[dict[str, Any]]()
     for version in copied_versions(record, merged, wall_ms):
         if merged and stored_sets.is_set(version.value):
@@ -116,9 +130,13 @@ def _fields_of(
 
 def _place_of(name: bytes, types: frozenset[type]) -> dict[str, Any]:
     """The fields for the bucket and the key."""
-    prefix, key = split_name(name)
+    prefix, key = split_name(name)[0], plain(shown(own_key(name)), types)
     bucket = {"bucket": plain(shown(prefix[1:]), types)} if prefix[1:] else {}
-    return bucket | {"key": plain(shown(key), types)}
+    if kind_of(name) is not KeyKind.ITEM:
+        return bucket | {"key": key}
+    # Releases up to 0.5.0 take a large object for a map of keys, unless they know its first field.
+    partition_key = plain(shown(split_item(name)[0]), types)
+    return (bucket or {"bucket": None}) | {"partition_key": partition_key, "sort_key": key}
 
 
 def _expiry(expires_ms: int) -> dict[str, Any]:
@@ -146,9 +164,10 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         ValueError, TypeError, ArithmeticError, RecursionError: it is faulty.
     """
     _check_fields(found)
-    is_set, evict = _flag(found, "set"), _flag(found, "evict")
+    is_set, is_counter, evict = _flag(found, "set"), _flag(found, "counter"), _flag(found, "evict")
+    is_ordinary = not (is_set or is_counter or "partition_key" in found)
     # Nothing but an ordinary key can be made atomic by the default.
-    is_made_atomic = "atomic" not in found and not is_set and defaults.get("atomic", False)
+    is_made_atomic = "atomic" not in found and is_ordinary and defaults.get("atomic", False)
     named = found.get("bucket")
     bucket = value_of(defaults.get("bucket", "") if named is None else named)
     atomic = is_made_atomic or _flag(found, "atomic")
@@ -156,10 +175,13 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         raise ValueError("a set cannot be atomic: remove the field 'atomic' or the field 'set'")
     if is_set and evict:
         raise ValueError("a set is never evicted: remove the field 'evict' or the field 'set'")
-    if is_set and not bucket:
-        raise ValueError("a set must have a 'bucket': add that field, or give the import a bucket")
+    if (is_set or is_counter) and not bucket:
+        kind = "set" if is_set else "counter"
+        raise ValueError(
+            f"a {kind} must have a 'bucket': add that field, or give the import a bucket"
+        )
     scope = bucket_scope(scope, bucket, atomic)
-    name, value = scope.name(value_of(found["key"])), found["value"]
+    name, value = _name_in(scope, found), found["value"]
     if _flag(found, "deleted"):
         if value is not None or "sibling" not in found:
             raise ValueError("the field 'deleted' is only for a sibling whose value is null")
@@ -167,6 +189,10 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     is_foreign = type(value) is Foreign
     if is_foreign:
         value = value.value
+    wall_ms = scope.clock.wall_ms()
+    expires_ms = _expires_ms(found.get("expires"), found.get("ttl"), wall_ms)
+    if is_counter:
+        return name, counters.imported(value, expires_ms)
     _check_parts(value)
     data = sets.imported(value, scope.serializer) if is_set else stored_in(value)
     if data is None:
@@ -178,10 +204,25 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         data = evictable_value(data)
     elif evict and data[:1] == VALUE:
         data = evictable.VALUE + data[1:]
-    wall_ms = scope.clock.wall_ms()
-    record = single_version(1, data, _expires_ms(found.get("expires"), found.get("ttl"), wall_ms))
+    record = single_version(1, data, expires_ms)
     check_limits(name, record, wall_ms)
     return name, record
+
+
+def _name_in(scope: Scope, found: dict[str, Any]) -> bytes:
+    """The storage name of an entry in its bucket."""
+    if "partition_key" in found:
+        _refuse_fields(found, "an ordered item", _NOT_OF_ITEMS)
+        return scope.ordered(value_of(found["partition_key"])).name(value_of(found["sort_key"]))
+    if _flag(found, "counter"):
+        _refuse_fields(found, "a counter", _NOT_OF_COUNTERS)
+        scope = scope.counters()
+    return scope.name(value_of(found["key"]))
+
+
+def _refuse_fields(found: dict[str, Any], kind: str, fields: tuple[str, ...]) -> None:
+    if wrong := [name for name in fields if found.get(name, False) is not False]:
+        raise ValueError(f"{kind} cannot have the field {wrong[0]!r}: remove it")
 
 
 def _check_fields(found: Any) -> None:
@@ -189,18 +230,19 @@ def _check_fields(found: Any) -> None:
         raise ValueError(
             f"an entry must be an object with 'key' and 'value', not {type(found).__name__}"
         )
-    if missing := [name for name in ("key", "value") if name not in found]:
+    keys = ("key",) if found.keys().isdisjoint(ITEM_FIELDS) else ITEM_FIELDS
+    if missing := [name for name in (*keys, "value") if name not in found]:
+        form = ", ".join(f'"{name}": ...' for name in (*keys, "value"))
         raise ValueError(
-            f"the entry has no {missing[0]!r} field; each record must have the form "
-            '{"key": ..., "value": ...}'
+            f"the entry has no {missing[0]!r} field; each record must have the form {{{form}}}"
         )
     if unknown := [name for name in found if name not in _ALL_FIELDS]:
         raise ValueError(
             f"unknown field {reprlib.repr(unknown[0])}: an entry may have {', '.join(_ALL_FIELDS)}"
         )
-    if type(found["key"]) in (int, float):
+    if any(type(found[name]) in (int, float) for name in keys):
         raise ValueError("a key must be str or bytes, not a number: put it in quotes")
-    if any(type(found.get(name)) is list for name in ("bucket", "key")):
+    if any(type(found.get(name)) is list for name in ("bucket", *keys)):
         raise ValueError("a key or a bucket's name must be str or bytes, not list")
 
 

@@ -69,7 +69,8 @@ def export_to(
         file: a file opened for writing in binary mode, such as one of ``gzip.open``.
         format: ``"jsonl"`` or ``"cbor"``.
         bucket: export only the bucket of this name, or those of several names, including atomic
-            buckets and sets. ``""`` stands for the keys without a bucket. None exports all keys.
+            buckets, sets, ordered items and counters. ``""`` stands for the keys without a bucket.
+            None exports all keys.
         share: the fraction of time spent sending requests, above 0 and at most 1, while the ring's
             other requests are slowed down. The export pauses for the rest.
         progress: called with a ``Progress`` after each page of keys.

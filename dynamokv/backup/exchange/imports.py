@@ -42,7 +42,7 @@ _BEGINNINGS: Final = (
     (rb"\[\s*(\{|\]|$)", "a JSON array", ("json",)),
     (rb"\{ *[\r\n]", "JSON with objects of several lines", ("json",)),
     (rb'\{\s*"', "JSON", ("json", "jsonl")),
-    (rb'(?i)([\w" ]*[,;\t|])*[" ]*key[" ]*[,;\t|]', "CSV", ("csv",)),
+    (rb'(?i)([\w" ]*[,;\t|])*[" ]*(sort_)?key[" ]*[,;\t|]', "CSV", ("csv",)),
     (rb"(?s)[\x80-\xbf].{0,9}(ckey|fbucket|evalue)", "CBOR", ("cbor",)),
 )
 """How a file begins, what it is then, and the formats that read it. The first match counts."""
@@ -74,7 +74,8 @@ def import_from(
         format: ``"jsonl"``, ``"json"`` (also an array of entries, or an object of keys and values),
             ``"csv"`` or ``"cbor"``.
         bucket: the bucket for the entries that name none.
-        atomic: make atomic keys of the entries that have no field ``atomic``. Sets stay sets.
+        atomic: make atomic keys of the entries that have no field ``atomic``. Sets, ordered items
+            and counters stay what they are.
         overwrite: replace the values of keys that already exist in the ring. By default, existing
             keys are skipped.
         share: the fraction of time spent sending requests, above 0 and at most 1.
@@ -89,6 +90,8 @@ def import_from(
         BackupError: the file cannot be read.
         TooManySiblings: keys that the ring does not take whole were left out, and all others
             were written.
+        UpgradeRequired: an entry is an ordered item or a counter, and a member runs a release
+            without them. All earlier entries were imported.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     if isinstance(file, str) and is_redis_url(file):

@@ -16,7 +16,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final
 
-from dynamokv.backup.exchange.entries import FIELDS, Foreign
+from dynamokv.backup.exchange.entries import FIELDS, ITEM_FIELDS, Foreign
 from dynamokv.backup.exchange.file_input import Entries, PeekableFile, Text, TooLarge, located
 
 _DECODER: Final = json.JSONDecoder()
@@ -34,7 +34,7 @@ _LOOKAHEAD_CHARACTERS: Final = 1 << 18
 _REST_OF_A_NUMBER: Final = re.compile(r"[.eE+-]*\Z")
 _NO_SPACE: Final = re.compile(r"\S")
 _NO_SEPARATOR: Final = re.compile(r"[^\s,:]")
-_STARTS_WITH_A_FIELD: Final = re.compile(rf'\{{\s*"(?:{"|".join(FIELDS)})"')
+_STARTS_WITH_A_FIELD: Final = re.compile(rf'\{{\s*"(?:{"|".join(FIELDS + ITEM_FIELDS)})"')
 
 
 def read_lines(content: PeekableFile) -> Entries:

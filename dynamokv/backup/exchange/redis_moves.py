@@ -178,6 +178,8 @@ def export_for(
 
     This is the reverse of ``import_for``, and has its errors and its arguments, except ``match``
     and ``evict``. ``overwrite`` replaces the keys that Redis already has.
+
+    Ordered items and counters belong to no adapter, and are left out with a warning.
     """
     layouts, pace = [_layout(store, adapter, key_prefix, bucket)], Pacer(store, share)
     used, written, kept = set[Layout](), 0, 0
@@ -196,6 +198,11 @@ def export_for(
                         written, kept = written + taken, kept + len(strings) - taken
                     used.add(layout)
                 progress(Progress((finished + rows.done) / len(layouts), written + kept, 0))
+    if Internals(store).has_key_kinds():
+        _log.warning(
+            "ordered items and counters are not copied to Redis, because they belong to no "
+            "adapter: export them to a file"
+        )
     return Moved(written, kept, server.gone, server.report("ring"), _names(used))
 
 
