@@ -34,6 +34,8 @@ REFRESH_SECONDS: Final = 2.0
 
 _CLEAR_SCREEN: Final = "\x1b[H\x1b[J"
 
+_NOT_ALL_COUNTED: Final = "not all items are counted yet, so partition keys may be wider"
+
 _AGREEMENT: Final = {
     True: "the owners agree",
     False: "the owners differ: a write is under way, or has yet to reach one of them",
@@ -63,26 +65,27 @@ def buckets(arguments: argparse.Namespace) -> int:
 
 
 def _bucket_lines(found: dict[str, Any]) -> list[str]:
-    about = "~" if found["estimate"] else ""
     totals, prefixes, keys = [], list[Sequence[str]](), list[Sequence[str]]()
 
-    def amounts(it: dict[str, Any]) -> tuple[str, str]:
+    def amounts(about: str, it: dict[str, Any]) -> tuple[str, str]:
         return f"{about}{it['keys']:,}", about + size(it["bytes"])
 
     for bucket in found["buckets"]:
+        about = "~" if bucket["estimate"] else ""
         name = quoted(bucket["bucket"]) if bucket["bucket"] else "(none)"
         rest = f"{about}{bucket['evictable_share']:.0%}", about + size(bucket["dead_bytes"])
         with_siblings = f"{about}{bucket['keys_with_siblings']:,}"
-        totals.append((name, bucket["kind"], *amounts(bucket), *rest, with_siblings))
+        totals.append((name, bucket["kind"], *amounts(about, bucket), *rest, with_siblings))
         if bucket["kind"] != "parts":
             for it in bucket["largest_prefixes"]:
-                prefixes.append((*amounts(it), _named(bucket | {"key": it["prefix"]})))
+                prefix = {"key": it["prefix"], "counter": bucket["kind"] == "counters"}
+                prefixes.append((*amounts(about, it), _named(bucket | prefix)))
             keys += [(size(it["bytes"]), _named(bucket | it)) for it in bucket["largest_keys"]]
     heads = "bucket", "kind", "keys", "size", "evictable", "dead", "siblings"
     lines = _section(heads, totals)[1:]
     if any(it["kind"] == "parts" for it in found["buckets"]):
         lines.append("the parts of large entries also count in the buckets of those entries")
-    if about:
+    if found["estimate"]:
         lines.append(
             f"~ estimated from {found['partitions_read']} of {found['partitions']} partitions; "
             "the others may have larger keys (--all reads all that have an owner up)"
@@ -90,8 +93,14 @@ def _bucket_lines(found: dict[str, Any]) -> list[str]:
     return [
         *(lines or ["the ring has no keys"]),
         *_section(("keys", "size", "largest prefixes"), prefixes),
+        *_widest_lines([it for each in found["buckets"] for it in each["widest_partition_keys"]]),
         *_section(("size", "largest keys"), keys),
     ]
+
+
+def _widest_lines(widest: list[dict[str, Any]]) -> list[str]:
+    rows = [(f"{it['items']:,}", size(it["bytes"]), _named(it)) for it in widest]
+    return _section(("items", "size", "widest partition keys"), rows)
 
 
 def top_arguments(parser: argparse.ArgumentParser) -> None:
@@ -145,6 +154,8 @@ def _top_lines(found: dict[str, Any]) -> list[str]:
         f"sampled for {duration(found['seconds'])}",
         *_section(("reads/s", "share", "local", "key"), reads),
         *_section(("writes/s", "share", "key"), writes),
+        *_widest_lines(found["widest_partition_keys"]),
+        *([] if found["widest_complete"] else [_NOT_ALL_COUNTED]),
         *_section(("slow call", "began", "took", "waited for", "caller", "key"), slow),
         *([] if slow else ["", f"no call of over {SLOW_SECONDS * 1000:.0f} ms is logged"]),
     ]
@@ -184,16 +195,28 @@ def _explain_lines(found: dict[str, Any]) -> list[str]:
 
 def _copy_rows(owner: dict[str, Any]) -> list[Sequence[str]]:
     clock = " ".join(f"{actor[:6]}:{time}" for actor, time in owner["vector_clock"].items())
+    versions = owner["versions"]
+    if versions and "part" in versions[0]:
+        # The row of the owner is about the whole counter, and its parts follow.
+        ends = [it["expires"] for it in versions if it["part"] != "reset"]
+        whole = {
+            "state": owner["state"],
+            "bytes": sum(it["bytes"] for it in versions),
+            "expires": None if None in ends else max(ends, default=None),
+        }
+        resets = {"state": "-", "expires": None}  # A reset also counts after its expiry.
+        parts = [it | resets if it["part"] == "reset" else it for it in versions]
+        versions = [versions[0] | whole, *parts]
     rows: list[Sequence[str]] = [
         (
-            "  sibling" if number else owner["address"],
+            f"  {it.get('part', 'sibling')}" if number else owner["address"],
             it["state"] + (", evictable" if it["evictable"] else ""),
             size(it["bytes"]),
             _when(it["written"]),
             "-" if it["expires"] is None else _when(it["expires"]),
             "" if number else clock,
         )
-        for number, it in enumerate(owner["versions"])
+        for number, it in enumerate(versions)
     ]
     return rows or [(owner["address"], owner["state"], "-", "-", "-", "-")]
 
@@ -207,10 +230,14 @@ def _add_ring(parser: argparse.ArgumentParser, limit: int, of: str) -> None:
 
 
 def _named(it: dict[str, Any]) -> str:
-    """The arguments that name a key."""
-    key = quoted(it["key"])
-    words = [f"--bucket={quoted(it['bucket'])}", *["--atomic"] * it["atomic"]]
-    return " ".join([*words, "--", key] if it["key"][:1] in ("-", b"-") else [*words, key])
+    """The arguments that name a key, or a partition key."""
+    words = [f"--bucket={quoted(it['bucket'])}"]
+    words += ["--atomic"] * it.get("atomic", False) + ["--counters"] * it.get("counter", False)
+    if "partition_key" in it:
+        words.append(f"--ordered={quoted(it['partition_key'])}")
+    if key := it.get("key"):
+        words += ["--", quoted(key)] if key[:1] in ("-", b"-") else [quoted(key)]
+    return " ".join(words)
 
 
 def _when(moment: float) -> str:

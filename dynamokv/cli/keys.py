@@ -8,6 +8,8 @@ Rules:
     - ``keys`` prints page by page, so that a ring of any size needs the same memory.
     - A command does not know a bucket's resolver. For ``keys`` and ``delete``, a key of a bucket
       exists if any sibling has a value, because sets and all resolvers but ``latest`` show it.
+    - Only ``put`` may be a ring's first use of ordered items, because that ends the way back to
+      earlier releases. A mere look must not do that.
 """
 
 from __future__ import annotations
@@ -89,7 +91,10 @@ def _value(arguments: argparse.Namespace, **settings: Any) -> Any:
 def _read(client: connection.Store, arguments: argparse.Namespace) -> Any:
     """The whole value of the key, also of a large entry, or the items of its set."""
     key = fsencode(arguments.key)
-    if arguments.bucket and not arguments.atomic:
+    if arguments.counters:
+        counters = _bucket(client, arguments)
+        return count if (count := counters.get(key)) or key in counters else _ABSENT
+    if arguments.bucket and not arguments.atomic and arguments.ordered is None:
         with suppress(SerializationError):  # the ordinary read says what is wrong, if anything
             return client.sets(fsencode(arguments.bucket)).get(key) or _ABSENT
     if arguments.atomic:
@@ -116,7 +121,7 @@ def _raw(value: object) -> bytes:
 
 
 def put_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_key(parser)
+    _add_key(parser, counters=False)
     parser.add_argument(
         "value",
         metavar="VALUE",
@@ -149,7 +154,8 @@ def put(arguments: argparse.Namespace) -> int:
     if "stored_value" in arguments:  # the cache of a site has its own encoding
         value = arguments.stored_value(value)
     with connection.connected(arguments, [arguments.ring], **settings) as client:
-        _bucket(client, arguments).put(fsencode(arguments.key), value, ttl=arguments.ttl)
+        bucket = _bucket(client, arguments, may_be_first=True)
+        bucket.put(fsencode(arguments.key), value, ttl=arguments.ttl)
     return 0
 
 
@@ -187,7 +193,7 @@ def delete(arguments: argparse.Namespace) -> int:
         if arguments.atomic:
             is_missing = not bucket.delete(key)
         else:
-            is_missing = _is_missing(bucket, key)
+            is_missing = key not in bucket if arguments.counters else _is_missing(bucket, key)
             bucket.delete(key)  # one owner may have a value that the read has not seen
         if is_missing:
             explain_miss(client, arguments, "nothing to delete: no such key", always=True)
@@ -216,17 +222,36 @@ def keys_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="[PREFIX]",
         help="literal key prefix, without wildcards (default: list all keys)",
     ).required = False
-    _add_bucket(parser)
+    _add_bucket(parser, counters=True).add_argument(
+        "--partition-keys", action="store_true", help="list the partition keys of ordered items"
+    )
+    for option, about in (("--start", "from this key on"), ("--stop", "below this key")):
+        parser.add_argument(
+            option, type=fsencode, metavar="KEY", help=f"with --ordered: only keys {about}"
+        )
+    parser.add_argument(
+        "--reverse", action="store_true", help="with --ordered: list the greatest key first"
+    )
     parser.add_argument("--limit", type=_count, metavar="N", help="stop after N keys")
 
 
 def keys(arguments: argparse.Namespace) -> int:
+    span = {name: getattr(arguments, name) for name in ("start", "stop", "reverse")}
+    if any(span.values()) and arguments.ordered is None:
+        raise UsageError(
+            "--start, --stop and --reverse need --ordered PARTITION_KEY: other keys have no order"
+        )
     with connection.connected(arguments, [arguments.ring]) as client:
-        found = _bucket(client, arguments, keep_all).keys(fsencode(arguments.prefix))
+        bucket, prefix = _bucket(client, arguments, keep_all), fsencode(arguments.prefix)
+        if arguments.ordered is not None:
+            found = bucket.keys(prefix, limit=arguments.limit, **span)
+        else:
+            found = (bucket.partition_keys if arguments.partition_keys else bucket.keys)(prefix)
         names = map(shown, islice(found, arguments.limit))
         count = _print_array(names) if arguments.json else _print_lines(names)
         if not count:
-            explain_miss(client, arguments, "no such keys" if arguments.prefix else "no keys")
+            is_part = prefix or arguments.start or arguments.stop
+            explain_miss(client, arguments, "no such keys" if is_part else "no keys")
     if not count and WILDCARD in arguments.prefix:
         print(printable(f"dynamokv: {not_a_pattern(arguments.prefix)}"), file=sys.stderr)
     return 0
@@ -257,33 +282,65 @@ def _count(word: str) -> int:
     return int(word)
 
 
-def _add_key(parser: argparse.ArgumentParser) -> None:
+def _add_key(parser: argparse.ArgumentParser, *, counters: bool = True) -> None:
     """The arguments that name one key."""
     connection.add_ring(parser)
     parser.add_argument("key", metavar="KEY", help="the name of the key")
-    _add_bucket(parser)
+    _add_bucket(parser, counters=counters)
 
 
-def _add_bucket(parser: argparse.ArgumentParser) -> None:
-    """The options that name a bucket."""
+def _add_bucket(
+    parser: argparse.ArgumentParser, *, counters: bool
+) -> argparse._MutuallyExclusiveGroup:
+    """The options that name a bucket. Returns the group of those for the kind of its keys."""
+    parser.set_defaults(counters=False, partition_keys=False)
     parser.add_argument(
         "--bucket",
         default="",
         metavar="NAME",
         help="bucket (key namespace) to use (default: no bucket)",
     )
-    parser.add_argument(
+    kinds = parser.add_mutually_exclusive_group()
+    kinds.add_argument(
         "--atomic",
         action="store_true",
         help="use the atomic (linearizable) keys instead of ordinary keys",
     )
+    kinds.add_argument(
+        "--ordered",
+        type=fsencode,
+        metavar="PARTITION_KEY",
+        help="use the ordered items under this partition key",
+    )
+    if counters:
+        kinds.add_argument("--counters", action="store_true", help="use the counters of the bucket")
+    return kinds
+
+
+def names_key_kind(arguments: argparse.Namespace) -> bool:
+    """Whether the arguments ask for ordered items or for counters."""
+    return arguments.ordered is not None or arguments.counters or arguments.partition_keys
 
 
 def _bucket(
-    client: connection.Store, arguments: argparse.Namespace, resolver: Resolver | None = None
+    client: connection.Store,
+    arguments: argparse.Namespace,
+    resolver: Resolver | None = None,
+    *,
+    may_be_first: bool = False,
 ) -> Any:
-    """The store, bucket or atomic bucket that the arguments name."""
+    """The store, or the bucket of any kind, that the arguments name."""
     bucket = fsencode(arguments.bucket)
     if arguments.atomic:
         return client.atomic(bucket)
-    return client.bucket(bucket, resolver=resolver) if bucket else client
+    if arguments.counters and not bucket:
+        raise UsageError("--counters needs --bucket NAME, the name in kv.counters(NAME)")
+    if names_key_kind(arguments) and not (may_be_first or Internals(client).has_key_kinds()):
+        raise UsageError(
+            "this ring has never had ordered items or counters: check its address, or omit "
+            "--ordered, --partition-keys and --counters"
+        )
+    if arguments.counters:
+        return client.counters(bucket)
+    store = client.bucket(bucket, resolver=resolver) if bucket else client
+    return store if arguments.ordered is None else store.ordered(arguments.ordered)

@@ -1,7 +1,8 @@
 """The hint of a command that has found nothing: where it has looked, and which buckets have keys.
 
-Adapters keep their entries in atomic buckets, of which an operator may not know. The hint goes to
-stderr, and changes no exit status, so that scripts are not affected.
+Adapters keep their entries in atomic buckets, of which an operator may not know, and ordered items
+and counters need options of their own. The hint goes to stderr, and changes no exit status, so that
+scripts are not affected.
 """
 
 from __future__ import annotations
@@ -12,11 +13,12 @@ import sys
 from os import fsdecode, fsencode
 from typing import Final
 
-from dynamokv import Overloaded, QuorumError
+from dynamokv import Overloaded, QuorumError, SerializationError
 from dynamokv.api.internals import Internals
+from dynamokv.api.replies import shown
 from dynamokv.backup.exchange.entries import bucket_scope
 from dynamokv.cli.connection import Store
-from dynamokv.cli.text import printable
+from dynamokv.cli.text import printable, quoted
 from dynamokv.wire.stored.keys import atomic_name
 
 SAMPLE_KEYS: Final = 4096
@@ -36,9 +38,31 @@ def explain_miss(
 ) -> None:
     """Say what is ``missing`` in the bucket of the arguments, if other buckets have keys."""
     own = bucket_scope(Internals(client).scope, fsencode(arguments.bucket), arguments.atomic).prefix
-    others = _others(client, own)
+    others = _other_kinds(client, arguments) + _others(client, own)
     if others or always:
-        print(printable(f"dynamokv: {missing} with {_options(own)}{others}"), file=sys.stderr)
+        where = _options(own) + " --counters" * arguments.counters
+        if arguments.ordered is not None:
+            where += f" --ordered={quoted(shown(arguments.ordered))}"
+        print(printable(f"dynamokv: {missing} with {where}{others}"), file=sys.stderr)
+
+
+def _other_kinds(client: Store, arguments: argparse.Namespace) -> str:
+    """Says whether the bucket of the arguments has ordered items, and counters."""
+    if not Internals(client).has_key_kinds():
+        return ""
+    name, seconds, found = fsencode(arguments.bucket), PAGE_MS / 1000, []
+    try:
+        bucket = client.bucket(name, timeout=seconds) if name else client
+        is_ordered = arguments.partition_keys or arguments.ordered is not None
+        if not is_ordered and (key := next(bucket.partition_keys(), None)):
+            found.append(
+                f"ordered items, as with --ordered={quoted(key)} (see keys --partition-keys)"
+            )
+        if name and not arguments.counters and any(client.counters(name, timeout=seconds)):
+            found.append("counters (--counters)")
+    except (QuorumError, Overloaded, SerializationError) as error:
+        return f". Its ordered items and counters (--ordered, --counters) cannot be listed: {error}"
+    return f". It has {' and '.join(found)}" if found else ""
 
 
 def _others(client: Store, own: bytes) -> str:
@@ -48,8 +72,8 @@ def _others(client: Store, own: bytes) -> str:
         return f". Other buckets (--bucket, --atomic) cannot be listed: {error}"
     others = [it for it in found - {own} if not it.startswith(_INTERNAL, 1)]
     others.sort(key=lambda it: (it[1:] != own[1:], it[1:], it))
-    shown = [*map(_options, others[:SHOWN_MAX]), *(["and more"] if others[SHOWN_MAX:] else [])]
-    return f". Other buckets have keys: {', '.join(shown)}" if shown else ""
+    named = [*map(_options, others[:SHOWN_MAX]), *(["and more"] if others[SHOWN_MAX:] else [])]
+    return f". Other buckets have keys: {', '.join(named)}" if named else ""
 
 
 def _options(prefix: bytes) -> str:

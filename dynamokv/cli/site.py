@@ -19,6 +19,7 @@ from urllib.parse import quote
 
 from dynamokv.cli import connection
 from dynamokv.cli.commands import COMMANDS, _Parser, run_parsed
+from dynamokv.cli.keys import names_key_kind
 from dynamokv.cli.text import printable, quoted
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import UsageError
@@ -76,7 +77,7 @@ def _parse(argv: Sequence[str], cache_of: CacheOf) -> argparse.Namespace:
     vars(arguments).update(config=None, site=cache.config)
     if arguments.command not in _OF_KEYS:
         return arguments
-    if arguments.bucket is None and not arguments.atomic:
+    if arguments.bucket is None and not (arguments.atomic or names_key_kind(arguments)):
         with warnings.catch_warnings(action="ignore"):  # of keys that memcached would refuse
             if arguments.command == "keys":
                 arguments.prefix = _stored_prefix(cache, arguments.prefix)

@@ -35,7 +35,7 @@ CHECK_SECONDS: Final = 0.5
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_key(parser)
+    _add_key(parser, counters=False)
     parser.add_argument(
         "--json", action="store_true", help="print each value as JSON, even if it is a string"
     )

@@ -5,6 +5,7 @@ Rules:
       So each round has two questions.
     - A call that waited for a peer is followed there: the peer may have waited for its disk. The
       call of a client is followed to the owners of its key.
+    - The widest partition keys are searched for once, in the time between the questions.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Any, Final
 
 from dynamokv.api.calls import Call
 from dynamokv.api.handles import BaseStore
+from dynamokv.api.inspection.partition_keys import WidthSearch
 from dynamokv.api.inspection.questions import Inquiry, key_fields
 from dynamokv.runtime.calls.observer import cause_in_caller
 from dynamokv.runtime.calls.sampling import KeyCounts
@@ -35,6 +37,7 @@ class RingActivity:
         self._inquiry, self._now = Inquiry(state), state.clock.monotonic
         self._id, self._limit = os.urandom(8), limit
         self._counts = defaultdict[str, KeyCounts](KeyCounts)
+        self._widths = WidthSearch(self._inquiry, state, limit)
         self._since = 0.0
         self._unanswered: dict[str, str] = {}
         self._slow: dict[SlowCall, tuple[str, list[bytes]]] = {}
@@ -50,9 +53,9 @@ class RingActivity:
     def measure(self, seconds: float) -> Call[dict[str, Any]]:
         """The rates in these seconds since ``begin`` or the last result, and the slow calls."""
         while (left := self._since + seconds - REPORT_SECONDS - self._now()) > ROUND_SECONDS:
-            yield ROUND_SECONDS
+            yield from self._spend(ROUND_SECONDS)
             yield from self._poll()
-        yield left
+        yield from self._spend(left)
         since, self._since = self._since, (yield from self._collect())
         counts, self._counts = self._counts, defaultdict(KeyCounts)
         unanswered, self._unanswered = self._unanswered, {}
@@ -61,8 +64,15 @@ class RingActivity:
             self._described[call] = known.get(call) or (yield from self._describe(call, *blame))
         return self._rates(counts, self._since - since) | {
             "slow_calls": [*self._described.values()],
+            "widest_partition_keys": self._widths.widest.summary(),
+            "widest_complete": self._widths.is_complete,
             "unanswered": unanswered,
         }
+
+    def _spend(self, seconds: float) -> Call[None]:
+        until = self._now() + seconds
+        yield from self._widths.go_on(until)
+        yield until - self._now()
 
     def _collect(self) -> Call[float]:
         """Fetch all counts, and return the time up to which they go."""

@@ -3,8 +3,9 @@
 Rules:
     - Keys are spread evenly, so the partitions that were read are a random sample. If they are not
       all, the sums are scaled up, and are estimates.
+    - Ordered items are not spread evenly. So they are read in all partitions, and never scaled up.
+    - The items and the counters of a bucket are summed apart from its other keys.
     - An owner for which hints wait has missed writes, so the other owners are asked first.
-    - One page is under way at a time, and a pause follows it. So a busy ring is asked less often.
     - Prefixes are hierarchical heavy hitters: one is shown if it has a large share of its bucket
       beyond that of the longer prefixes that are shown.
 """
@@ -14,32 +15,27 @@ from __future__ import annotations
 import heapq
 import re
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import Any, Final
 
 from dynamokv.api.calls import Call
 from dynamokv.api.handles import BaseStore
-from dynamokv.api.inspection.questions import Inquiry
+from dynamokv.api.inspection.partition_keys import WidestKeys
+from dynamokv.api.inspection.questions import Inquiry, fields_in_bucket
+from dynamokv.api.inspection.row_sizes import page_of_sizes
 from dynamokv.api.replies import shown
 from dynamokv.ports import Clock
 from dynamokv.wire.messages.inspection import InspectTopic, RowKind
 from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored.key_kinds import KeyKind, kind_of, own_key
 from dynamokv.wire.stored.part_names import PARTS_BUCKET
 
 SAMPLE_ROWS: Final = 100_000
 """The default size of a sample. A bucket with 2 % of the keys is then off by about 2 %."""
 
-PAUSE_FACTOR: Final = 3
-PAUSE_SECONDS_MAX: Final = 0.1
-"""The pause after a page, as a multiple of the time that the page took, and at most."""
-
 RATE_LIMIT_SECONDS: Final = 30.0
 """The longest wait of a page for a rate limit, which other callers may use up all the time."""
-
-ROW_BYTES: Final = 4096
-SMALL_PAGE_BYTES: Final = 16 * ROW_BYTES
-"""A row costs as much as this many bytes. A small page is like a get, and needs no pause."""
 
 PREFIXES_MAX: Final = 20_000
 PREFIX_DEPTH_MAX: Final = 10
@@ -48,6 +44,7 @@ PREFIX_SHARE_MIN: Final = 0.02
 
 _SEGMENT: Final = re.compile(rb"[^:./|_-]*[:./|_-]")
 _KINDS: Final = {row_keys.LEASE_BUCKET.encode(): "locks", PARTS_BUCKET.encode(): "parts"}
+_KEY_KINDS: Final = {KeyKind.ITEM: "ordered", KeyKind.COUNTER: "counters"}
 
 
 class _BucketTally:
@@ -55,17 +52,24 @@ class _BucketTally:
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
+        self._widest = WidestKeys(limit)
         self._rows, self._bytes = Counter[int](), Counter[int]()
         self._largest: list[tuple[int, bytes]] = []
         self._prefix_keys, self._prefix_bytes = Counter[bytes](), Counter[bytes]()
 
-    def add(self, key: bytes, size: int, kind: int) -> None:
+    def add(self, name: bytes, size: int, kind: int) -> None:
         self._rows[kind] += 1
         self._bytes[kind] += size
         if kind == RowKind.DEAD:
             return
         push = heapq.heappush if len(self._largest) < self._limit else heapq.heappushpop
-        push(self._largest, (size, key))
+        push(self._largest, (size, name))
+        if kind_of(name) is KeyKind.ITEM:
+            self._widest.add(name, size)
+        else:
+            self._add_prefixes(own_key(name), size)
+
+    def _add_prefixes(self, key: bytes, size: int) -> None:
         for prefix in accumulate(_SEGMENT.findall(key + b":")[:-1][:PREFIX_DEPTH_MAX]):
             self._prefix_keys[prefix] += 1
             self._prefix_bytes[prefix] += size
@@ -73,21 +77,28 @@ class _BucketTally:
             for prefix, _ in self._prefix_bytes.most_common()[PREFIXES_MAX // 2 :]:
                 del self._prefix_bytes[prefix], self._prefix_keys[prefix]
 
-    def summary(self, bucket: bytes, is_atomic: bool, scale: float) -> dict[str, Any]:
+    def summary(
+        self, bucket: bytes, is_atomic: bool, kind: KeyKind, share: float
+    ) -> dict[str, Any]:
+        """``share``: of the partitions, in which this kind of key was read."""
+        scale = 1 if kind is KeyKind.ITEM else 1 / share
         size = self._bytes.total() - self._bytes[RowKind.DEAD]
         ordinary = "sets" if self._rows[RowKind.SET] else "ordinary"
         return {
             "bucket": shown(bucket),
             "atomic": is_atomic,
-            "kind": _KINDS.get(bucket, "atomic") if is_atomic else ordinary,
+            "kind": _KINDS.get(bucket, "atomic") if is_atomic else _KEY_KINDS.get(kind, ordinary),
+            "estimate": share < 1,
             "keys": round((self._rows.total() - self._rows[RowKind.DEAD]) * scale),
             "keys_with_siblings": round(self._rows[RowKind.SIBLINGS] * scale),
             "bytes": round(size * scale),
             "evictable_share": self._bytes[RowKind.EVICTABLE] / (size or 1),
             "dead_bytes": round(self._bytes[RowKind.DEAD] * scale),
             "largest_keys": [
-                {"key": shown(key), "bytes": it} for it, key in sorted(self._largest, reverse=True)
+                fields_in_bucket(name) | {"bytes": it}
+                for it, name in sorted(self._largest, reverse=True)
             ],
+            "widest_partition_keys": self._widest.summary(),
             "largest_prefixes": [
                 {
                     "prefix": shown(it),
@@ -113,31 +124,38 @@ class _BucketTally:
 def census(
     store: BaseStore, sample_rows: float, limit: int, on_progress: Callable[[float, int], None]
 ) -> Call[dict[str, Any]]:
-    """The buckets, largest first. It ends with the partition in which it reaches ``sample_rows``.
-    ``on_progress`` gets the share that is done, and the rows so far."""
+    """The buckets, largest first. The sample ends with the partition in which it reaches
+    ``sample_rows``. ``on_progress`` gets the share that is done, and the rows so far."""
     state = store._session.running().state
     inquiry, partitions = Inquiry(state, patience=RATE_LIMIT_SECONDS), len(state.ring.owners)
-    tallies = defaultdict[tuple[bytes, bool], _BucketTally](lambda: _BucketTally(limit))
+    tallies = defaultdict[tuple[bytes, bool, KeyKind], _BucketTally](lambda: _BucketTally(limit))
     # Any question finds the absent members, with one wait for all of them.
     answers = yield from inquiry.ask_all(InspectTopic.KEY, row_keys.name_of(b"", b"-"))
     absent = set(inquiry.failures)
     behind = {member for it in answers.values() for member in it["hinted"]}
-    rows = read = 0
+    rows = items = read = read_for_items = 0
     for partition in range(partitions):
-        if rows >= sample_rows:
+        is_sampled = rows - items < sample_rows
+        if not (is_sampled or inquiry.has_key_kinds):
             break
         owners = [it for it in state.ring.owners[partition] if it not in absent]
         owners.sort(key=behind.__contains__)
-        if (found := (yield from _rows_of(inquiry, partition, owners, state.clock))) is None:
+        topic = InspectTopic.SIZES if is_sampled else InspectTopic.ITEM_SIZES
+        if (found := (yield from _rows_of(inquiry, topic, partition, owners, state.clock))) is None:
             continue
-        for name, size, kind in found:
-            bucket, key = row_keys.split_name(name)
-            tallies[bucket, row_keys.is_atomic_name(name)].add(key, size, kind)
-        rows, read = rows + len(found), read + 1
-        on_progress(min(1, max((partition + 1) / partitions, rows / sample_rows)), rows)
+        for name, size, holds in found:
+            bucket, kind = row_keys.split_name(name)[0], kind_of(name)
+            tallies[bucket, row_keys.is_atomic_name(name), kind].add(name, size, holds)
+            items += kind is KeyKind.ITEM
+        rows, read, read_for_items = rows + len(found), read + is_sampled, read_for_items + 1
+        of_sample = 0 if inquiry.has_key_kinds else rows / sample_rows
+        on_progress(min(1, max((partition + 1) / partitions, of_sample)), rows)
     if not read:
         raise inquiry.error()
-    buckets = [tally.summary(*bucket, partitions / read) for bucket, tally in tallies.items()]
+    buckets = [
+        tally.summary(*of, (read_for_items if KeyKind.ITEM in of else read) / partitions)
+        for of, tally in tallies.items()
+    ]
     return {
         "buckets": sorted(buckets, key=lambda it: -it["bytes"]),
         "estimate": read < partitions,
@@ -148,20 +166,13 @@ def census(
 
 
 def _rows_of(
-    inquiry: Inquiry, partition: int, owners: Iterable[bytes], clock: Clock
+    inquiry: Inquiry, topic: InspectTopic, partition: int, owners: Sequence[bytes], clock: Clock
 ) -> Call[list[Any] | None]:
-    """The rows of a partition; None if no owner lists them. One that has failed is asked last."""
+    """The rows of a partition; None if no owner lists them."""
     rows = []
     position = row_keys.partition_range(partition)[0]
-    for owner in sorted(owners, key=inquiry.failures.__contains__):
-        while True:
-            began = clock.monotonic()
-            page = (yield from inquiry.ask([owner], InspectTopic.SIZES, position)).get(owner)
-            if page is None:
-                break
-            rows += page["rows"]
-            if sum(size + ROW_BYTES for _, size, _ in page["rows"]) > SMALL_PAGE_BYTES:
-                yield min((clock.monotonic() - began) * PAUSE_FACTOR, PAUSE_SECONDS_MAX)
-            if not (position := page["following"]):
-                return rows
+    while page := (yield from page_of_sizes(inquiry, topic, position, owners, clock)):
+        rows += page[0]
+        if not (position := page[1]):
+            return rows
     return None

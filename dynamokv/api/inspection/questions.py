@@ -11,7 +11,9 @@ from dynamokv.errors import RateLimited, ReadFailed, UpgradeRequired
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.inspection import Inspect, InspectTopic
+from dynamokv.wire.stored.key_kinds import KeyKind, kind_of, own_key, split_item
 from dynamokv.wire.stored.keys import is_atomic_name, split_name
 
 ANSWER_MS: Final = 2000
@@ -27,6 +29,7 @@ class Inquiry:
     Attributes:
         addresses: of the members, by the newest topology that any answer has named.
         failures: of each member whose last question has failed.
+        has_key_kinds: an answer has said that the ring may have ordered items and counters.
     """
 
     def __init__(
@@ -35,6 +38,7 @@ class Inquiry:
         members = state.ring.topology.members if state.ring.topology else ()
         self.addresses: dict[bytes, str] = {it.node_id: it.address for it in members}
         self.failures: dict[bytes, m.Failed] = {}
+        self.has_key_kinds = False
         self._epoch, self._budget_ms = state.ring.epoch, budget_ms
         self._patience, self._now = patience, state.clock.monotonic
 
@@ -55,6 +59,7 @@ class Inquiry:
                 continue
             self.failures.pop(request.member, None)
             document = documents[request.member] = codec.decode(reply.document)
+            self.has_key_kinds |= document.get("level", 0) >= Feature.KEY_KINDS
             if document["epoch"] > self._epoch:
                 self._epoch, self.addresses = document["epoch"], document["members"]
         return documents
@@ -101,5 +106,13 @@ def _is_rate_limited(reply: m.Message) -> bool:
 
 def key_fields(name: bytes) -> dict[str, Any]:
     """A storage name as the user knows it."""
-    bucket, key = split_name(name)
-    return {"bucket": shown(bucket), "atomic": is_atomic_name(name), "key": shown(key)}
+    bucket = {"bucket": shown(split_name(name)[0]), "atomic": is_atomic_name(name)}
+    return bucket | fields_in_bucket(name)
+
+
+def fields_in_bucket(name: bytes) -> dict[str, Any]:
+    """``key_fields`` without the bucket. The ``key`` of an ordered item is its sort key."""
+    kind, key = kind_of(name), {"key": shown(own_key(name))}
+    if kind is KeyKind.ITEM:
+        return {"partition_key": shown(split_item(name)[0])} | key
+    return {"counter": True} | key if kind is KeyKind.COUNTER else key

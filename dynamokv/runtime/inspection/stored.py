@@ -3,12 +3,12 @@
 Rules:
     - Rows are read past the coordinator and the table of copies. So nothing is repaired, and no key
       counts as used for eviction.
-    - No value is decoded or sent.
+    - No value is sent, and only the parts of counters are decoded.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, TypeAlias
 
@@ -29,6 +29,8 @@ from dynamokv.wire.messages.inspection import Inspect, InspectTopic, RowKind
 from dynamokv.wire.stored import evictable
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.counters import BASE, RESET, SHARE, CounterParts
+from dynamokv.wire.stored.key_kinds import ITEMS, KeyKind, kind_of
 from dynamokv.wire.stored.part_names import HEAD_KINDS, PART_BYTES, parts_beside, parts_of
 from dynamokv.wire.stored.registers import latest
 from dynamokv.wire.stored.set_values import SET_HEADER
@@ -37,12 +39,22 @@ PAGE_ROWS: Final = 128
 PAGE_BYTES: Final = MiB // 2
 """The rows of one page, which keep the event loop busy for about a millisecond."""
 
+ITEM_PAGE_ROWS: Final = 4 * PAGE_ROWS
+"""Ordered items cannot be sampled, so their pages are larger."""
+
+_COUNTER_PARTS: Final = {SHARE: "share", BASE: "base", RESET: "reset"}
+
 Topics: TypeAlias = Mapping[int, Callable[[Inspect], dict[str, Any]]]
 
 
 def topics(core: MemberNode) -> Topics:
     """The questions that need only the core, so that a simulated member answers them too."""
-    return {InspectTopic.KEY: partial(_key, core), InspectTopic.SIZES: partial(_sizes, core.state)}
+    return {
+        InspectTopic.KEY: partial(_key, core),
+        InspectTopic.SIZES: partial(_sizes, core.state),
+        InspectTopic.ITEM_SIZES: partial(_sizes, core.state),
+        InspectTopic.ROW_COUNTS: partial(_row_counts, core.state),
+    }
 
 
 def reply_to(state: NodeState, known: Topics, id: int, request: Inspect) -> m.Message:
@@ -55,6 +67,7 @@ def reply_to(state: NodeState, known: Topics, id: int, request: Inspect) -> m.Me
         document = known[request.topic](request) | {"epoch": state.ring.epoch}
     except (StorageError, ValueError) as error:
         return m.Failed.because(id, m.FailedCode.READ_FAILED, str(error)[: TEXT_BYTES_MAX // 2])
+    document["level"] = state.ring.topology.level
     if request.known_epoch < state.ring.epoch:
         document["members"] = {it.node_id: it.address for it in state.ring.topology.members}
     return m.StatusReply(id, codec.encode(document))
@@ -72,6 +85,8 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
         local_read_of(core, request.subject),
         versions[0]["state"] if versions else "missing",
     )
+    if versions and _key_kind(key) is KeyKind.COUNTER:
+        held = _counter_state(record, state.clock.wall_ms())
     if held in ("expired", "cleared") and row_keys.is_atomic_row(key) and len(owners) > 1:
         read = {"local": False, "why": "a majority has to decide that the value has ended"}
     clock = records.context_of(record) if record else {}
@@ -96,6 +111,11 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
 def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any]]:
     """The siblings of a record, newest first. Of an atomic key, only one counts."""
     versions, now_ms = records.newest_first(record), state.clock.wall_ms()
+    if _key_kind(key) is KeyKind.COUNTER:
+        return [
+            _described(it, now_ms) | {"part": _COUNTER_PARTS.get(it.value[:2], "other")}
+            for it in versions
+        ]
     register = latest(record) if row_keys.is_atomic_row(key) else None
     if register is None:
         return [_described(it, now_ms) for it in versions]
@@ -106,6 +126,12 @@ def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any
     found["bytes"] += _bytes_of_parts(record)
     is_cleared = has_cleared_value(state.ring.clears, key, record)
     return [found | {"state": "cleared"} if is_cleared else found]
+
+
+def _counter_state(record: bytes, now_ms: int) -> str:
+    """The ``state`` of a whole counter. A deleted one may have a live part: its reset."""
+    parts = CounterParts.of(record)
+    return "value" if parts.count(now_ms) else "expired" if parts.sums(parts.shares) else "deleted"
 
 
 def _described(version: Version, now_ms: int) -> dict[str, Any]:
@@ -135,17 +161,48 @@ def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
     if unfit := state.health.why_not(eligibility.LIST, (partition,)):
         raise ValueError(unfit)
     rows, now_ms = list[tuple[bytes, int, int]](), state.clock.wall_ms()
-    scan = state.reader.scan_visible(max(first, request.subject), end)
-    page = state.read_budget.page(InspectTopic.SIZES, scan, PAGE_ROWS, PAGE_BYTES)
+    start, items_only = max(first, request.subject), request.topic == InspectTopic.ITEM_SIZES
+    scan = _item_rows(state, start) if items_only else _rows(state, start, end)
+    count = ITEM_PAGE_ROWS if items_only else PAGE_ROWS
+    page = state.read_budget.page(InspectTopic(request.topic), scan, count, PAGE_BYTES)
     for key, record in page.rows:
+        if not record or (items_only and _key_kind(key) is not KeyKind.ITEM):
+            continue
         kind, in_parts = _kind_of(state, key, record, now_ms)
         size = len(key) + len(record) + in_parts
         rows.append((key[row_keys.ROW_PREFIX_BYTES :], size, int(kind)))
     return {"rows": rows, "following": page.following}
 
 
+def _rows(state: NodeState, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """The rows of a range. One that the engine has deleted may come with an empty record."""
+    return ((key, it or b"") for key, it in state.reader.walk_visible(start, end, reverse=False))
+
+
+def _item_rows(state: NodeState, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """A skip scan of the rest of a partition: the first row of each bucket, and then its items.
+    That first row counts towards the page, so that a page of many buckets is bounded too."""
+    end = row_keys.ordinary_range(row_keys.partition_of(start))[1]
+    rows = _rows(state, min(start, end), end)
+    while row := next(rows, None):
+        yield row
+        if row[0] < (items := row_keys.bucket_prefix(row[0]) + ITEMS):
+            rows = _rows(state, items, end)
+
+
+def _row_counts(state: NodeState, _: Inspect) -> dict[str, Any]:
+    trees = state.trees.by_partition.items()
+    return {"rows": [(it, tree.rows) for it, tree in trees if state.ring.is_owner_of(it)]}
+
+
+def _key_kind(key: bytes) -> KeyKind:
+    return kind_of(key[row_keys.ROW_PREFIX_BYTES :])
+
+
 def _kind_of(state: NodeState, key: bytes, record: bytes, now_ms: int) -> tuple[RowKind, int]:
     """What a row holds, and the bytes of its parts if it is a large entry."""
+    if _key_kind(key) is KeyKind.COUNTER:
+        return RowKind.KEPT if CounterParts.of(record).count(now_ms) else RowKind.DEAD, 0
     if not row_keys.is_atomic_row(key):
         if not (values := records.live_values(record, now_ms)):
             return RowKind.DEAD, 0

@@ -29,6 +29,10 @@ class InspectTopic(IntEnum):
     """A random id of the asker: the hot keys and slow calls since it last asked."""
     WAITS = 4
     """A name: what it waited for at the member, from ``since_ms`` to ``until_ms``."""
+    ITEM_SIZES = 5
+    """As ``SIZES``, for ordered items only. This and the next need ``Feature.KEY_KINDS``."""
+    ROW_COUNTS = 6
+    """Anything: the number of rows in each of the member's partitions."""
 
 
 class RowKind(IntEnum):

@@ -1,0 +1,115 @@
+"""The widest partition keys: those with the most ordered items.
+
+Rules:
+    - Members know how many rows each partition has, but not each partition key. So items are
+      counted, in the fullest partitions first, where a wide partition key is most likely.
+    - The search ends at the first partition that has too few rows to change the result.
+    - It runs in slices of time, and its numbers are lower bounds until it is complete.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter, defaultdict
+from contextlib import suppress
+from typing import Any
+
+from dynamokv.api.calls import Call
+from dynamokv.api.inspection.questions import Inquiry
+from dynamokv.api.inspection.row_sizes import page_of_sizes
+from dynamokv.api.replies import shown
+from dynamokv.errors import RateLimited
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.wire.messages.inspection import InspectTopic, RowKind
+from dynamokv.wire.stored.key_kinds import ITEMS, hashed_part
+from dynamokv.wire.stored.keys import partition_range, split_name
+
+
+class WidestKeys:
+    """Keeps the ``limit`` widest partition keys. The items of each have to come in a row."""
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._widest: list[tuple[int, int, bytes]] = []
+        self._items, self._bytes, self._current = 0, 0, b""
+
+    def add(self, name: bytes, size: int) -> None:
+        """Count the item of this storage name."""
+        if (partition_key := hashed_part(name)) != self._current:
+            push = heapq.heappush if len(self._widest) < self._limit else heapq.heappushpop
+            push(self._widest, (self._items, self._bytes, self._current))
+            self._items, self._bytes, self._current = 0, 0, partition_key
+        self._items += 1
+        self._bytes += size
+
+    def to_exceed(self) -> int:
+        """A further partition key is kept only if it has more items than this."""
+        return found[-1]["items"] if len(found := self.summary()) == self._limit else 0
+
+    def summary(self) -> list[dict[str, Any]]:
+        """The widest first."""
+        known = [*self._widest, (self._items, self._bytes, self._current)]
+        return [
+            {
+                "bucket": shown(split_name(name)[0]),
+                "partition_key": shown(split_name(name)[1].removeprefix(ITEMS)),
+                "items": items,
+                "bytes": size,
+            }
+            for items, size, name in heapq.nlargest(self._limit, known)
+            if items
+        ]
+
+
+class WidthSearch:
+    """One search of a ring. ``widest`` has what it has found so far."""
+
+    def __init__(self, inquiry: Inquiry, state: ProcessState, limit: int) -> None:
+        self.widest = WidestKeys(limit)
+        self._inquiry, self._clock, self._partitions = inquiry, state.clock, len(state.ring.owners)
+        # By partition: the rows that each of its owners has.
+        self._copies = defaultdict[int, Counter[bytes]](Counter)
+        self._left: list[int] = []
+        self._position = b""
+        self._has_gaps = False
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the result is final, and no partition is missing from it."""
+        has_ended = len(self._copies) == self._partitions and not self._left
+        return not self._inquiry.has_key_kinds or (has_ended and not self._has_gaps)
+
+    def go_on(self, until: float) -> Call[None]:
+        """Search until this monotonic time, or until a rate limit refuses."""
+        with suppress(RateLimited):
+            if self._inquiry.has_key_kinds and not self._copies:
+                yield from self._rank_partitions()
+            while self._left and self._clock.monotonic() < until:
+                yield from self._count_page()
+
+    def _rank_partitions(self) -> Call[None]:
+        inquiry = self._inquiry
+        present = [it for it in inquiry.addresses if it not in inquiry.failures]
+        answers = yield from inquiry.ask(present, InspectTopic.ROW_COUNTS, partition_range(0)[0])
+        for member, answer in answers.items():
+            for partition, rows in answer["rows"]:
+                self._copies[partition][member] = rows
+        self._left = sorted(self._copies, key=lambda it: max(self._copies[it].values()))
+
+    def _count_page(self) -> Call[None]:
+        owners, rows = zip(*self._copies[self._left[-1]].most_common(), strict=True)
+        if not self._position and rows[0] <= self.widest.to_exceed():
+            self._left.clear()
+            return
+        position, topic = (
+            self._position or partition_range(self._left[-1])[0],
+            InspectTopic.ITEM_SIZES,
+        )
+        page = yield from page_of_sizes(self._inquiry, topic, position, owners, self._clock)
+        self._has_gaps |= page is None
+        items, self._position = page or ([], b"")
+        for name, size, kind in items:
+            if kind != RowKind.DEAD:
+                self.widest.add(name, size)
+        if not self._position:
+            self._left.pop()

@@ -1,0 +1,36 @@
+"""Lists the sizes of a partition's rows, from any owner that answers.
+
+One page is under way at a time, and a pause follows it. So a busy ring is asked less often.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from dynamokv.api.calls import Call
+from dynamokv.api.inspection.questions import Inquiry
+from dynamokv.ports import Clock
+from dynamokv.wire.messages.inspection import InspectTopic
+
+PAUSE_FACTOR: Final = 3
+PAUSE_SECONDS_MAX: Final = 0.1
+"""The pause after a page, as a multiple of the time that the page took, and at most."""
+
+ROW_BYTES: Final = 4096
+SMALL_PAGE_BYTES: Final = 16 * ROW_BYTES
+"""A row costs as much as this many bytes. A small page is like a get, and needs no pause."""
+
+
+def page_of_sizes(
+    inquiry: Inquiry, topic: InspectTopic, position: bytes, owners: Iterable[bytes], clock: Clock
+) -> Call[tuple[list[Any], bytes] | None]:
+    """The name, size and ``RowKind`` of the next rows, and the position after them, which is empty
+    at the end of the partition. None if no owner answers. One that has failed is asked last."""
+    for owner in sorted(owners, key=inquiry.failures.__contains__):
+        began = clock.monotonic()
+        if page := (yield from inquiry.ask([owner], topic, position)).get(owner):
+            if sum(size + ROW_BYTES for _, size, _ in page["rows"]) > SMALL_PAGE_BYTES:
+                yield min((clock.monotonic() - began) * PAUSE_FACTOR, PAUSE_SECONDS_MAX)
+            return page["rows"], page["following"]
+    return None

@@ -1,0 +1,113 @@
+"""The commands with ordered items and counters."""
+
+import json
+import shlex
+
+import pytest
+
+import dynamokv
+from dynamokv.api.inspection.activity import RingActivity
+from dynamokv.api.internals import Internals
+from dynamokv.cli import inspection
+from dynamokv.cli.commands import main
+from tests.cli.commands import start
+from tests.waiting import until
+
+pytestmark = [pytest.mark.usefixtures("without_settings"), pytest.mark.slow]
+
+LOBBY, VIEWS = "--bucket=chat --ordered='the lobby'", "--bucket=views --counters"
+
+
+@pytest.fixture
+def kv():
+    with dynamokv.join("127.0.0.1:0", partitions=8) as kv:
+        yield kv
+
+
+@pytest.fixture
+def run(kv, capsys):
+    def run(line, status=0):
+        command, *words = shlex.split(line)
+        assert main([command, kv.address, *words]) == status
+        return capsys.readouterr()
+
+    return run
+
+
+def fill(kv):
+    kv.bucket("chat").ordered("the lobby").batch_put({it: it for it in "abcd"}).raise_for_errors()
+    kv.counters("views").incr("page:home", 7)
+    kv.counters("views").incr("page:zero", 0)
+
+
+def test_items_are_written_read_listed_and_deleted(kv, run):
+    run(f"put {LOBBY} e hello")
+    fill(kv)
+    kv.sets("chat").add("e", "another key")
+    assert run(f"get {LOBBY} e") == ("hello\n", "")
+    assert run(f"delete {LOBBY} c") == ("", "")
+    assert run(f"keys {LOBBY}").out.split() == [*"abde"]
+    assert run(f"keys {LOBBY} --reverse --limit 2").out.split() == [*"ed"]
+    assert json.loads(run(f"keys {LOBBY} --start b --stop e --json").out) == [*"bd"]
+    assert run("keys --bucket chat --partition-keys").out == "the lobby\n"
+    assert "--ordered" in run("keys --reverse", 2).err
+
+
+def test_an_item_is_watched(kv, tmp_path):
+    fill(kv)
+    with start(tmp_path, "watch", kv.address, *shlex.split(LOBBY), "a") as watch:
+        assert watch.stdout.readline() == "a\n"
+        kv.bucket("chat").ordered("the lobby").put("a", "new")
+        assert watch.stdout.readline() == "new\n"
+
+
+def test_counters_are_read_listed_and_deleted(kv, run):
+    fill(kv)
+    assert [run(f"get {VIEWS} page:{it}").out for it in ("home", "zero")] == ["7\n", "0\n"]
+    assert run(f"delete {VIEWS} page:zero") == ("", "")
+    assert run(f"get {VIEWS} page:zero", 3).out == ""
+    assert "nothing to delete" in run(f"delete {VIEWS} page:zero").err
+    assert run(f"keys {VIEWS}").out == "page:home\n"
+    assert f"{kv.address}  deleted" in run(f"explain {VIEWS} page:zero").out
+    assert "--bucket" in run("keys --counters", 2).err
+
+
+def test_a_miss_names_the_option_for_what_the_bucket_has(kv, run):
+    fill(kv)
+    assert "--ordered='the lobby'" in run("keys --bucket chat").err
+    assert "--counters" in run("get --bucket views page:home", 3).err
+    assert "--bucket chat, --bucket views" in run("keys").err
+
+
+def test_a_look_leaves_the_way_back_to_earlier_releases_open(kv, run):
+    for line in (f"get {LOBBY} a", f"keys {VIEWS}", f"explain {VIEWS} a", f"delete {LOBBY} a"):
+        assert "never had" in run(line, 2).err
+    for line in ("keys --bucket chat", "buckets", "top --seconds 0.2"):
+        assert "partition keys" not in run(line).out
+    assert not Internals(kv).has_key_kinds()
+
+
+def test_what_buckets_prints_can_be_pasted_after_explain(kv, run):
+    fill(kv)
+    listed = run("buckets").out
+    for named in (LOBBY, f"{LOBBY} a", f"{VIEWS} page:", f"{VIEWS} page:home"):
+        assert f"  {named}\n" in listed
+    assert run(f"explain {LOBBY} a").out.startswith(f"{LOBBY} a is in partition")
+    explained = run(f"explain {VIEWS} page:home").out
+    assert f"{kv.address}  value" in explained
+    assert "\n  share " in explained
+    assert "$bytes" not in run("buckets --json").out
+
+
+def test_top_shows_hot_items_and_counters_and_the_widest_partition_keys(kv):
+    activity, internals = RingActivity(kv, 10), Internals(kv)
+    internals.run(activity.begin())
+    fill(kv)
+    assert len(list(kv.bucket("chat").ordered("the lobby").items())) == 4
+    shown = "\n".join(inspection._top_lines(internals.run(activity.measure(0.1))))
+    for part in (f"{LOBBY} a\n", f"{VIEWS} page:home\n", "not all items are counted"):
+        assert part in shown
+    assert "\\x" not in shown
+    until(lambda: internals.run(activity.measure(0.3))["widest_complete"], "the search ends")
+    found = internals.run(activity.measure(0.1))
+    assert any(it.startswith("4 ") and it.endswith(LOBBY) for it in inspection._top_lines(found))
