@@ -104,16 +104,19 @@ def test_a_restore_may_be_repeated_and_a_reset_keeps_its_expiry(shared, name):
 
 
 @pytest.mark.slow
-def test_concurrent_tasks_of_a_real_member_and_client(tmp_path):
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_concurrent_tasks_of_a_real_member_worker_and_client(tmp_path, is_shared):
     async def work(views):
         await asyncio.gather(*[views.incr(f"k{it % 2}", it) for it in range(2000)])
         assert {it async for it in views.items()} == {("k0", 999_000), ("k1", 1_000_000)}
         assert await views.clear() == 2
 
-    with dynamokv.join(address="127.0.0.1:0", data_dir=tmp_path) as kv:
+    with dynamokv.join(address="127.0.0.1:0", data_dir=tmp_path, shared=is_shared) as kv:
         asyncio.run(work(kv.counters("c").asyncio))
         with dynamokv.connect([kv.address]) as client:
             asyncio.run(work(client.asyncio.counters("c")))
+            client.counters("c").incr("k"), kv.counters("c").incr("k")
+            assert kv.counters("c").get("k") == 2
 
 
 @pytest.mark.slow

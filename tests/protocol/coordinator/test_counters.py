@@ -106,6 +106,14 @@ def test_an_offset_is_kept_as_long_as_its_share_may_grow():
     assert value(join(raised, reset(deleted, C, LATER, horizon=99))) == 5
 
 
+def test_a_reset_removes_what_its_caller_has_read_and_its_coordinator_lacks():
+    write = writer(HUNDRED._replace(versions=()), B, 2, 0)
+    write.reset(
+        counters.encode_reset(0, CounterParts(HUNDRED.versions).offsets_after_reset()), 0, 0
+    )
+    assert value(join(write.state, incr(HUNDRED, A, 3, 5))) == 5
+
+
 def test_concurrent_assignments_do_not_add_up():
     assert value(join(reset(HUNDRED, B, 2, 7), reset(HUNDRED, C, 3, 7))) == 7
 
