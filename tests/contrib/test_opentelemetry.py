@@ -499,7 +499,7 @@ def test_uninstrument_leaves_nothing_behind(kv):
 
 
 UNTRACED = {
-    "make an object": "atomic bucket cached elect lock sets new_channel",
+    "make an object": "atomic bucket cached counters elect lock sets new_channel",
     "follow a stream": "subscribe watch receive",
     "open and close": "start close aclose",
     "manage or inspect": (
@@ -537,3 +537,9 @@ def test_a_span_says_that_its_receipt_is_sloppy(spans):
         ring.advance(5)
         assert spans.of(other.put, KEY, VALUE).attributes["dynamokv.sloppy"]
         assert spans.of(other.read, KEY).attributes["dynamokv.sloppy"]
+
+
+def test_the_calls_of_counters_have_spans(kv, spans):
+    for views in kv.counters("views"), kv.counters("views").asyncio:
+        for name in "incr", "decr", "get", "items", "reset", "delete", "clear":
+            assert spans.of(getattr(views, name), KEY).name == f"{name} views"

@@ -30,6 +30,12 @@ def test_golden_records_keep_their_bytes_and_counts():
     assert count_of(b"", 0) is count_of(record(Version(Dot(A, 1), b"", True)), 0) is None
 
 
+def test_decoded_parts_encode_to_the_same_bytes():
+    parts = CounterParts.of(WHOLE)
+    assert (parts.shares[SHARE].encode(), parts.bases[BASE].encode()) == (SHARE.value, BASE.value)
+    assert counters.encode_reset(parts.cut, parts.offsets) == RESET.value
+
+
 def test_a_part_of_another_length_or_tag_is_an_error():
     rng = Random(0)
     for part in [SHARE, RESET, BASE] * 20:
