@@ -499,7 +499,7 @@ def test_uninstrument_leaves_nothing_behind(kv):
 
 
 UNTRACED = {
-    "make an object": "atomic bucket cached counters elect lock sets new_channel",
+    "make an object": "atomic bucket cached counters elect lock ordered sets new_channel",
     "follow a stream": "subscribe watch receive",
     "open and close": "start close aclose",
     "manage or inspect": (
