@@ -33,7 +33,7 @@ marked = -m $(1) $$(grep -rl --include='test_*.py' 'mark\.$(1)' $(FOLDERS) | sor
 
 # The packages whose own tests have to reach every branch (the source list in pyproject.toml).
 COVERED := $(addprefix tests/,causality merkle protocol ring wire)
-EXAMPLES := cart bookmarks sessions flags chat django_site
+EXAMPLES := cart orders bookmarks sessions flags chat django_site
 
 # What meets the packages underneath: bytes, values, sockets, engines, and the adapters.
 LOWEST := $(addprefix tests/wire/test_,codec.py frame.py golden.py) tests/transport/test_zeromq.py \
@@ -68,7 +68,7 @@ install: $(HAS)-dev $(HAS)-bytecode ## only the environment, with the developmen
 demo: $(HAS)-library ## start a small ring on this machine and show what it does
 	@$(PY) -m dynamokv demo
 
-examples: $(HAS)-test ## six small web services whose instances are members, under faults and restarts
+examples: $(HAS)-test ## seven small web services whose instances are members, under faults and restarts
 	@for service in $(EXAMPLES); do \
 	    printf '\n%s\n' "examples/$$service"; $(PY) examples/$$service/demo.py || exit 1; \
 	done

@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from typing import IO
 
 import dynamokv
 from examples.helpers.balancer import free_ports
@@ -21,12 +22,16 @@ class Instances:
     Attributes:
         ports: where their members listen.
         members: the addresses at which these reach each other, through the ``network``.
+        log: takes their warnings, in place of stderr.
     """
 
-    def __init__(self, source: Path, folder: str, network: Network) -> None:
+    def __init__(
+        self, source: Path, folder: str, network: Network, log: IO[str] | None = None
+    ) -> None:
         self.source = source
         self.folder = folder
         self.network = network
+        self.log = log
         self.seeds: list[str] = []
         self.ports: dict[int, int] = {}
         self.members: dict[int, str] = {}
@@ -54,7 +59,7 @@ class Instances:
         }
         options = ["--log-level=critical", f"--port={page}", f"--app-dir={self.source}"]
         command = [sys.executable, "-m", "uvicorn", "app:app", *options]
-        self.running[page] = subprocess.Popen(command, env=os.environ | settings)
+        self.running[page] = subprocess.Popen(command, env=os.environ | settings, stderr=self.log)
         self.network.pids[self.ports[page]] = self.running[page].pid
 
     async def settle(self) -> None:
