@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from statistics import median
-from typing import Final
+from typing import Any, Final
 
 from benchmarks.harness import background, calls, stores
 from benchmarks.harness.cluster import Cluster, cluster
@@ -112,7 +112,8 @@ class Items:
 
 
 async def measure(counts: Counts, results: Results) -> None:
-    settings = {"durability": "fsync", "tombstone_grace": 3600}  # The deleted items stay.
+    # No tombstone may be collected before the search has ended.
+    settings: dict[str, Any] = {"durability": "fsync", "tombstone_grace": 3600}
     settings |= stores.without_leases() | stores.common_settings()
     async with cluster(3, here=True, **settings) as ring:
         narrow = await _filled(ring, "narrow", counts.narrow)
