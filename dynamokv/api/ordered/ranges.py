@@ -80,8 +80,11 @@ class RangePages:
         """The next page of sort keys, with their values."""
         keys = self._shown((yield from self._list(self._scope.clock.wall_ms())))
         found = yield from batches.batch_get(session, self._scope, keys, _GONE, None, None)
-        found.raise_for_errors()
-        return self._take([(key, value) for key in keys if (value := found[key]) is not _GONE])
+        # A page may have more keys than the caller wants, and their errors are not its concern.
+        errors, keys = found.errors, self._take([it for it in keys if found.get(it) is not _GONE])
+        for key in filter(errors.__contains__, keys):
+            raise errors[key]
+        return [(key, found[key]) for key in keys]
 
     def count(self) -> Call[int]:
         """The number of keys that the owners list."""

@@ -277,3 +277,14 @@ def test_a_worker_makes_the_first_use(tmp_path):
         worker = next(it for it in workers if not it.ask("runs()"))
         assert worker.ask("len(kv.ordered('p').batch_put({'b': 2, 'a': 1}))") == 2
         assert worker.ask("[*kv.ordered('p').items(reverse=True)]") == [["b", 2], ["a", 1]]
+
+
+def test_an_unreadable_item_beyond_the_limit_does_not_fail_a_page(client):
+    """After a listed key that was deleted, the next page is larger, and raised for all its keys."""
+    plain, typed = (client.bucket("beyond", type=it).ordered("p") for it in (None, int))
+    context = plain.read("a").context
+    plain.batch_put({"a": 1, "b": 2, "c": "no int"}, consistency="ALL")
+    plain.delete("a", context=context)
+    assert list(typed.items(limit=1)) == [("b", 2)]
+    with pytest.raises(dynamokv.InvalidValue):
+        list(typed.items(limit=2))
