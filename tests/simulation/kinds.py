@@ -13,6 +13,7 @@ from tests.simulation.campaign import coverage, plan, stalls
 from tests.simulation.campaign import run as campaign
 from tests.simulation.campaign.shrink import shrink
 from tests.simulation.campaign.trace import Trace, trace_of
+from tests.simulation.ordered import run as ordered
 from tests.simulation.platform import plan as platform_plan
 from tests.simulation.platform import run as platform
 from tests.simulation.platform.disasters import plan as disaster_plan
@@ -116,17 +117,19 @@ def _floors(seed: int) -> Result:
     return Result(wrong, seen)
 
 
-def _sloppy(seed: int) -> Result:
-    trial = sloppy.SloppyTrial(seed)
-    return Result(trial.play(), trial.histories.seen)
+def _of_trials(trial_of: type[sloppy.SloppyTrial], rare_states: Collection[str]) -> Kind:
+    def run(seed: int) -> Result:
+        trial = trial_of(seed)
+        return Result(trial.play(), trial.histories.seen)
 
+    def traces(seed: int) -> Iterator[str]:
+        trial = trial_of(seed)
+        trace = Trace(lambda: trial.cluster.now_ns)
+        trial.cluster.watchers.append(trace.watch)
+        trial.note = lambda text: trace.lines.append(f"--- {text}")
+        yield "\n".join([*trial.play(), "", *trace.lines, ""])
 
-def _sloppy_traces(seed: int) -> Iterator[str]:
-    trial = sloppy.SloppyTrial(seed)
-    trace = Trace(lambda: trial.cluster.now_ns)
-    trial.cluster.watchers.append(trace.watch)
-    trial.note = lambda text: trace.lines.append(f"--- {text}")
-    yield "\n".join([*trial.play(), "", *trace.lines, ""])
+    return Kind(run, traces, rare_states)
 
 
 def _play_platform(seed: int) -> platform.Result:
@@ -166,7 +169,8 @@ KINDS: Final = {
     "regions": Kind(_regions, _regions_traces),
     "collecting": Kind(_collecting),
     "floors": Kind(_floors),
-    "sloppy": Kind(_sloppy, _sloppy_traces, sloppy.RARE_STATES),
+    "sloppy": _of_trials(sloppy.SloppyTrial, sloppy.RARE_STATES),
+    "ordered": _of_trials(ordered.OrderedTrial, ordered.RARE_STATES),
     "platform": Kind(_platform, _platform_traces, seconds_max=600.0),
     "year": Kind(_year, seconds_max=3600.0, is_long=True),
 }

@@ -1,0 +1,92 @@
+"""Mutants with which a range skips or revives an item, or a counter miscounts."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.simulation.mutants.patch import Edit, Mutant
+
+KEY_KINDS: Final = (
+    Mutant(
+        "a range shows keys without reading them",
+        Edit(
+            "dynamokv.api.ordered.ranges:RangePages.keys",
+            "(yield from self._existing(session, listed))",
+            "listed",
+        ),
+        "ordered",
+    ),
+    Mutant(
+        "a page ends with the longest answer",
+        Edit(
+            "dynamokv.protocol.coordinator.range_listing:RangeAnswers.union",
+            "max(ends) if reverse else min(ends)",
+            "min(ends) if reverse else max(ends)",
+        ),
+        "ordered",
+    ),
+    Mutant(
+        "a page of dead rows ends the range",
+        Edit(
+            "dynamokv.api.ordered.ranges:RangePages._list",
+            "if reply.cursor:",
+            "if reply.cursor and reply.sort_keys:",
+        ),
+        "ordered",
+    ),
+    Mutant(
+        "an owner in doubt lists a range",
+        Edit(
+            "dynamokv.protocol.repair.recovery.abstention:_relies_on_this_copy",
+            "kind in _ALWAYS_REFUSED",
+            "kind in _ALWAYS_REFUSED - {m.FetchRange}",
+        ),
+        "ordered",
+    ),
+    Mutant(
+        "a holder lists alone after a missed write",
+        Edit(
+            "dynamokv.protocol.extensions.leases.state.settled:SettledKeys.has_every_write",
+            "in self.missed",
+            "in ()",
+        ),
+        "ordered",
+    ),
+    Mutant(
+        "a holder lists alone after its lease",
+        Edit(
+            "dynamokv.protocol.extensions.leases.dispatch:ReadLeases.may_list_alone",
+            " and copies.seconds_left() > 0",
+            "",
+        ),
+        "ordered",
+    ),
+    Mutant(
+        "an open share is folded",
+        Edit(
+            "dynamokv.protocol.coordinator.counters:CounterWrite._fold",
+            "parts.closes(it) < horizon",
+            "it.dot.time < horizon",
+        ),
+        "ordered",
+    ),
+    Mutant(
+        "a closed share is raised",
+        Edit(
+            "dynamokv.protocol.coordinator.counters:CounterWrite.increment",
+            "time < parts.closes(last) and ",
+            "",
+        ),
+        "ordered",
+    ),
+    Mutant(
+        "a base from before a reset counts",
+        Edit("dynamokv.wire.stored.counters:CounterParts.sums", " if base.cut >= self.cut", ""),
+        "ordered",
+    ),
+    Mutant(
+        "a share brings back what was reset",
+        Edit("dynamokv.wire.stored.counters:CounterParts.sums", " - self.offset_of(it)", ""),
+        "ordered",
+    ),
+)
