@@ -90,11 +90,11 @@ from dynamokv.version import VERSION as _VERSION
 # The worker processes of the store import the package without using it. There everything is
 # imported at its first use, which halves their memory and start-up time.
 if _typing.TYPE_CHECKING:
-    from dynamokv.api.asynchronous import AsyncBucket, AsyncStore
+    from dynamokv.api.asynchronous import AsyncBucket, AsyncOrderedBucket, AsyncStore
     from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
     from dynamokv.api.atomic.blocking import AtomicBucket
     from dynamokv.api.atomic.calls import AtomicEntry
-    from dynamokv.api.blocking import BlockingStore, Bucket, Store
+    from dynamokv.api.blocking import BlockingStore, Bucket, OrderedBucket, Store
     from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
     from dynamokv.api.counters.asynchronous import AsyncCounterBucket
     from dynamokv.api.counters.blocking import CounterBucket
@@ -103,8 +103,6 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
     from dynamokv.api.locks.blocking import Election, Lock
     from dynamokv.api.node import AsyncNode, Node, join, join_async
-    from dynamokv.api.ordered.asynchronous import AsyncOrderedBucket
-    from dynamokv.api.ordered.blocking import OrderedBucket
     from dynamokv.api.ordered.sort_keys import sort_key
     from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
     from dynamokv.api.secrets import new_secret, public_key

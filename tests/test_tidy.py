@@ -275,7 +275,7 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
     """Imports inside functions and under ``TYPE_CHECKING`` count too. Only a blocking class and
     its asyncio twin know each other, because ``.asyncio`` and ``.blocking`` return each other."""
     graph = pytest.importorskip("grimp").build_graph("dynamokv", cache_dir=None)
-    for folder in "", ".atomic", ".counters", ".ordered", ".sets":
+    for folder in "", ".atomic", ".counters", ".sets":
         package = f"dynamokv.api{folder}"
         graph.remove_import(importer=f"{package}.blocking", imported=f"{package}.asynchronous")
     imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}

@@ -123,10 +123,8 @@ TRACED: Final = (
     TracedClass("api.asynchronous.AsyncStore", _READS, f"{_ORDINARY} buckets", _OF_STORES),
     TracedClass("api.asynchronous.AsyncBucket", others="clear"),
     TracedClass("api.asynchronous.AsyncCopiedBucket", "get"),
-    TracedClass("api.ordered.blocking.OrderedBucket", "", "clear estimated_count", _LISTINGS),
-    TracedClass(
-        "api.ordered.asynchronous.AsyncOrderedBucket", "", "clear estimated_count", _LISTINGS
-    ),
+    TracedClass("api.blocking.OrderedBucket", "", "clear estimated_count", _LISTINGS),
+    TracedClass("api.asynchronous.AsyncOrderedBucket", "", "clear estimated_count", _LISTINGS),
     TracedClass("api.atomic.blocking.AtomicBucket", f"{_READS} __contains__", _ATOMIC, _LISTINGS),
     TracedClass("api.atomic.asynchronous.AsyncAtomicBucket", _READS, _ATOMIC, _LISTINGS),
     TracedClass("api.sets.blocking.SetBucket", "get read __contains__", _SETS, _LISTINGS),

@@ -14,7 +14,7 @@ API = Path(__file__).resolve().parents[2] / "dynamokv" / "api"
 
 TWINS = (
     ("asynchronous.py", "AsyncStore", "blocking.py", "BlockingStore"),
-    ("ordered/asynchronous.py", "AsyncOrderedBucket", "ordered/blocking.py", "OrderedBucket"),
+    ("asynchronous.py", "AsyncOrderedBucket", "blocking.py", "OrderedBucket"),
     ("atomic/asynchronous.py", "AsyncAtomicBucket", "atomic/blocking.py", "AtomicBucket"),
     ("sets/asynchronous.py", "AsyncSetBucket", "sets/blocking.py", "SetBucket"),
     ("counters/asynchronous.py", "AsyncCounterBucket", "counters/blocking.py", "CounterBucket"),
