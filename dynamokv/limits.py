@@ -281,6 +281,9 @@ CLOSE_SECONDS_MAX: Final = 2.0
 
 # --- storage --------------------------------------------------------------------------------------
 
+ROW_HEAD_BYTES: Final = 192
+"""What an engine keeps apart of a large row: the vector clock and versions of nearly any record."""
+
 RANGE_ROWS_MAX: Final = 1024
 """Rows of an ordered bucket that an owner examines for one answer, deleted ones included."""
 

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from dynamokv.errors import StorageError
-from dynamokv.limits import MiB
+from dynamokv.limits import ROW_HEAD_BYTES, MiB
 from dynamokv.ports import Bound, CacheBound, FileSystem, Row, Stat
 from dynamokv.storage.files import DirectoryLock, RealFiles, resolved
 from dynamokv.storage.lsm.checkpoint import write_checkpoint
@@ -39,7 +39,8 @@ from dynamokv.storage.lsm.prefetch import Prefetcher
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.space import Room, Space
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
-from dynamokv.storage.lsm.sstable.table import MISSING, TableDamaged
+from dynamokv.storage.lsm.sstable.heads import LARGE_BYTES
+from dynamokv.storage.lsm.sstable.table import MISSING, LargeValues, TableDamaged
 from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.streams import Streams
 from dynamokv.storage.lsm.tree import Range, within
@@ -73,9 +74,9 @@ class ProcessLock(Protocol):
 class LSMEngine:
     """The default durable storage engine: a log-structured merge (LSM) tree in a directory.
 
-    Implements ``ports.StorageEngine``, ``ports.Walks``, ``ports.Quarantines``,
-    ``ports.ReportsLoss``, ``ports.Bounded`` and ``ports.SharesVolume``. Unrelated files in the
-    directory are left alone.
+    Implements ``ports.StorageEngine``, ``ports.Walks``, ``ports.ReadsHeads``,
+    ``ports.Quarantines``, ``ports.ReportsLoss``, ``ports.Bounded`` and ``ports.SharesVolume``.
+    Unrelated files in the directory are left alone.
 
     Args:
         directory: the data directory; created if it does not exist.
@@ -156,7 +157,7 @@ class LSMEngine:
             self.write_stall,
             salt=salt,
             perform=stream,
-            scan=self.scan,
+            scan=self.scan_heads,
             damaged=self._report_damage,
         )
         self.space = Space(
@@ -249,7 +250,20 @@ class LSMEngine:
             return cached
         return self._get_from_tables(view, key)
 
-    def _get_from_tables(self, view: View, key: bytes) -> bytes | None:
+    def head(self, key: bytes) -> bytes | None:
+        """Like ``get``, but may return only the first ``ROW_HEAD_BYTES`` of a large value."""
+        self.reads += 1
+        view = self.store.view
+        for memtable in (view.active, *view.frozen):
+            if key in memtable.rows:
+                return memtable.rows[key]
+        value = self._get_cached(key)
+        if value is None:
+            value = self._get_from_tables(view, key, head=True)
+        # A value without a stored head was read whole, but the caller need not hold it.
+        return value[:ROW_HEAD_BYTES] if value and len(value) >= LARGE_BYTES else value
+
+    def _get_from_tables(self, view: View, key: bytes, head: bool = False) -> bytes | None:
         if self._closed:
             raise _was_closed(self.directory)
         if view.lost:
@@ -259,7 +273,7 @@ class LSMEngine:
         blocks = self.store.blocks
         hits, misses = blocks.hits, blocks.misses
         try:
-            value = view.find(key, key_hash(key))
+            value = view.find(key, key_hash(key), head)
         except TableDamaged as error:
             self._damaged(error)
             raise
@@ -270,6 +284,8 @@ class LSMEngine:
         self.disk_reads += blocks.misses != misses
         if value is MISSING or value is None:
             return None
+        if head and len(value) == ROW_HEAD_BYTES:
+            return value  # the row cache holds only whole values
         if blocks.hits != hits or not blocks.budget_bytes:
             # The block was cached, so its rows are read repeatedly. A row that is read once would
             # only evict others, and caching it costs a tenth of a read.
@@ -287,7 +303,17 @@ class LSMEngine:
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
         """As for ``ports.Walks``; each deletion marker comes too. Raises as ``scan`` does."""
-        return walk_view(self._view_for(start, end), start, end, self._damaged, reverse=reverse)
+        view = self._view_for(start, end)
+        return walk_view(view, start, end, self._damaged, LargeValues.DEFERRED, reverse=reverse)
+
+    def scan_heads(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Like ``scan``, but may cut values as ``head`` does."""
+        return scan_view(self._view_for(start, end), start, end, self._damaged, LargeValues.HEADS)
+
+    def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        """Like ``walk``, but may cut values as ``head`` does."""
+        view = self._view_for(start, end)
+        return walk_view(view, start, end, self._damaged, LargeValues.HEADS, reverse=reverse)
 
     def _view_for(self, start: bytes, end: bytes) -> View:
         view = self.store.view
@@ -466,7 +492,7 @@ class LSMEngine:
                 # What the tables still hold in this range is older than the lost rows.
                 a, b = lost.start, lost.end
                 written = {key for key, _ in view.memory_rows(a, b)}
-                rows = scan_view(view, a, b, self._damaged)
+                rows = scan_view(view, a, b, self._damaged, LargeValues.HEADS)
                 self._delete([key for key, _ in rows if key not in written])
         # The new rows must be durable before the manifest forgets that the old ones were lost.
         self.log.sync()

@@ -29,6 +29,7 @@ from dynamokv.storage.lsm.framing import (
 from dynamokv.storage.lsm.manifest.codec import decode_edit
 from dynamokv.storage.lsm.sstable.block import decode_block
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
+from dynamokv.storage.lsm.sstable.heads import read_head_layout
 from dynamokv.storage.lsm.tree import TableMeta, TreeEdit
 from dynamokv.storage.lsm.wal.batch import decode_batch
 from dynamokv.storage.lsm.wal.synced_mark import decode_mark
@@ -193,6 +194,8 @@ def _blocks(file: TableFile, rows: bool) -> Iterator[str]:
         yield f"{DAMAGE}: {error}"
         return
     yield f"filter of {filter_bytes} bytes"
+    if heads := read_head_layout(file):
+        yield f"heads of large values: {heads.end - file.footer().properties} bytes"
     for block in range(len(index.last_keys)):
         offset, end = index.offsets[block], index.offsets[block + 1]
         try:

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
+from dynamokv.storage.lsm.sstable.table import LargeValues, Table, TableDamaged
 from dynamokv.storage.lsm.tree import LOST_MAX, LevelTree, LostRange, around, newer_than
 
 KNOWN_MAX: Final = LOST_MAX // 2
@@ -42,7 +42,7 @@ def _keys(tables: Iterable[Table], lost: LostRange) -> list[bytes] | None:
     """The keys that the tables hold in this range, in order; ``None`` if there are too many."""
     keys: set[bytes] = set()
     for table in tables:
-        for rows in table.rows(lost.start, lost.end):
+        for rows in table.rows(lost.start, lost.end, LargeValues.HEADS):
             keys.update(key for key, _ in rows)
             if len(keys) > LOST_MAX:
                 return None

@@ -34,6 +34,7 @@ from dynamokv.storage.lsm.compaction.jobs import (
 )
 from dynamokv.storage.lsm.compaction.picker import pick
 from dynamokv.storage.lsm.record_writer import RecordWriter, storage_error
+from dynamokv.storage.lsm.sstable.table import LargeValues
 from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.tree import Range
 from dynamokv.storage.lsm.view import View
@@ -57,7 +58,7 @@ class Streams:
 
     Args:
         perform: runs a job; a large one in a worker process.
-        scan: ``LSMEngine.scan``.
+        scan: ``LSMEngine.scan_heads``.
         damaged: gets the number of a damaged table, and the reason.
     """
 
@@ -187,7 +188,8 @@ def _export_of(view: View, start: bytes, end: bytes, size_bytes: int) -> Export:
 def _has_markers(view: View, start: bytes, end: bytes) -> bool:
     """Whether a table has an entry in this range, which has no live row."""
     try:
-        return any(any(table.rows(start, end)) for run in view.runs(start, end) for table in run)
+        tables = (table for run in view.runs(start, end) for table in run)
+        return any(any(table.rows(start, end, LargeValues.HEADS)) for table in tables)
     except OSError as error:
         raise storage_error("cannot read an SSTable", error) from error
 

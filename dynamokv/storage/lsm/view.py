@@ -3,14 +3,16 @@
 Every change creates a new view, so that a reader never sees half of one.
 
 A range scan merges the memtables and SSTables of one view, in key order. It works in large
-slices, for throughput. A walk merges them row by row, because it mostly ends after a few.
+slices, for throughput. A walk merges them row by row, because it mostly ends after a few. Both read
+a large value only when they yield its row.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
+from operator import attrgetter
 from typing import Final, TypeAlias
 
 from dynamokv.errors import CorruptionError
@@ -20,11 +22,19 @@ from dynamokv.storage.lsm.compaction.merge import merge
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.sstable.bloom_filter import MASK_SHIFT, OPEN, masks
-from dynamokv.storage.lsm.sstable.table import MISSING, Found, Table, TableDamaged
+from dynamokv.storage.lsm.sstable.table import (
+    MISSING,
+    Found,
+    LargeValues,
+    Table,
+    TableDamaged,
+    loaded,
+)
 from dynamokv.storage.lsm.tree import LevelTree
 from dynamokv.storage.walks import newest_rows
 
 _MASKS: Final = masks()
+_heads_of: Final = attrgetter("heads")
 
 Tables: TypeAlias = Mapping[int, Table]
 """Open tables by number."""
@@ -70,8 +80,9 @@ class View:
             if level
         ]
 
-    def find(self, key: bytes, hash: int) -> Found:
+    def find(self, key: bytes, hash: int, head: bool = False) -> Found:
         """The value in the SSTables; ``None`` if deleted, ``MISSING`` if no table holds the key.
+        With ``head``, that of a large value will do.
 
         Raises:
             TableDamaged: a block that may hold the key is damaged.
@@ -82,7 +93,7 @@ class View:
             if words[hash % len(words)] & mask:
                 table.filter_negatives += 1
                 continue
-            value = table.get(key, hash)
+            value = table.get(key, hash, head)
             if value is not MISSING:
                 return value
         for last_keys, tables in self._levels:
@@ -93,7 +104,7 @@ class View:
                 if words[hash % len(words)] & mask:
                     table.filter_negatives += 1
                     continue
-                value = table.get(key, hash)
+                value = table.get(key, hash, head)
                 if value is not MISSING:
                     return value
         return MISSING
@@ -106,7 +117,8 @@ class View:
             if table is holder:
                 break
             words = table.words or OPEN
-            if not words[hash % len(words)] & mask and table.get(key, hash) is not MISSING:
+            may_hold = not words[hash % len(words)] & mask
+            if may_hold and table.get(key, hash, head=True) is not MISSING:
                 return True
         return False
 
@@ -159,6 +171,7 @@ def scan_view(
     start: bytes,
     end: bytes,
     damaged: Callable[[TableDamaged], None],
+    large: LargeValues = LargeValues.DEFERRED,
 ) -> Iterator[tuple[bytes, bytes]]:
     """Rows with start <= key < end. This call reads the memtables. The iterator reads the SSTables,
     which never change, as it reaches them.
@@ -168,22 +181,29 @@ def scan_view(
     """
     if start >= end:
         return iter(())
-    runs: list[Iterator[list[Row]]] = [_run(run, start, end) for run in view.runs(start, end)]
+    tables = view.runs(start, end)
+    runs = [_run(run, start, end, large) for run in tables]
     memory = view.memory_rows(start, end)
     if memory:
         runs.insert(0, (memory[at : at + MEMORY_ROWS] for at in range(0, len(memory), MEMORY_ROWS)))
-    return _rows(runs, damaged)
+    slices = runs[0] if len(runs) == 1 else merge(runs, SLICE_BYTES) if runs else ()
+    return _rows(map(loaded, slices) if _defers(tables, large) else slices, damaged)
 
 
-def _run(tables: Sequence[Table], start: bytes, end: bytes) -> Iterator[list[Row]]:
+def _defers(runs: list[list[Table]], large: LargeValues) -> bool:
+    return large is LargeValues.DEFERRED and any(map(_heads_of, chain(*runs)))
+
+
+def _run(
+    tables: Sequence[Table], start: bytes, end: bytes, large: LargeValues
+) -> Iterator[list[Row]]:
     for table in tables:
-        yield from table.rows(start, end)
+        yield from table.rows(start, end, large)
 
 
 def _rows(
-    runs: list[Iterator[list[Row]]], damaged: Callable[[TableDamaged], None]
+    slices: Iterable[Iterable[Row]], damaged: Callable[[TableDamaged], None]
 ) -> Iterator[tuple[bytes, bytes]]:
-    slices = runs[0] if len(runs) == 1 else merge(runs, SLICE_BYTES) if runs else ()
     try:
         for rows in slices:
             for key, value in rows:
@@ -197,15 +217,23 @@ def _rows(
 
 
 def walk_view(
-    view: View, start: bytes, end: bytes, damaged: Callable[[TableDamaged], None], *, reverse: bool
+    view: View,
+    start: bytes,
+    end: bytes,
+    damaged: Callable[[TableDamaged], None],
+    large: LargeValues,
+    *,
+    reverse: bool,
 ) -> Iterator[Row]:
     """The newest rows of a range, with deletion markers. Raises as ``scan_view`` does."""
     runs = [memtable.walk(start, end, reverse=reverse) for memtable in view.memtables()]
-    for run in view.runs(start, end):
+    for run in (near := view.runs(start, end)):
         tables = reversed(run) if reverse else run
-        runs.append(chain.from_iterable(it.walk(start, end, reverse=reverse) for it in tables))
+        walks = (table.walk(start, end, large, reverse=reverse) for table in tables)
+        runs.append(chain.from_iterable(walks))
+    rows = newest_rows(runs, reverse=reverse)
     try:
-        yield from newest_rows(runs, reverse=reverse)
+        yield from loaded(rows) if _defers(near, large) else rows
     except TableDamaged as error:
         damaged(error)
         raise

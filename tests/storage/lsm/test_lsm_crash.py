@@ -6,6 +6,7 @@ from __future__ import annotations
 import errno
 import logging
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -42,6 +43,7 @@ TIERED: Final = LSMOptions(
     bloom_bits=0,
 )
 OPTIONS: Final = {"tiny": TINY, "tiered": TIERED}
+LARGE: Final = LSMOptions(memtable_bytes=20_000, merge_tables=2, level_bytes=50_000)
 
 
 @pytest.fixture(autouse=True)
@@ -56,7 +58,7 @@ def script(seed: int, batches: int = 40, sync_share: float = 0.5, *, options: st
     def open_store(disk: SimulatedDisk, directory: Path) -> LSMEngine:
         return LSMEngine(
             directory,
-            OPTIONS[options],
+            LARGE if options == "large" else OPTIONS[options],
             files=disk,
             salt=salts_of(disk),
             lock=NoLock,
@@ -136,6 +138,17 @@ def test_damage_to_every_file() -> None:
     assert cut.survivors == cut.crashes > 80
     lost = damage_everywhere(story, losses, silent="wal")
     assert lost.survivors == lost.crashes > 4
+
+
+@pytest.mark.chaos
+@pytest.mark.parametrize("seed", range(10 * SOAK))
+def test_power_cuts_among_large_values(seed: int) -> None:
+    steps = random_steps(seed, 10, value_bytes=9000)
+    story = replace(script(seed, 10, options="large"), steps=steps, sector_bytes=512)
+    Run(story, disk := story.new_disk()).go()
+    assert any(b"heads" in data for data in disk.contents().values())
+    campaign = Campaign(story, losses_tried=4, recovery_losses=0, every=17 + seed % 7)
+    assert campaign.crash_everywhere().crashes > 3
 
 
 @pytest.mark.chaos

@@ -24,6 +24,7 @@ from typing import Final, TypeAlias
 from zlib import crc32
 
 from dynamokv.errors import CorruptionError, DiskFull, StorageError
+from dynamokv.limits import ROW_HEAD_BYTES
 from dynamokv.ports import Row, StorageEngine
 from dynamokv.testing.disk import SimulatedDisk
 
@@ -335,8 +336,9 @@ def read_all(engine: StorageEngine, keys: Iterable[bytes]) -> Rows:
     rows = dict(found)
     assert [key for key, _ in found] == sorted(rows), "a scan is out of order, or has a key twice"
     for key in sorted({*keys, *rows}):
-        value = engine.get(key)
+        head, value = getattr(engine, "head", engine.get)(key), engine.get(key)
         assert value == rows.get(key), f"get({key!r}) is {value!r}, a scan has {rows.get(key)!r}"
+        assert head in (value, value and value[:ROW_HEAD_BYTES]), f"head({key!r}) is {head!r}"
     return rows
 
 

@@ -7,7 +7,7 @@ do what the event loop would otherwise have to: validate the records, and hash t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from itertools import chain
 from typing import Final
 
@@ -16,7 +16,7 @@ from dynamokv.merkle.tree import Tree
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.compaction.jobs import Export, Ingest
 from dynamokv.storage.lsm.compaction.merge import merge
-from dynamokv.storage.lsm.sstable.table import Table
+from dynamokv.storage.lsm.sstable.table import LargeValues, Table, loaded
 from dynamokv.storage.lsm.tree import TableMeta
 from dynamokv.wire.messages.blocks import Block, BlockSummary, decode_block, encode_block
 from dynamokv.wire.stored import record as records
@@ -30,14 +30,16 @@ def export(job: Export, open_table: Callable[[TableMeta], Table]) -> Block:
 
     def rows_of(run: Sequence[TableMeta]) -> Iterator[list[Row]]:
         for meta in run:
-            with closing(open_table(meta)) as table:
-                yield from table.rows(job.start, job.end)
+            # A deferred value may be read after the merge has passed its table.
+            table = opened.enter_context(closing(open_table(meta)))
+            yield from table.rows(job.start, job.end, LargeValues.DEFERRED)
 
     deleted = dict.fromkeys(job.deleted)
     newest: list[Row] = sorted({**dict(zip(job.keys, job.values, strict=True)), **deleted}.items())
-    runs = [iter([newest] if newest else []), *map(rows_of, job.runs)]
-    rows = chain.from_iterable(merge(runs, SLICE_BYTES))
-    return encode_block(rows, job.start, job.end, job.size_bytes)
+    with ExitStack() as opened:
+        runs = [iter([newest] if newest else []), *map(rows_of, job.runs)]
+        rows = loaded(chain.from_iterable(merge(runs, SLICE_BYTES)))
+        return encode_block(rows, job.start, job.end, job.size_bytes)
 
 
 def check(job: Ingest, block: Block) -> tuple[list[Row], BlockSummary]:

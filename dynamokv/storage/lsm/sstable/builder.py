@@ -26,9 +26,10 @@ from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.lsm.compaction.jobs import Format
 from dynamokv.storage.lsm.framing import FileKind, encode_header, salt_seed
 from dynamokv.storage.lsm.options import Compression
-from dynamokv.storage.lsm.sstable import bloom_filter, parts
+from dynamokv.storage.lsm.sstable import bloom_filter, heads, parts
 from dynamokv.storage.lsm.sstable.block import ROW_BYTES, encode_block
 from dynamokv.storage.lsm.sstable.format import (
+    HEADS_AT,
     PIECE_BYTES,
     Footer,
     Index,
@@ -38,6 +39,7 @@ from dynamokv.storage.lsm.sstable.format import (
     encode_index,
     encode_piece,
     encode_properties,
+    with_heads,
     with_parts,
 )
 from dynamokv.storage.lsm.tree import TableMeta
@@ -88,6 +90,7 @@ class TableBuilder:
         self._last_keys: list[bytes] = []
         self._offsets: list[int] = []
         self._hashes: list[bytes] = []
+        self._heads = heads.HeadWriter()
         self._rows = 0
         self._deletions = 0
         self._raw_bytes = 0
@@ -108,8 +111,9 @@ class TableBuilder:
 
     @property
     def size_bytes(self) -> int:
-        """Size of the file so far. Buffered rows count uncompressed."""
-        return self._offset + (self._ends[-1] - self._cut if self._ends else 0)
+        """Size of the file so far. Buffered rows and heads count uncompressed."""
+        buffered = self._ends[-1] - self._cut if self._ends else 0
+        return self._offset + buffered + len(self._heads.entries)
 
     def add(self, rows: Sequence[Row]) -> None:
         """Append rows, in key order. Long lists cost less per row."""
@@ -120,11 +124,13 @@ class TableBuilder:
         self._check_order(keys)
         sizes = [len(k) + ROW_BYTES if v is None else len(k) + len(v) + ROW_BYTES for k, v in rows]
         start = self._ends[-1] if self._ends else self._cut
+        large, least = [], min(self._format.block_bytes, heads.LARGE_BYTES)
+        if max(sizes) >= least:
+            large = [at for at, size in enumerate(sizes, len(self._keys)) if size >= least]
         self._keys += keys
         self._values += values
         self._ends += islice(accumulate(sizes, initial=start), 1, None)
-        if self._ends[-1] - self._cut >= self._format.block_bytes:
-            self._add_blocks()
+        self._add_blocks(large)
 
     def finish(self) -> TableMeta:
         """Complete the file, sync it and verify it. The returned ``number`` is 0.
@@ -184,21 +190,18 @@ class TableBuilder:
         assert not last or last[0] < keys[0], "keys must ascend between calls"
         assert all(map(lt, keys, islice(keys, 1, None))), "keys must ascend"
 
-    def _add_blocks(self) -> None:
-        """Write the full blocks among the buffered rows."""
-        ends = self._ends
-        size = self._format.block_bytes
-        done = 0
-        while ends[-1] - self._cut >= size:
-            end = bisect_left(ends, self._cut + size, done) + 1
-            if end - done > 1 and ends[end - 1] - ends[end - 2] >= size:
-                # A row that fills a block alone gets its own, so that its neighbours stay cheap to
-                # read.
-                end -= 1
-            self._add_block(end, done)
-            done = end
-            if done == len(ends):
-                break
+    def _add_blocks(self, large: list[int]) -> None:
+        """Write the full blocks among the buffered rows. Each row at one of the positions ``large``
+        gets a block of its own, so that its neighbours stay cheap to read."""
+        ends, size, done = self._ends, self._format.block_bytes, 0
+        for stop in (*large, len(ends)):
+            while (end := bisect_left(ends, self._cut + size, done, stop) + 1) <= stop:
+                self._add_block(end, done)
+                done = end
+            if stop < len(ends):
+                if done < stop:
+                    self._add_block(stop, done)
+                self._add_block(done := stop + 1, stop)
         del self._keys[:done], self._values[:done], ends[:done]
 
     def _add_block(self, end: int, start: int = 0) -> None:
@@ -218,6 +221,7 @@ class TableBuilder:
         compression = self._format.compression if is_tried else Compression.NONE
         self._offsets.append(offset := self._append_piece(PieceKind.BLOCK, raw, compression))
         self._uncompressed = self._uncompressed + 1 if self._offset - offset > len(raw) else 0
+        self._heads.add(offset, self._offset - offset, values[0] if len(values) == 1 else None)
         self._cut = self._ends[end - 1]
 
     def _append_metadata(self, properties: bytes) -> Footer:
@@ -228,6 +232,9 @@ class TableBuilder:
         index_offset = self._append_piece(PieceKind.INDEX, whole, compression)
         # The bits of a Bloom filter are nearly random, so they do not compress.
         filter_offset = self._append_piece(PieceKind.FILTER, filter, Compression.NONE)
+        if self._heads.entries:
+            encoded = self._heads.encode(self._seed, self._offset + HEADS_AT, compression)
+            properties = with_heads(properties, encoded)
         if max(len(whole), len(filter)) > parts.WHOLE_BYTES_MAX:
             offset = self._offset + PIECE_BYTES + len(with_parts(properties, b""))
             encoded = parts.encode_parts(self._seed, offset, index, filter, compression)

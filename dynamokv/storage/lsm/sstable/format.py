@@ -114,6 +114,9 @@ PEEK_BYTES: Final = PIECE_BYTES + 18
 INDEX_ENTRY_BYTES: Final = 12
 """Size of an index entry besides its key."""
 
+HEADS_AT: Final = PIECE_BYTES + 12
+"""Where the value of ``heads`` begins in the piece of the properties."""
+
 FOOTER_BYTES: Final = _FOOTER.size + _CHECKSUM.size
 
 
@@ -128,6 +131,9 @@ class PieceKind(IntEnum):
     TOP_INDEX = 6
     PAGE_CHECKSUMS = 7
     LAYOUT = 8
+    HEAD_LAYOUT = 9
+    HEAD_PAGE = 10
+    HEAD_INDEX = 11
 
 
 def encode_piece(
@@ -226,8 +232,8 @@ def index_count(payload: bytes) -> int:
     return int(_U32.unpack_from(payload)[0])
 
 
-def search_index(payload: bytes, key: bytes) -> tuple[int, int, int]:
-    """Position, start and end of the first entry of an encoded index whose key is not below
+def search_index(payload: bytes, key: bytes) -> tuple[int, int, int, bytes]:
+    """Position, start, end and key of the first entry of an encoded index whose key is not below
     ``key``; of the last entry if there is none."""
     (count,) = _U32.unpack_from(payload)
     key_offsets = 12 + 8 * count
@@ -239,8 +245,9 @@ def search_index(payload: bytes, key: bytes) -> tuple[int, int, int]:
             low = middle + 1
         else:
             high = middle
+    key_start, key_end = _two_key_offsets(payload, key_offsets + 4 * low)
     start, end = _two_offsets(payload, 4 + 8 * low)
-    return low, start, end
+    return low, start, end, payload[key_start:key_end]
 
 
 def index_slice(payload: bytes, first: int, count: int, before: bytes | None = None) -> Index:
@@ -283,12 +290,20 @@ def encode_properties(properties: Properties) -> bytes:
     return cbor2.dumps(fields | {"inputs": list(properties.inputs)})
 
 
+def with_heads(properties: bytes, heads: bytes) -> bytes:
+    """Add ``heads`` to encoded properties, as their first entry."""
+    # The first byte of a small CBOR map counts its entries.
+    return bytes([properties[0] + 1]) + _entry("heads", heads) + properties[1:]
+
+
 def with_parts(properties: bytes, parts: bytes) -> bytes:
-    """Add ``parts`` to encoded properties, as their last entry. Its length always has four bytes,
-    so that its offset is known before its content."""
-    # The first byte of a small CBOR map counts its entries; 0x5a begins a byte string.
-    entry = cbor2.dumps("parts") + b"\x5a" + _U32.pack(len(parts)) + parts
-    return bytes([properties[0] + 1]) + properties[1:] + entry
+    """Add ``parts`` to encoded properties, as their last entry."""
+    return bytes([properties[0] + 1]) + properties[1:] + _entry("parts", parts)
+
+
+def _entry(name: str, pieces: bytes) -> bytes:
+    # 0x5a begins a byte string with a length of four bytes. So its offset is known in advance.
+    return cbor2.dumps(name) + b"\x5a" + _U32.pack(len(pieces)) + pieces
 
 
 def decode_properties(payload: bytes) -> Properties:

@@ -109,9 +109,10 @@ class TableParts:
         is_slow: a large index or filter had to be read whole, because the table has no parts.
     """
 
-    __slots__ = ("_cache", "_file", "_id", "_is_checked", "_layout", "is_slow")
+    __slots__ = ("_cache", "_file", "_heads_end", "_id", "_is_checked", "_layout", "is_slow")
 
-    def __init__(self, file: TableFile, cache: BlockCache) -> None:
+    def __init__(self, file: TableFile, cache: BlockCache, heads_end: int = 0) -> None:
+        self._heads_end = heads_end
         self._file = file
         self._cache = cache
         self._id = block_id(file.number, 0)
@@ -131,12 +132,12 @@ class TableParts:
             self.locate(self._file.last_key)
             self._is_checked = True
 
-    def locate(self, key: bytes) -> tuple[int, int]:
-        """Start and end of the block for a key, which must not lie behind the table's last one."""
+    def locate(self, key: bytes) -> tuple[int, int, bytes]:
+        """Start, end and last key of the block for a key, which must not lie behind the table."""
         if layout := self._layout or self.layout():
             try:
                 top = self._piece(layout[0], layout[1], PieceKind.TOP_INDEX)
-                _, offset, end = search_index(top, key)
+                _, offset, end, _ = search_index(top, key)
                 return search_index(self._piece(offset, end, PieceKind.INDEX_PART), key)[1:]
             except TableDamaged:
                 self._layout = ()
@@ -221,7 +222,7 @@ class TableParts:
     def _read_layout(self) -> tuple[int, ...]:
         file = self._file
         end = file.size_bytes - FOOTER_BYTES
-        start = max(file.footer().properties, end - READ_AHEAD_BYTES)
+        start = max(file.footer().properties, self._heads_end, end - READ_AHEAD_BYTES)
         try:
             if self._cache.budget_bytes:
                 file.read_at(start, end - start)

@@ -18,10 +18,11 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
+from enum import Enum
 from itertools import accumulate
 from operator import itemgetter
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.lsm.cache import BlockCache, Cache, block_id
@@ -29,14 +30,15 @@ from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.storage.lsm.open_files import OpenFiles
 from dynamokv.storage.lsm.sstable import bloom_filter
 from dynamokv.storage.lsm.sstable.block import MISSING, Found, decode_block, decode_blocks, find
-from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
+from dynamokv.storage.lsm.sstable.file import READ_BLOCKS, TableDamaged, TableFile
 from dynamokv.storage.lsm.sstable.format import INDEX_ENTRY_BYTES, Index, PieceKind
+from dynamokv.storage.lsm.sstable.heads import PAGE_HEADS, HeadReader, read_head_layout
 from dynamokv.storage.lsm.sstable.parts import TableParts
 from dynamokv.storage.lsm.sstable.salvage import salvage
 from dynamokv.storage.lsm.sstable.verify import BadPiece, verify
 from dynamokv.storage.lsm.tree import LostRange, Range, TableMeta
 
-__all__ = ["MISSING", "BadPiece", "Found", "Table", "TableDamaged"]
+__all__ = ["MISSING", "BadPiece", "Found", "LargeValues", "Table", "TableDamaged", "loaded"]
 
 FEW_BLOCKS: Final = 256
 """A pinned index of this size also keeps the first keys of the blocks that scans have read. With
@@ -57,12 +59,52 @@ _NO_CACHE: Final[BlockCache] = Cache(0)
 _key_of = itemgetter(0)
 
 
+class LargeValues(Enum):
+    """What a range read yields for a value that has a head (``heads``)."""
+
+    WHOLE = "whole"
+    HEADS = "heads"
+    DEFERRED = "deferred"
+    """A reference, which ``loaded`` replaces if the row is still there after a merge."""
+
+
+class _Deferred:
+    """A large value that has not been read. Its length paces the read-ahead of a merge."""
+
+    __slots__ = ("_block", "_cache", "_file", "_index")
+
+    def __init__(self, file: TableFile, index: Index, block: int, cache: BlockCache) -> None:
+        self._file, self._index, self._block, self._cache = file, index, block, cache
+
+    def __len__(self) -> int:
+        return self._index.offsets[self._block + 1] - self._index.offsets[self._block]
+
+    def row(self) -> Row:
+        return _cached_rows(self._file, self._index, self._block, self._cache)[0]
+
+
+def loaded(rows: Iterable[Row]) -> Iterator[Row]:
+    """These rows, with each deferred value read when it is reached. Raises as a ``Table`` does."""
+    for row in rows:
+        value: object = row[1]
+        yield value.row() if isinstance(value, _Deferred) else row
+
+
+def _cached_rows(file: TableFile, index: Index, at: int, cache: BlockCache) -> list[Row]:
+    block = cache.get(key := block_id(file.number, index.offsets[at]))
+    if block is None:
+        block = file.read_block(index, at)
+        cache.offer(key, block)
+    return decode_block(block)
+
+
 class Table:
     """One open SSTable.
 
     Attributes:
         meta: the table's entry in the manifest.
         file: its file, which all results of ``with_meta`` share.
+        heads: where the heads of its large values are; ``None`` if it has none.
         parts: reads what is not pinned.
         words: words of a pinned Bloom filter, once loaded. ``View.find`` checks them itself, which
             saves most calls of ``get``.
@@ -96,6 +138,7 @@ class Table:
         "filter_negatives",
         "filter_passes",
         "filter_rebuilt",
+        "heads",
         "index_bytes",
         "memory_bytes",
         "meta",
@@ -129,7 +172,8 @@ class Table:
         if self.file.fault and not damaged_ok:
             self.file.close()
             raise self.file.damaged(self.file.fault)
-        self.parts = TableParts(self.file, parts)
+        self.heads = read_head_layout(self.file)
+        self.parts = TableParts(self.file, parts, self.heads.end if self.heads else 0)
         self._id = block_id(meta.number, 0)
         self._pins_index = self._pins_filter = True
         encoded_bytes = self.file.peek_index_bytes()
@@ -158,9 +202,9 @@ class Table:
         """Look-ups that the Bloom filter has answered."""
         return self.filter_negatives + self.filter_passes
 
-    def get(self, key: bytes, hash: int) -> Found:
+    def get(self, key: bytes, hash: int, head: bool = False) -> Found:
         """The value; ``None`` if the key is deleted, ``MISSING`` if the table does not hold it.
-        ``hash``: ``bloom_filter.key_hash(key)``."""
+        ``hash``: ``bloom_filter.key_hash(key)``. With ``head``, that of a large value will do."""
         meta = self.meta
         if key < meta.first_key or key > meta.last_key:
             return MISSING
@@ -174,9 +218,17 @@ class Table:
             return MISSING
         if index := self._index or self._pinned_index():
             at = bisect_left(index.last_keys, key)
-            offset, end = index.offsets[at : at + 2]
+            offset, end, last_key = index.offsets[at], index.offsets[at + 1], index.last_keys[at]
         else:
-            offset, end = self.parts.locate(key)
+            offset, end, last_key = self.parts.locate(key)
+        if heads := self.heads:
+            if key != last_key:
+                # To ask the heads about a smaller block would cost as much as to read it.
+                if end - offset > heads.plain_bytes_max:
+                    self.filter_false += 1
+                    return MISSING
+            elif head and (first := HeadReader(self.file, heads, self._blocks).head(offset, end)):
+                return first
         block = self._blocks.get(self._id | offset)
         if block is None:
             try:
@@ -194,15 +246,25 @@ class Table:
         if self.words is None:
             self._pinned_filter()
 
-    def rows(self, start: bytes, end: bytes | None) -> Iterator[list[Row]]:
+    def rows(
+        self, start: bytes, end: bytes | None, large: LargeValues = LargeValues.WHOLE
+    ) -> Iterator[list[Row]]:
         """Rows with start <= key < end, with deletion markers, in non-empty lists of a few blocks.
         ``end=None`` reads to the last key."""
+        heads = self._head_reader(large)
         for index in self._slices(start):
-            yield from self._rows_of(index, start, end)
+            yield from self._rows_of(index, start, end, heads, large)
             if end is not None and index.last_keys[-1] >= end:
                 return
 
-    def _rows_of(self, index: Index, start: bytes, end: bytes | None) -> Iterator[list[Row]]:
+    def _rows_of(
+        self,
+        index: Index,
+        start: bytes,
+        end: bytes | None,
+        heads: HeadReader | None,
+        large: LargeValues,
+    ) -> Iterator[list[Row]]:
         first_keys = self._first_keys if index is self._index else {}
         dropped = self.meta.dropped
         last_keys = index.last_keys
@@ -216,11 +278,15 @@ class Table:
             if dropped and any(a <= low and high <= b for a, b in dropped):
                 block += 1
                 continue
-            blocks = self.file.read_blocks(index, block, stop)
-            rows = decode_blocks(blocks)
+            if heads and (rows := self._large_rows(index, range(block, stop), heads, large)):
+                count = len(rows)
+            else:
+                until = _next_large(index, block, stop, heads) if heads else stop
+                blocks = self.file.read_blocks(index, block, until)
+                rows, count = decode_blocks(blocks), len(blocks)
             if len(last_keys) <= FEW_BLOCKS:
                 first_keys[block] = rows[0][0]
-            block += len(blocks)
+            block += count
             high = last_keys[block - 1] + b"\0"
             if low < start:
                 del rows[: bisect_left(rows, start, key=_key_of)]
@@ -231,7 +297,36 @@ class Table:
             if rows:
                 yield rows
 
-    def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+    def _head_reader(self, large: LargeValues) -> HeadReader | None:
+        if self.heads is None or large is LargeValues.WHOLE:
+            return None
+        return HeadReader(self.file, self.heads, self._blocks)
+
+    def _large_rows(
+        self,
+        index: Index,
+        blocks: range,
+        heads: HeadReader,
+        large: LargeValues,
+        cache: BlockCache = _NO_CACHE,
+    ) -> list[Row]:
+        """The rows of the first few of these blocks, as long as none has to be read."""
+        rows: list[Row] = []
+        for block in blocks[:PAGE_HEADS]:
+            offset, end = index.offsets[block : block + 2]
+            value = None
+            if large is LargeValues.HEADS:
+                value = heads.head(offset, end)
+            elif heads.has_head(offset, end):
+                value = cast("bytes", _Deferred(self.file, index, block, cache))
+            if value is None:
+                break
+            rows.append((index.last_keys[block], value))
+        return rows
+
+    def walk(
+        self, start: bytes, end: bytes, large: LargeValues = LargeValues.WHOLE, *, reverse: bool
+    ) -> Iterator[Row]:
         """Rows with start <= key < end from either end, with deletion markers. Unlike ``rows``, it
         reads one block at a time, through the block cache."""
         first, following = self.file.keys
@@ -240,22 +335,21 @@ class Table:
             around = (it for a, b in ranges for it in ((a, min(b, low)), (max(a, high), b)))
             ranges = [(a, b) for a, b in around if a < b]
         for low, high in reversed(ranges) if reverse else ranges:
-            for rows in self._walk_blocks(low, high, reverse=reverse):
+            for rows in self._walk_blocks(low, high, large, reverse=reverse):
                 yield from reversed(rows) if reverse else rows
 
-    def _walk_blocks(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[list[Row]]:
-        index = None
+    def _walk_blocks(
+        self, start: bytes, end: bytes, large: LargeValues, *, reverse: bool
+    ) -> Iterator[list[Row]]:
+        index, heads, cache = None, self._head_reader(large), self._blocks
         while start < end:
             # The range of a block ends with its last key and a zero byte.
             key = end.removesuffix(b"\0") if reverse else start
             if index is None or not index.last_keys[0] <= key <= index.last_keys[-1]:
                 index = next(iter(self._slices(key)))
             at = bisect_left(index.last_keys, key)
-            block = self._blocks.get(cache_key := self._id | index.offsets[at])
-            if block is None:
-                block = self.file.read_block(index, at)
-                self._blocks.offer(cache_key, block)
-            rows = decode_block(block)
+            rows = self._large_rows(index, range(at, at + 1), heads, large, cache) if heads else []
+            rows = rows or _cached_rows(self.file, index, at, cache)
             yield rows[bisect_left(rows, start, key=_key_of) : bisect_left(rows, end, key=_key_of)]
             low, high = self.file.block_keys(index, at)
             start, end = (start, low) if reverse else (high, end)
@@ -269,12 +363,15 @@ class Table:
         """The last key of each block."""
         return [key for index in self._slices(b"") for key in index.last_keys]
 
-    def row_at(self, share: float) -> Row:
+    def row_at(self, share: float, large: LargeValues = LargeValues.WHOLE) -> Row:
         """The row that lies this far into the table's bytes, from 0 to 1. It may be dropped."""
         at = HEADER_BYTES + share * (self.file.footer().index - HEADER_BYTES)
         index = self._index or self._pinned_index() or self.parts.slice_at(at)
         offsets = index.offsets
         block = bisect_right(offsets, at, 1, len(offsets) - 1) - 1
+        heads = self._head_reader(large)
+        if heads and (rows := self._large_rows(index, range(block, block + 1), heads, large)):
+            return rows[0]
         rows = decode_block(self.file.read_block(index, block))
         ends = list(accumulate(len(key) + len(value or b"") for key, value in rows))
         within = (at - offsets[block]) / (offsets[block + 1] - offsets[block])
@@ -283,7 +380,7 @@ class Table:
     def key_at(self, share: float) -> Row:
         """``row_at`` with an empty value. It is remembered, so ask for few different shares."""
         if (row := self._keys_at.get(share)) is None:
-            key, value = self.row_at(share)
+            key, value = self.row_at(share, LargeValues.DEFERRED)
             row = key, value and b""
             if self._pins_index or len(self._keys_at) < FEW_SAMPLES:
                 self._keys_at[share] = row
@@ -352,6 +449,12 @@ class Table:
             self.index_bytes = index.encoded_bytes + DECODED_ENTRY_BYTES * len(index.last_keys)
             size += self.index_bytes
         self.memory_bytes = size
+
+
+def _next_large(index: Index, block: int, stop: int, heads: HeadReader) -> int:
+    """Where a read that begins with ``block`` has to end, so that it takes in no large value."""
+    following = range(block + 1, min(stop, block + READ_BLOCKS))
+    return next((at for at in following if heads.has_head(*index.offsets[at : at + 2])), stop)
 
 
 def _is_dropped(key: bytes, dropped: Sequence[Range]) -> bool:

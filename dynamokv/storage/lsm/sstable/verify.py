@@ -11,12 +11,13 @@ from typing import Final
 from xxhash import xxh3_128
 
 from dynamokv.errors import CorruptionError
-from dynamokv.limits import MiB
+from dynamokv.limits import ROW_HEAD_BYTES, MiB
 from dynamokv.storage.lsm.cache import Cache
 from dynamokv.storage.lsm.sstable import bloom_filter
 from dynamokv.storage.lsm.sstable.block import check_block
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
 from dynamokv.storage.lsm.sstable.format import Index, Properties
+from dynamokv.storage.lsm.sstable.heads import HeadReader, read_head_layout
 from dynamokv.storage.lsm.sstable.parts import TableParts
 from dynamokv.storage.lsm.tree import Range, TableMeta
 
@@ -64,10 +65,11 @@ def _findings(file: TableFile, meta: TableMeta) -> Iterator[tuple[Range, str]]:
         words = file.read_filter()
     except TableDamaged as damage:
         yield file.keys, damage.reason
-    counts = _Counts()
+    counts, layout = _Counts(), read_head_layout(file)
+    heads = HeadReader(file, layout, Cache(0)) if layout else None
     for block in range(len(index.last_keys)):
         try:
-            _check_block(file, index, block, words, counts)
+            _check_block(file, index, block, words, heads, counts)
         except TableDamaged as damage:
             yield (damage.start, damage.end), damage.reason
         except CorruptionError as error:
@@ -105,7 +107,12 @@ def _parts_agree(file: TableFile, index: Index) -> bool:
 
 
 def _check_block(
-    file: TableFile, index: Index, block: int, words: Sequence[int], counts: _Counts
+    file: TableFile,
+    index: Index,
+    block: int,
+    words: Sequence[int],
+    heads: HeadReader | None,
+    counts: _Counts,
 ) -> None:
     counts.bad += 1
     raw = file.read_block(index, block)
@@ -123,6 +130,12 @@ def _check_block(
     size = len(words)
     if any(words[hash % size] & masks[hash >> bloom_filter.MASK_SHIFT] for hash in hashes):
         raise CorruptionError("the Bloom filter reports a key of the block as absent")
+    place = index.offsets[block : block + 2]
+    if heads and heads.has_head(*place):
+        # A damaged head is ``None``. The checksum of the properties covers it.
+        head = (rows[0][1] or b"")[:ROW_HEAD_BYTES]
+        if len(rows) > 1 or not head or heads.head(*place) not in (head, None):
+            raise CorruptionError("the block does not match the SSTable's copy of its first bytes")
     counts.bad -= 1
     counts.rows += len(rows)
     counts.deletions += list(map(_value_of, rows)).count(None)

@@ -153,16 +153,16 @@ def test_index_and_filter_are_read_when_they_are_needed(tmp_path: Path) -> None:
 
     meta = build(tmp_path / "table", ROWS)
     table = open_table(tmp_path / "table", meta, files=ReadChanges(change))
-    assert len(read) == 3, "header, footer, the size of the index"
+    assert len(read) == 4, "header, footer, head layout, the size of the index"
     assert table.memory_bytes == 0
     table.last_keys()
     index_bytes = table.memory_bytes
     assert index_bytes > 0
     get(table, b"apple")
     assert table.memory_bytes > index_bytes
-    assert len(read) == 6, "index, filter, one block"
+    assert len(read) == 7, "index, filter, one block"
     get(table, b"apple")
-    assert len(read) == 7, "no cache: the block"
+    assert len(read) == 8, "no cache: the block"
 
 
 def test_blocks_are_kept_by_get_and_not_by_rows(tmp_path: Path) -> None:

@@ -1,0 +1,144 @@
+"""Key-value separation within a table: the first bytes of large values, stored apart from them.
+
+It has the purpose of Pebble's value blocks, but it is the heads that move. A large row has an
+ordinary block of its own, so the index has its key. Its head is repeated in one property, which
+earlier releases ignore (``docs/formats/table.md``).
+
+Rules:
+
+- Only a block with exactly one row has a head. So a reader skips it unless it wants that key.
+- Heads repeat what the blocks say. If one is damaged, its block is read instead.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Final
+
+from dynamokv.limits import ROW_HEAD_BYTES, KiB
+from dynamokv.storage.lsm.cache import BlockCache, block_id
+from dynamokv.storage.lsm.options import Compression
+from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
+from dynamokv.storage.lsm.sstable.format import (
+    HEADS_AT,
+    PIECE_BYTES,
+    Index,
+    PieceKind,
+    encode_index,
+    encode_piece,
+    search_index,
+)
+from dynamokv.util.classes import NamedTuple
+
+LARGE_BYTES: Final = 3 * KiB
+"""A row of this size has a block of its own, and a head. That adds 7 % to the smallest of them."""
+
+STORED_BYTES_MIN: Final = 2 * KiB
+"""A block that compresses to less has no head, because it is no larger than a page of heads."""
+
+PAGE_HEADS: Final = 16
+"""Heads in one piece, which is then about as large as a block."""
+
+HEADS_MAX: Final = 1 << 16
+"""Further rows of a table get no head, because the builder holds all heads in memory: 13 MB. Only
+a table of over 128 MiB can have so many."""
+
+_ENTRY: Final = Struct(f">Q{ROW_HEAD_BYTES}s")
+_OFFSET: Final = Struct(">Q")
+_LAYOUT: Final = Struct(">4Q")
+_LAYOUT_BYTES: Final = PIECE_BYTES + _LAYOUT.size
+
+
+class HeadLayout(NamedTuple):
+    """Where the index of the heads is, and two sizes that mostly tell whether a block has one."""
+
+    start: int
+    end: int
+    headed_bytes_min: int
+    """The stored size of the smallest block with a head."""
+    plain_bytes_max: int
+    """The stored size of the largest block without one."""
+
+
+class HeadWriter:
+    """Collects the heads of a new table in ``entries``."""
+
+    def __init__(self) -> None:
+        self.entries = bytearray()
+        self._headed_bytes_min, self._plain_bytes_max = 1 << 63, 0
+
+    def add(self, offset: int, stored_bytes: int, value: bytes | None) -> None:
+        """Note a block. ``value``: that of its row, if it has only one."""
+        if (
+            value is not None
+            and len(value) > ROW_HEAD_BYTES
+            and stored_bytes >= STORED_BYTES_MIN
+            and len(self.entries) < HEADS_MAX * _ENTRY.size
+        ):
+            self.entries += _ENTRY.pack(offset, value)
+            self._headed_bytes_min = min(self._headed_bytes_min, stored_bytes)
+        elif stored_bytes > self._plain_bytes_max:
+            self._plain_bytes_max = stored_bytes
+
+    def encode(self, seed: int, offset: int, compression: Compression) -> bytes:
+        """Layout, pages and their index, for this offset of the file with this seed."""
+        pieces, last_blocks, offsets = [], [], [offset + _LAYOUT_BYTES]
+        for at in range(0, len(self.entries), page_bytes := PAGE_HEADS * _ENTRY.size):
+            page = bytes(self.entries[at : at + page_bytes])
+            pieces.append(encode_piece(seed, offsets[-1], PieceKind.HEAD_PAGE, page, compression))
+            offsets.append(offsets[-1] + len(pieces[-1]))
+            last_blocks.append(page[-_ENTRY.size : -ROW_HEAD_BYTES])
+        start, index = offsets[-1], encode_index(Index(last_blocks, offsets))
+        pieces.append(encode_piece(seed, start, PieceKind.HEAD_INDEX, index, Compression.NONE))
+        end = start + len(pieces[-1])
+        layout = _LAYOUT.pack(start, end, self._headed_bytes_min, self._plain_bytes_max)
+        first = encode_piece(seed, offset, PieceKind.HEAD_LAYOUT, layout, Compression.NONE)
+        return b"".join((first, *pieces))
+
+
+def read_head_layout(file: TableFile) -> HeadLayout | None:
+    """``None`` if the table has no heads."""
+    try:
+        start = file.footer().properties + HEADS_AT
+        payload = file.read_piece(start, start + _LAYOUT_BYTES, PieceKind.HEAD_LAYOUT)
+    except TableDamaged:
+        return None  # without heads, these bytes are other properties, and fail the checksum
+    return HeadLayout(*_LAYOUT.unpack(payload))
+
+
+class HeadReader:
+    """Reads heads for one look-up or scan. It keeps its latest page, which the cache may refuse.
+    A block is named by the offsets of its start and its end."""
+
+    __slots__ = ("_cache", "_file", "_index", "_layout", "_page", "_page_at")
+
+    def __init__(self, file: TableFile, layout: HeadLayout, cache: BlockCache) -> None:
+        self._file, self._layout, self._cache = file, layout, cache
+        self._index, self._page_at = b"", 0
+        self._page: dict[int, bytes] = {}
+
+    def has_head(self, offset: int, end: int) -> bool:
+        """Whether a block is known to hold one large row. This mostly reads nothing."""
+        return end - offset > self._layout.plain_bytes_max or self.head(offset, end) is not None
+
+    def head(self, offset: int, end: int) -> bytes | None:
+        """The head of a block; ``None`` if it has none, or that is damaged."""
+        layout = self._layout
+        if offset not in self._page and end - offset >= layout.headed_bytes_min:
+            try:
+                if not self._index:
+                    self._index = self._piece(layout.start, layout.end, PieceKind.HEAD_INDEX)
+                _, page_at, page_end, _ = search_index(self._index, _OFFSET.pack(offset))
+                if page_at != self._page_at:
+                    page = self._piece(page_at, page_end, PieceKind.HEAD_PAGE)
+                    self._page_at, self._page = page_at, dict(_ENTRY.iter_unpack(page))
+            except TableDamaged:
+                return None  # a scrub reports it
+        return self._page.get(offset)
+
+    def _piece(self, offset: int, end: int, kind: PieceKind) -> bytes:
+        payload = self._cache.get(key := block_id(self._file.number, offset))
+        if payload is None:
+            payload = self._file.read_piece(offset, end, kind)
+            self._cache.offer(key, payload)
+        return payload
