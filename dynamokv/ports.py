@@ -55,6 +55,9 @@ class Rng(Protocol):
 class Reader(Protocol):
     """The protocol core's view of the local store, within one step.
 
+    The methods for *heads* serve callers that need only the versions and the vector clock of a data
+    row. They return the whole record, or its first ``ROW_HEAD_BYTES`` if those have the head.
+
     Attributes:
         can_stream: the store reads and takes in blocks (``wire.blocks``).
         on_stage: if set, it gets the rows of each ``stage``.
@@ -105,8 +108,22 @@ class Reader(Protocol):
     def scan_readable(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Like ``scan_visible``, but without the ranges that the store has quarantined."""
 
-    def walk_visible(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """``visible`` rows as ``Walks.walk`` returns them, with any engine."""
+    def visible_head(self, key: bytes) -> bytes | None:
+        """The head of the ``visible`` record."""
+
+    def newest_head(self, key: bytes) -> bytes | None:
+        """The head of the ``newest`` record."""
+
+    def scan_heads(
+        self, start: bytes, end: bytes, *, snapshot: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """The heads of ``scan_visible``. Without ``snapshot``, some may be newer than the call."""
+
+    def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        """The heads of ``visible`` rows as ``Walks.walk`` returns them, with any engine."""
+
+    def stored_bytes(self) -> int:
+        """About the size of the store."""
 
     def is_changing(self, start: bytes, end: bytes) -> bool:
         """Whether a write of a row with start <= key < end is queued or under way."""
@@ -314,6 +331,21 @@ class Walks(Protocol):
         range that has no row may come in its place in the order, with ``None``. That lets the
         member pause within a long run of deleted rows. Threading and errors are as for ``scan``.
         """
+
+
+class ReadsHeads(Protocol):
+    """An optional extension of ``StorageEngine``: read only the beginning of large values. That is
+    enough for deletes, overwrites, repair and listings. Each method returns a value whole, or
+    exactly its first 192 bytes. A subclass that overrides ``get`` or ``scan`` needs its own."""
+
+    def head(self, key: bytes) -> bytes | None:
+        """Like ``get``."""
+
+    def scan_heads(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Like ``scan``."""
+
+    def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        """Like ``Walks.walk``."""
 
 
 class DropsRanges(Protocol):

@@ -104,7 +104,7 @@ class Rows:
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
-        self.visible = self.newest = self.rows.get
+        self.visible = self.newest = self.visible_head = self.newest_head = self.rows.get
         self.staged: dict[bytes, bytes | None] = {}
         self.stage: Callable[..., Any] = list
 
@@ -112,6 +112,16 @@ class Rows:
         return iter(sorted(row for row in self.rows.items() if start <= row[0] < end))
 
     scan_visible = scan_readable = scan
+
+    def scan_heads(
+        self, start: bytes, end: bytes, *, snapshot: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Whole rows."""
+        return self.scan(start, end)
+
+    def stored_bytes(self) -> int:
+        """Too few to save a tree for."""
+        return 0
 
     def is_changing(self, start: bytes, end: bytes) -> bool:
         """No write is ever under way."""

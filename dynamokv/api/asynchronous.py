@@ -940,9 +940,8 @@ class AsyncOrderedBucket(AsyncBucket[V]):
         return self._paged(RangePages(self._scope, *wanted, consistency, timeout), RangePages.items)
 
     async def estimated_count(self) -> int:
-        """Return the number of keys under this partition key, by listing them all. While an owner
-        has missed deletes, it may be too high."""
-        return await self._run(RangePages(self._scope).count())
+        """Return the number of keys under this partition key, by listing them all."""
+        return await self._run(RangePages(self._scope).count(self._session))
 
     async def clear(self, prefix: Key = "") -> int:
         """Delete the keys that start with ``prefix``, by default all, and return their number. Keys

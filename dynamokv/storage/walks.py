@@ -15,14 +15,19 @@ TAIL_KEYS: Final = 4096
 
 
 def walk(engine: StorageEngine, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-    """Walk any engine. A subclass or wrapper with its own ``scan`` may change the rows, for example
-    decrypt them. So a ``walk`` that it only inherits is not used."""
-    for kind in type(engine).__mro__:
-        if "walk" in vars(kind):
-            return cast("Walks", engine).walk(start, end, reverse=reverse)
-        if "scan" in vars(kind):
-            break
+    """Walk any engine."""
+    if has_own(engine, "walk", "scan"):
+        return cast("Walks", engine).walk(start, end, reverse=reverse)
     return _scan_in_reverse(engine, start, end) if reverse else engine.scan(start, end)
+
+
+def has_own(engine: object, optional: str, required: str) -> bool:
+    """Whether an optional method may stand in for a required one. A subclass or wrapper with its
+    own ``scan`` may change the rows, for example decrypt them. What it only inherits would not."""
+    for kind in type(engine).__mro__:
+        if optional in vars(kind) or required in vars(kind):
+            return optional in vars(kind)
+    return False
 
 
 def _scan_in_reverse(engine: StorageEngine, start: bytes, end: bytes) -> Iterator[Row]:

@@ -70,6 +70,11 @@ class Store(CommitQueue):
         self.rows = self.disk.rows
         self._job: Job | None = None
         super().__init__(self.disk, Durability.FSYNC)
+        if not hasattr(self.disk, "head"):
+            # A test that makes a read fail, or slow, does that to the heads too.
+            self.visible_head = lambda key: self.visible(key)
+            self.newest_head = lambda key: self.newest(key)
+            self.scan_heads = lambda start, end, **_: self.scan_visible(start, end)
 
     def _start(self, job: Job) -> None:
         self._job = job

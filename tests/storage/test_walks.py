@@ -29,7 +29,7 @@ def test_a_reader_walks_an_engine_without_the_method(monkeypatch, count, reverse
     engine = MemoryEngine(dict(rows))
     reader = CommitQueue(SimpleNamespace(get=engine.get, scan=engine.scan), Durability.FSYNC)
     reader.stage([(b"\2", b"not visible yet")])
-    walk = reader.walk_visible(b"\2", bytes([2 + count]), reverse=reverse)
+    walk = reader.walk_heads(b"\2", bytes([2 + count]), reverse=reverse)
     assert list(walk) == sorted(rows[2 : 2 + count], reverse=reverse)
 
 

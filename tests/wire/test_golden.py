@@ -215,9 +215,9 @@ TAGS = [
     (150, "RaiseLevel", "id version budget_ms level"),
     (151, "LevelWanted", "id epoch"),
     (152, "ListRange", "id version budget_ms level names start stop reverse limit wall_ms"),
-    (153, "RangeListed", "id sort_keys cursor"),
+    (153, "RangeListed", "id sort_keys cursor doubtful"),
     (154, "FetchRange", "id version budget_ms keys start stop reverse limit wall_ms"),
-    (155, "RangeFetched", "id sort_keys cursor"),
+    (155, "RangeFetched", "id sort_keys cursor doubtful"),
 ]
 
 

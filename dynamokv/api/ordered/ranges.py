@@ -10,6 +10,8 @@ Rules:
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
+from copy import copy
 from typing import Any, Final
 
 from dynamokv import limits
@@ -72,13 +74,17 @@ class RangePages:
             self._pass(cursor)
 
     def keys(self, session: Access) -> Call[list[Key]]:
-        """The next page of sort keys. It may be empty."""
-        listed = yield from self._list(self._scope.clock.wall_ms())
-        return self._take(self._shown((yield from self._existing(session, listed))))
+        """The next page of sort keys. It may be empty. Only those in doubt are read."""
+        scope = self._scope
+        listed = yield from self._list(scope.clock.wall_ms())
+        names = [scope.prefix + key for key in listed.doubtful]
+        found = yield from read_records(session, scope, names, scope.level)
+        gone = {key for key in listed.doubtful if not is_shown(scope, found[scope.prefix + key][0])}
+        return self._take(self._shown([key for key in listed.sort_keys if key not in gone]))
 
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
         """The next page of sort keys, with their values."""
-        keys = self._shown((yield from self._list(self._scope.clock.wall_ms())))
+        keys = self._shown((yield from self._list(self._scope.clock.wall_ms())).sort_keys)
         found = yield from batches.batch_get(session, self._scope, keys, _GONE, None, None)
         # A page may have more keys than the caller wants, and their errors are not its concern.
         errors, keys = found.errors, self._take([it for it in keys if found.get(it) is not _GONE])
@@ -86,24 +92,29 @@ class RangePages:
             raise errors[key]
         return [(key, found[key]) for key in keys]
 
-    def count(self) -> Call[int]:
-        """The number of keys that the owners list."""
+    def count(self, session: Access) -> Call[int]:
+        """The number of keys."""
         count = 0
         while not self.over:
-            count += len((yield from self._list(self._scope.clock.wall_ms())))
+            count += len((yield from self.keys(session)))
         return count
 
     def clear(self, session: Access) -> Call[int]:
-        """Delete all items, and return their number. That includes those which have expired only
-        by this process's clock, but they are not counted."""
-        count, options = 0, writing(self._scope, None, None, None, None)
+        """Delete all items, and return their number. A second pass deletes what only this process
+        does not see, because of its clock or its resolver."""
+        count, hidden = 0, copy(self)
         while not self.over:
-            listed = yield from self._list(wall_ms=0)
-            count += len((yield from self._existing(session, listed)))
-            (yield from batches.batch_delete(session, options, listed, None)).raise_for_errors()
+            count += yield from self._delete(session, (yield from self.keys(session)))
+        while not hidden.over:
+            yield from self._delete(session, (yield from hidden._list(wall_ms=0)).sort_keys)
         return count
 
-    def _list(self, wall_ms: int) -> Call[list[bytes]]:
+    def _delete(self, session: Access, keys: Sequence[Key]) -> Call[int]:
+        options = writing(self._scope, None, None, None, None)
+        (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()
+        return len(keys)
+
+    def _list(self, wall_ms: int) -> Call[RangeListed]:
         reply = yield ListRange(
             id=0,
             version=0,
@@ -124,14 +135,7 @@ class RangePages:
             self._pass(reply.cursor)
         else:
             self.over = True
-        return reply.sort_keys
-
-    def _existing(self, session: Access, listed: list[bytes]) -> Call[list[bytes]]:
-        """Those of these keys for which a get would return a value. None is decoded."""
-        scope = self._scope
-        names = [scope.prefix + key for key in listed]
-        found = yield from read_records(session, scope, names, scope.level)
-        return [key for key in listed if is_shown(scope, found[scope.prefix + key][0])]
+        return reply
 
     def _take(self, page: list[Any]) -> list[Any]:
         del page[self._left :]

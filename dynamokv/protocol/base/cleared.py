@@ -30,6 +30,11 @@ def _clearing(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[Cle
     return [mark for mark in marks if version < mark.epoch and mark.covers(name)]
 
 
+def is_marked(marks: Sequence[ClearMark], key: bytes) -> bool:
+    """Whether any mark covers a row. The empty ballot is older than every mark."""
+    return bool(_clearing(marks, key, b""))
+
+
 def has_cleared_value(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bool:
     """Whether a stored record has a value that these marks hide."""
     register = latest(record)
@@ -59,8 +64,7 @@ def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
     """Return a record as a listing of keys shows it: cleared versions appear as expired long ago,
     which every release understands. The row is still listed, because a Paxos Prepare for a whole
     partition compares the vector clocks of its rows."""
-    # The empty ballot is older than every mark, so this asks whether any mark covers the key.
-    if not _clearing(marks, key, b""):
+    if not is_marked(marks, key):
         return record
     versions, context = records.decode(record)
     return records.encode(KeyState(tuple([_listed(marks, key, it) for it in versions]), context))

@@ -23,7 +23,6 @@ from dynamokv.protocol.replica.requests import read_partitions
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Scan, Scanned
 from dynamokv.wire.messages.pages import UNKNOWN, Content, fingerprint_of
-from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_range
 
 PAGES_AT_ONCE: Final = 4
@@ -83,11 +82,13 @@ def read(state: NodeState, scan: Scan, content: int | None) -> tuple[Scanned, in
     out. ``content`` is None for a listing of keys. Raises ``StorageError``."""
     filled = filter(state.trees.rows, scan.partitions)
     pages = state.load.background_rate.part_of(PAGES_AT_ONCE)
-    shown = bytes if content == Content.RECORDS else records.without_values
+    whole = content == Content.RECORDS
     # A listing leaves out deleted keys: it is merged with no other copy, in which they would have
     # to hide an older value. Expired keys stay in it. Otherwise a member whose clock is ahead would
     # hide live keys from ``clear()``.
-    return read_partitions(state, scan, filled, pages, shown, skips_deleted=content is None)
+    return read_partitions(
+        state, scan, filled, pages, with_values=whole, skips_deleted=content is None
+    )
 
 
 def fingerprints_of(state: NodeState, scan: Scan, rows: Scanned) -> list[bytes]:

@@ -91,12 +91,15 @@ def make(
     """The record of one key, whose writer has seen ``token``, or the reason why it is refused."""
     if not token:
         return make_plain(state, request, [key], [value])[0]
-    held = state.store.read_for_write(key)
-    if token[:1] in counters.CHANGES:
+    is_counter = token[:1] in counters.CHANGES
+    held = state.store.read_for_write(key, head=not is_counter)
+    if is_counter:
         return _make_counter(state, request, key, value, token, held, None)
     if token == sealed_context(held or records.ABSENT, key, _context_key(state)):
         # The usual case: the writer has seen just what is here, so it replaces all of that.
         return make_plain(state, request, [key], [value])[0]
+    if held and len(held) == limits.ROW_HEAD_BYTES:
+        held = state.store.read_for_write(key)  # Some of its values may stay.
     made = _make_over(state, request, key, value, token, held, None)
     if type(made) is NewVersion and made.record[ENTRY_COUNT] > SHORT:
         # The version vector has many entries.
@@ -217,7 +220,7 @@ def make_plain(
     held_of, tick = state.store.read_for_write, state.hybrid.tick
     made = []
     for key, value in zip(keys, values, strict=True):
-        held, actor = held_of(key), state.dots.actor
+        held, actor = held_of(key, head=True), state.dots.actor
         time = tick(wall_ms, records.time_of(held, actor) if held else 0)
         kept = b"" if tombstone else value
         record = records.encode_over(
@@ -242,7 +245,7 @@ def with_floor(state: NodeState, key: bytes, record: bytes) -> bytes:
     state.horizons.want(partition, made.context)  # asks for a later horizon, for future writes
     horizon = state.horizons.collected.get(partition, 0)
     try:
-        held = state.reader.newest(key)
+        held = state.reader.newest_head(key)
     except StorageError:
         return record
     # Paxos calls this too, with a record that builds on a read from before its Prepare round.

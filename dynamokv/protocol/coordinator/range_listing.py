@@ -60,10 +60,10 @@ class RangeAnswers(ReadSet):
         reverse, limit = self._request.reverse, self._request.limit
         keys = sorted({key for page in self._pages for key in page.sort_keys}, reverse=reverse)
         ends = [page.cursor for page in self._pages if page.cursor] + keys[limit - 1 : limit]
-        if not ends:
-            return RangeListed(id, keys, cursor=b"")
-        end = max(ends) if reverse else min(ends)
-        return RangeListed(id, [it for it in keys if (it >= end if reverse else it <= end)], end)
+        if end := max(ends, default=b"") if reverse else min(ends, default=b""):
+            keys = [it for it in keys if (it >= end if reverse else it <= end)]
+        certain = set.intersection(*[{*it.sort_keys} - {*it.doubtful} for it in self._pages])
+        return RangeListed(id, keys, cursor=end, doubtful=[it for it in keys if it not in certain])
 
 
 class RangeOp(GetOp):
@@ -86,4 +86,4 @@ def list_alone(state: NodeState, origin: Origin, request: ListRange) -> list[Eff
         page = read_range(state, state.ring.locate(request.names[0])[0], request)
     except StorageError:
         return []
-    return [answer(origin, RangeListed(origin.id, page.sort_keys, page.cursor))]
+    return [answer(origin, RangeListed(origin.id, page.sort_keys, page.cursor, page.doubtful))]

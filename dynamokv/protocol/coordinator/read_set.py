@@ -43,12 +43,14 @@ class ReadSet:
     def read_local(self, state: NodeState) -> bool:
         """Read the local copy; False if the store cannot."""
         try:
-            local = [state.reader.visible(key) or records.ABSENT for key in self.keys]
+            local = records.fitting(map(state.reader.visible, self.keys))
         except StorageError as error:
             # This counts like an owner that is down: the other owners still have the records.
             state.health.on_failed_read(map(partition_of, self.keys))
             self._quorum.fail(state.node_id, str(error)[: limits.TEXT_BYTES_MAX])
             return False
+        if self.local is not None:
+            del local[len(self.local) :]  # The other owners were asked about no more than these.
         if self._is_split:
             local = self._only_owned(state, state.node_id, local)
         for owner, found in self.answers.items():
@@ -68,7 +70,8 @@ class ReadSet:
 
     def question(self, id: int, version: int, budget_ms: int) -> Message:
         """What the other owners are asked."""
-        return Fetch(id, version, budget_ms, self.keys, [*map(records.digest, self.local or ())])
+        digests = [*map(records.digest, self.local or ())]
+        return Fetch(id, version, budget_ms, self.keys[: len(digests) or None], digests)
 
     def must_reread(self, state: NodeState) -> bool:
         """Whether a horizon has risen since the local copy was read. That copy lacks the records

@@ -19,7 +19,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import SLOPPY
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import CALL, Fetch, GetDone, GetRequest
-from dynamokv.wire.stored.record import ABSENT, digest, fitting
+from dynamokv.wire.stored.record import digest, fitting
 
 _new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 
@@ -49,9 +49,10 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
         return None  # its answer to an earlier read is overdue
 
     try:
-        get.found = found = [it or ABSENT for it in map(state.reader.visible, keys)]
+        get.found = found = fitting(map(state.reader.visible, keys))
     except StorageError:
         return None  # the general path reads from the other owners
+    del keys[len(found) :]  # The caller asks again for what does not fit into one answer.
     get.version, get.collections = state.ring.version, state.horizons.raised
     get.yes = [state.node_id]  # the owners that agree so far
     get.turn = min(get.deadline, now + get.hedge_delay)  # when its timer fires
@@ -85,9 +86,6 @@ class FastGet(FastRead):
         if self.collections != state.horizons.raised:
             return None  # tombstones may have been collected since: the general path reads again
         found = self.found
-        if self.origin.peer and len(found) > 1:
-            # Send as many as fit into one message. The remote caller asks again for the rest.
-            found = fitting(found)
         if state.leases.leased:
             # Under a read lease, this member may serve the next reads of these records alone.
             state.leases.after_read(self.began, self.keys, found, self.yes)

@@ -18,7 +18,13 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.messages import RefusedReason
 from dynamokv.wire.messages.ranges import FetchRange, ListRange, RangeFetched
 from dynamokv.wire.stored.keys import end_of_prefix, partition_of
-from dynamokv.wire.stored.record import is_passing, last_expiry_ms
+from dynamokv.wire.stored.record import (
+    ONE_VERSION,
+    VERSION_COUNT,
+    is_passing,
+    last_expiry_ms,
+    size_of,
+)
 
 STEP_SECONDS: Final = 0.001
 """How long one answer may read. A get can wait for such a step at each member that it passes."""
@@ -36,22 +42,26 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
     # No item has an empty sort key, and as a cursor that would end the range.
     start = prefix + (wanted.start or b"\0")
     end = prefix + wanted.stop if wanted.stop else end_of_prefix(prefix)
-    monotonic, skipped, found = state.clock.monotonic, len(prefix), list[bytes]()
+    found: list[bytes] = []
+    doubtful: list[bytes] = []
+    monotonic, skipped = state.clock.monotonic, len(prefix)
     rows_left, bytes_left, ends_at = limits.RANGE_ROWS_MAX, STEP_BYTES, inf
     try:
-        for key, record in state.reader.walk_visible(start, end, reverse=wanted.reverse):
+        for key, record in state.reader.walk_heads(start, end, reverse=wanted.reverse):
             if ends_at == inf:
                 # The time counts from the first row, for which whole blocks were read.
                 ends_at = monotonic() + STEP_SECONDS
             rows_left -= 1
             if record:
-                bytes_left -= len(record)
+                bytes_left -= size_of(record)  # The caller may read all that is listed at once.
                 if not is_passing(record) or last_expiry_ms(record) > wanted.wall_ms:
                     found.append(key[skipped:])
+                    if record[VERSION_COUNT] > ONE_VERSION:
+                        doubtful.append(key[skipped:])
             is_full = len(found) == wanted.limit or not rows_left or bytes_left <= 0
             if is_full or monotonic() >= ends_at:
-                return RangeFetched(wanted.id, found, cursor=key[skipped:])
+                return RangeFetched(wanted.id, found, cursor=key[skipped:], doubtful=doubtful)
     except StorageError:
         state.health.on_failed_read([partition_of(prefix)])
         raise
-    return RangeFetched(wanted.id, found, cursor=b"")
+    return RangeFetched(wanted.id, found, cursor=b"", doubtful=doubtful)

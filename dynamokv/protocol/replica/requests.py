@@ -14,7 +14,7 @@ for good (``OUTDATED``), or while a tombstone collection is in progress (``FENCE
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from itertools import repeat
 from math import inf
 from operator import attrgetter
@@ -24,7 +24,7 @@ from dynamokv import limits
 from dynamokv.causality.hlc import COUNTER_BITS, wall_ms_of
 from dynamokv.causality.vector_clock import FLOOR, Context, KeyState, Version, dominates
 from dynamokv.errors import StorageError
-from dynamokv.protocol.base.cleared import as_listed
+from dynamokv.protocol.base.cleared import as_listed, is_marked
 from dynamokv.protocol.base.effects import Effect, Send, Write, Written, refuse
 from dynamokv.protocol.base.nearby import pass_on
 from dynamokv.protocol.base.process_state import NotAsked
@@ -54,7 +54,7 @@ from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_atomic_row, partition_of, partition_range, prefix_range
 from dynamokv.wire.stored.record import is_passing, last_expiry_ms, time_over
-from dynamokv.wire.stored.registers import is_emptied
+from dynamokv.wire.stored.registers import EMPTIED_BYTES_MAX, is_emptied
 
 _new: Final = tuple.__new__  # makes a named tuple without the cost of calling its constructor
 _STORAGE: Final = RefusedReason.STORAGE
@@ -102,7 +102,8 @@ def supersede(
     reader, wall_ms = state.reader, state.clock.wall_ms()
     try:
         # ``time_over`` is the timestamp of such a write, and 0 for any other record.
-        times = sorted(map(time_over, found, map(reader.newest, keys), repeat(state.dots.actor)))
+        held = map(reader.newest_head, keys)
+        times = sorted(map(time_over, found, held, repeat(state.dots.actor)))
         earliest, latest = times[0], times[-1]
     except (StorageError, IndexError):
         return None
@@ -191,7 +192,7 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
 def _note_lag(state: NodeState, key: bytes, theirs: Context) -> None:
     """Sample the replication lag: the age of a write that is new here. A write whose expiry is
     extended arrives again under the same vector clock, and is not sampled."""
-    held, wall_ms = state.store.read_for_write(key), state.clock.wall_ms()
+    held, wall_ms = state.store.read_for_write(key, head=True), state.clock.wall_ms()
     if not held or not dominates(records.context_of(held), theirs):
         state.store.lags_ms.append((wall_ms, wall_ms - wall_ms_of(max(theirs.values(), default=0))))
 
@@ -225,14 +226,14 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
     try:
         if message.purpose is REPAIR and not message.digests:
             return _fetch_page(state, peer, message)
-        found = [*map(state.reader.visible, message.keys)]
+        heads = map(state.reader.visible_head, message.keys)
+        if message.digests and [*map(records.digest, heads)] == message.digests:
+            return [_new(Send, (peer, _new(DigestMatch, (message.id,))))]
+        # If the records are too large for one answer, only the first ones are sent.
+        shown = records.fitting(map(state.reader.visible, message.keys))
     except StorageError as error:
         state.health.on_failed_read(map(partition_of, message.keys))
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
-    if message.digests and [*map(records.digest, found)] == message.digests:
-        return [_new(Send, (peer, _new(DigestMatch, (message.id,))))]
-    # If the records are too large for one answer, only the first ones are sent.
-    shown = records.fitting([record or records.ABSENT for record in found])
     return [Send(peer, Fetched(message.id, shown))]
 
 
@@ -263,7 +264,7 @@ def read_rows(state: NodeState, message: Scan, task: str = LISTINGS) -> Scanned:
         StorageError: a partition cannot be read.
     """
     held = (it for it in message.partitions if state.node_id in state.ring.replicas(it))
-    return read_partitions(state, message, held, 1, records.without_values, task=task)[0]
+    return read_partitions(state, message, held, 1, task=task)[0]
 
 
 def read_partitions(
@@ -271,8 +272,8 @@ def read_partitions(
     message: Scan,
     partitions: Iterable[int],
     pages: int,
-    shown: Callable[[bytes], bytes],
     *,
+    with_values: bool = False,
     skips_deleted: bool = False,
     task: str = LISTINGS,
 ) -> tuple[Scanned, int]:
@@ -281,11 +282,12 @@ def read_partitions(
 
     Args:
         pages: how much to read, in pages of the usual size.
-        shown: returns the part of a record that is sent.
         skips_deleted: leave out the rows that have no value, whatever the reader's clock says.
         task: who is charged in the read budget.
     """
     ring, monotonic = state.ring, state.clock.monotonic
+    scan = state.reader.scan_visible if with_values else state.reader.scan_heads
+    shown = bytes if with_values else records.without_values
     # The budgets of this answer: ``left`` in rows, and ``room`` in bytes.
     left, room = 2 * pages * state.settings.scan_page_items, pages * limits.SCAN_PAGE_BYTES
     keys, found = list[bytes](), list[bytes]()
@@ -299,12 +301,14 @@ def read_partitions(
         left -= limits.TREE_BEGIN_ROWS  # the cost of beginning a scan, in rows
         first, end = prefix_range(partition, message.prefix)
         try:
-            for key, record in state.reader.scan_visible(max(first, message.start), end):
+            for key, record in scan(max(first, message.start), end):
                 if not (keys or skipped):
                     ends_at = monotonic() + seconds
                 elif left <= 0 or room < 0 or monotonic() >= ends_at:
                     following = key
                     break
+                if len(record) == limits.ROW_HEAD_BYTES and _needs_register(ring, key, record):
+                    record = state.reader.visible(key) or records.without_values(record)
                 room -= len(record)
                 if is_passing(record):  # a tombstone, or values that expire
                     record = _with_tombstone(key, record)
@@ -324,13 +328,22 @@ def read_partitions(
     return Scanned(message.id, following or partition_range(message.until)[0], keys, found), skipped
 
 
+def _needs_register(ring: RingMap, key: bytes, head: bytes) -> bool:
+    """Whether only its value tells if an atomic key is deleted or cleared."""
+    if not is_atomic_row(key):
+        return False
+    value_bytes = records.size_of(head) - records.head_bytes(head)
+    return is_marked(ring.clears, key) or (is_passing(head) and value_bytes <= EMPTIED_BYTES_MAX)
+
+
 def _with_tombstone(key: bytes, record: bytes) -> bytes:
     """Turn the record of a deleted atomic (Paxos) key into a tombstone, and leave others alone.
 
     Such a key is stored as an empty value that expired when it was deleted. A listing omits values,
     so a reader whose clock is behind would otherwise take the key for live.
     """
-    if not is_atomic_row(key) or not is_emptied(records.only_value(record) or b""):
+    is_whole_register = is_atomic_row(key) and len(record) == records.size_of(record)
+    if not is_whole_register or not is_emptied(records.only_value(record) or b""):
         return record
     (version,), context = records.decode(record)
     return records.encode(KeyState((Version(version.dot, b"", True, 0),), context))

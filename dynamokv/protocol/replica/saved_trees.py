@@ -58,6 +58,9 @@ UNSAVED_ROWS: Final = 131_072
 """A tree is small if it has less than its share of this many rows, which a start builds in a few
 seconds."""
 
+UNSAVED_BYTES: Final = 128 * MiB
+"""No tree with rows is small in a store of this size, which a start may have to read whole."""
+
 SPACE_BYTES_MIN: Final = 256 * MiB
 """In less space, the trees and their journal would take over a tenth of it."""
 
@@ -118,7 +121,7 @@ class SavedTrees:
         self._saved_by_stop: set[int] = set()
         # Grows with the journal. Each ``JOURNAL_BYTES`` of it pay for saving one tree again.
         self._credit = 0
-        self._pause = 0
+        self._pause = self._stored_bytes = 0
         # Rows that a start would wrongly trust. The next batch deletes them, or the last one did.
         self._obsolete: set[bytes] = set()
         self._deleting: set[bytes] = set()
@@ -132,6 +135,7 @@ class SavedTrees:
         if self._pause > 0:
             return False
         unsaved = [it for it in self._trees.by_partition if not self._saved.get(it)]
+        self._stored_bytes = self._reader.stored_bytes()
         self._want(self._large(unsaved))
         self._pause = 0 if self._wanted else SEARCH_UPKEEPS
         return bool(self._wanted or self._obsolete)
@@ -167,6 +171,8 @@ class SavedTrees:
             return []
         known = self._trees.by_partition
         owned = len(known) + len(self._trees.unknown)
+        if self._stored_bytes >= UNSAVED_BYTES:
+            return [it for it in partitions if known[it].rows]
         return [it for it in partitions if known[it].hashed_rows * owned >= UNSAVED_ROWS]
 
     # --- ports.BatchExtender ----------------------------------------------------------------------
@@ -290,7 +296,7 @@ class SavedTrees:
         """Take over the saved trees of the owned partitions. Only the first call does anything."""
         if self._is_loaded:
             return
-        self._is_loaded = True
+        self._is_loaded, self._stored_bytes = True, self._reader.stored_bytes()
         try:
             self._journal = self._read_seal()
             found, positions = self._read_trees(actor)

@@ -17,6 +17,7 @@ from typing import Any
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Context, dominates, known_until
 from dynamokv.errors import StorageError
+from dynamokv.limits import ROW_HEAD_BYTES
 from dynamokv.ports import Bounded, Reader
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.replica.dots import DotSource
@@ -61,21 +62,22 @@ class ReplicaStore:
         self.watched: dict[bytes, dict[Any, None]] = {}
         self.lags_ms: deque[tuple[int, int]] = deque(maxlen=LAG_SAMPLES)
 
-    def peek(self, key: bytes) -> bytes | None:
-        """The newest record of a key, durable or not; ``None`` if it is missing or damaged."""
+    def peek(self, key: bytes, *, head: bool = False) -> bytes | None:
+        """The newest record of a key, durable or not; ``None`` if it is missing or damaged. With
+        ``head``, its values may be cut off (``ports.Reader``)."""
         try:
-            return self._reader.newest(key)
+            return self._reader.newest_head(key) if head else self._reader.newest(key)
         except StorageError:
             return None
 
-    def read_for_write(self, key: bytes) -> bytes | None:
+    def read_for_write(self, key: bytes, *, head: bool = False) -> bytes | None:
         """As ``peek``, for a write that will replace the record.
 
         A damaged record is given up, which takes its partition out of quorums. So ask
         ``ReplicaHealth.why_not`` afterwards, before this copy counts for the write.
         """
         try:
-            return self._reader.newest(key)
+            return self._reader.newest_head(key) if head else self._reader.newest(key)
         except StorageError:
             partition = partition_of(key)
             self._health.on_lost_record(partition)
@@ -92,9 +94,9 @@ class ReplicaStore:
         Its disk write may still fail. So an acknowledgement that depends on the record must write
         it again.
         """
-        held = self.read_for_write(key)
+        held = self._reader.staged.get(key)
         try:
-            return None if self._reader.visible(key) == held else held
+            return held and (None if self._reader.visible(key) == held else held)
         except StorageError:
             return held
 
@@ -131,7 +133,10 @@ class ReplicaStore:
             is older than the partition's *horizon*, below which tombstones have been collected:
             it could bring a deleted value back.
         """
-        held, horizons, actor = self.read_for_write(key), self._horizons, self._dots.actor
+        held = self.read_for_write(key, head=True)
+        if held and len(held) == ROW_HEAD_BYTES and not records.replaces(incoming, theirs, held):
+            held = self.read_for_write(key)
+        horizons, actor = self._horizons, self._dots.actor
         ours = records.context_of(held) if held else {}
         admitted = horizons.admit(key, incoming, ours)
         if isinstance(admitted, KeptOut):

@@ -21,6 +21,7 @@ tombstone collection, which compares the owners' copies while writes go on (the 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -427,9 +428,14 @@ class MerkleTrees:
         known tree stays in use meanwhile."""
         self.build = build = TreeBuild(partition, self._empty_tree())
 
+        # To check a partition for damage, its values have to be read too.
+        is_check = partition in self.by_partition or partition in self.unreadable
+        reader = self._reader
+        scan = reader.scan_visible if is_check else partial(reader.scan_heads, snapshot=True)
+
         def take() -> None:
             try:
-                build.rows = self._reader.scan_visible(*row_keys.partition_range(partition))
+                build.rows = scan(*row_keys.partition_range(partition))
             except StorageError as error:
                 build.error = str(error)
 

@@ -51,12 +51,14 @@ from dynamokv.ports import (
     StorageEngine,
 )
 from dynamokv.protocol.base.effects import After, Changed, Send, Write, WriteFailed, Written
+from dynamokv.runtime.commits.heads import heads_of
 from dynamokv.runtime.commits.stream_jobs import StreamJobs
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.walks import walk
 from dynamokv.types import Durability
 from dynamokv.util.logs import get_logger
+from dynamokv.wire.stored.keys import END_OF_DATA
+from dynamokv.wire.stored.record import head_of
 
 log = get_logger("dynamokv.storage")
 
@@ -74,6 +76,10 @@ ERROR_TEXT_MAX = 300
 LONE_BYTES = 32 * 1024
 """A disk syncs a row of this size about as soon as a smaller one."""
 
+KEPT_ROW_BYTES = 2048
+"""Of a larger row that a write builds on, only the head is kept. A batch of deletes would otherwise
+hold all the values that it deletes."""
+
 QUEUED_WRITE_BYTES = 1024
 """About the memory of a queued write and its answers, without the rows."""
 
@@ -87,15 +93,15 @@ class EngineFailure(str):
 
 
 class _StoredRows(dict[bytes, bytes | None]):
-    """Rows that were read from the engine since the last batch began; others are read on demand."""
+    """Rows or heads that were read since the last batch began; others are read on demand."""
 
-    __slots__ = ("_engine",)
+    __slots__ = ("_read",)
 
-    def __init__(self, engine: StorageEngine) -> None:
-        self._engine = engine
+    def __init__(self, read: Callable[[bytes], bytes | None]) -> None:
+        self._read = read
 
     def __missing__(self, key: bytes) -> bytes | None:
-        return self._engine.get(key)
+        return self._read(key)
 
 
 class CommitQueue:
@@ -122,6 +128,8 @@ class CommitQueue:
         self.engine = engine
         # The engine's own method: every read at every replica calls it.
         self.visible = engine.get
+        self._heads = heads_of(engine)
+        self.visible_head, self.walk_heads = self._heads.get, self._heads.walk
         self.synced_always = durability is Durability.FSYNC
         self.change_listener: ChangeListener | None = None
         self.watched: Collection[bytes] = ()
@@ -136,7 +144,7 @@ class CommitQueue:
         self.last_error = ""
         # Rows of staged and queued writes; None for a deleted one.
         self.staged: dict[bytes, bytes | None] = {}
-        self._stored = _StoredRows(engine)
+        self._stored = _StoredRows(self.visible_head)
         # The next batch: its rows in the order of staging, and the writes that wait for it.
         self._rows: list[Row] = []
         self._queue: list[Write] = []
@@ -185,8 +193,18 @@ class CommitQueue:
         """The record that writes build on."""
         if key in self.staged:
             return self.staged[key]
-        stored = self._stored[key] = self.engine.get(key)
-        return stored
+        row = self.engine.get(key)
+        if key < END_OF_DATA:
+            self._stored[key] = head_of(row) if row and len(row) > KEPT_ROW_BYTES else row
+        return row
+
+    def newest_head(self, key: bytes) -> bytes | None:
+        """Its head."""
+        if key in self.staged:
+            return self.staged[key]
+        row = self.visible_head(key)
+        self._stored[key] = head_of(row) if row and len(row) > KEPT_ROW_BYTES else row
+        return row
 
     def stage(self, rows: Iterable[Row]) -> Staged:
         """Add rows to the next batch, and let the rest of this step build on them."""
@@ -224,9 +242,18 @@ class CommitQueue:
             scans.append(self.engine.scan(start, end))
         return chain.from_iterable(scans)
 
-    def walk_visible(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """The rows of a range that reads may show, lazily, from either end."""
-        return walk(self.engine, start, end, reverse=reverse)
+    def scan_heads(
+        self, start: bytes, end: bytes, *, snapshot: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """The heads of ``scan_visible``."""
+        return self._heads.scan(start, end, snapshot=snapshot)
+
+    def stored_bytes(self) -> int:
+        """About the size of the store; 0 if the engine cannot tell."""
+        with suppress(StorageError):
+            if isinstance(size := self.engine.stats().get("storage_bytes"), (int, float)):
+                return int(size)
+        return 0
 
     def is_changing(self, start: bytes, end: bytes) -> bool:
         """Whether a write of a row in this range is queued or under way."""
@@ -435,7 +462,7 @@ class CommitQueue:
 
     def _row_before(self, key: bytes) -> bytes | None:
         try:
-            return self.engine.get(key)
+            return self.visible_head(key)
         except Exception as error:  # a foreign engine may raise anything; the node lives
             log.debug("cannot read the row that a write replaces: %s", text_of(error))
             self._lost_track.append(key)

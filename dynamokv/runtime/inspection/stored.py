@@ -169,14 +169,24 @@ def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
         if not record or (items_only and _key_kind(key) is not KeyKind.ITEM):
             continue
         kind, in_parts = _kind_of(state, key, record, now_ms)
-        size = len(key) + len(record) + in_parts
+        size = len(key) + records.size_of(record) + in_parts
         rows.append((key[row_keys.ROW_PREFIX_BYTES :], size, int(kind)))
     return {"rows": rows, "following": page.following}
 
 
 def _rows(state: NodeState, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
     """The rows of a range. One that the engine has deleted may come with an empty record."""
-    return ((key, it or b"") for key, it in state.reader.walk_visible(start, end, reverse=False))
+    for key, row in state.reader.walk_heads(start, end, reverse=False):
+        if row and len(row) < records.size_of(row) and not _shows_its_kind(key, row):
+            row = state.reader.visible(key)
+        yield key, row or b""
+
+
+def _shows_its_kind(key: bytes, head: bytes) -> bool:
+    """Whether the beginning of a record is enough for ``_kind_of``: it has its one value's tag."""
+    start = records.only_value(head) or b""
+    has_tag = len(start) >= max(len(SET_HEADER), len(evictable.HEADER))
+    return has_tag and not row_keys.is_atomic_row(key) and _key_kind(key) is not KeyKind.COUNTER
 
 
 def _item_rows(state: NodeState, start: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -40,11 +40,13 @@ class ListRange(NamedTuple):
 @message(153, Trait.CALL_ANSWER)
 class RangeListed(NamedTuple):
     """The sort keys that have a value at some owner, in the requested order. The range goes on
-    after the sort key ``cursor``, unless that is empty."""
+    after the sort key ``cursor``, unless that is empty. Only a read tells whether the ``doubtful``
+    keys exist: some owner has no value of them, or has siblings."""
 
     id: int
     sort_keys: list[_SortKey]
     cursor: Cursor
+    doubtful: list[_SortKey]
 
 
 @message(154, Trait.TO_REPLICA)
@@ -69,3 +71,4 @@ class RangeFetched(NamedTuple):
     id: int
     sort_keys: list[_SortKey]
     cursor: Cursor
+    doubtful: list[_SortKey]

@@ -426,13 +426,34 @@ def head_of(record: bytes) -> bytes:
     return record[: _HEAD.size + _ENTRY.size * actor_count + _VERSION.size * version_count]
 
 
+def head_bytes(start: bytes) -> int:
+    """The length of the head of the record that begins with these bytes."""
+    _, _, version_count, actor_count = _HEAD.unpack_from(start)
+    return int(_HEAD.size + _ENTRY.size * actor_count + _VERSION.size * version_count)
+
+
+def size_of(head: bytes) -> int:
+    """The length of a whole record, from what a read of its head has returned."""
+    if len(head) != limits.ROW_HEAD_BYTES:
+        return len(head)
+    values_at, versions = version_heads(head)
+    return values_at + sum([length for *_, length in versions])
+
+
+def replaces(incoming: bytes, theirs: Context, head: bytes) -> bool:
+    """Whether a record with this context replaces every version of another. Their merge then needs
+    only the other's head."""
+    ours = context_of(head)
+    is_ahead = dominates(theirs, ours) and not dominates(ours, theirs)
+    return is_ahead and set(dots_of(head)).isdisjoint(dots_of(incoming))
+
+
 def without_values(record: bytes) -> bytes:
     """A record of the same versions with empty values. It merges with others of its kind as the
-    whole record does."""
+    whole record does. The head is enough."""
     if record[2:5] == _SINGLE:
         return record[: _ENDS[record[5]] - len(_NO_LENGTH)] + _NO_LENGTH
-    versions, context = decode(record)
-    return encode(KeyState(tuple([it._replace(value=b"") for it in versions]), context))
+    return encode(KeyState(tuple(versions_without_values(record)), context_of(record)))
 
 
 def digest(record: bytes | None) -> int:
@@ -444,14 +465,16 @@ def digest(record: bytes | None) -> int:
     return xxh3_64_intdigest(head) or 1
 
 
-def fitting(found: list[bytes]) -> list[bytes]:
-    """The first records that fit into one answer; at least one."""
-    size = 0
-    for at, record in enumerate(found):
-        size += len(record)
-        if size > limits.ANSWER_BYTES_MAX and at:
-            return found[:at]
-    return found
+def fitting(found: Iterable[bytes | None]) -> list[bytes]:
+    """The first records that fit into one answer; at least one. It takes only one more than those,
+    so a lazy read of many large records holds few of them."""
+    taken: list[bytes] = []
+    room = limits.ANSWER_BYTES_MAX
+    for record in found:
+        if record and (room := room - len(record)) < 0 and taken:
+            break
+        taken.append(record or ABSENT)
+    return taken
 
 
 def join_records(held: bytes | None, incoming: bytes) -> bytes:

@@ -31,6 +31,9 @@ _APPLIED: Final = struct.Struct(">16sQq")
 _APPLIED_BYTES: Final = _APPLIED.size
 _new: Final = tuple.__new__
 
+EMPTIED_BYTES_MAX: Final = _HEAD.size + 255 * _APPLIED_BYTES
+"""A longer register has content."""
+
 
 class Register(NamedTuple):
     """What an atomic key holds.

@@ -65,9 +65,17 @@ def test_the_union_ends_where_the_shortest_answer_ends(reverse, own, other, curs
     effects = ask(lone, reverse=reverse)
     assert no_reply(effects)
     [(peer, question)] = sent(FetchRange, effects).items()
-    effects = lone.receive(peer, RangeFetched(question.id, keys(other), cursor))
-    assert reply(effects) == RangeListed(1, keys(listed), end)
+    effects = lone.receive(peer, RangeFetched(question.id, keys(other), cursor, []))
+    assert reply(effects) == RangeListed(1, keys(listed), end, doubtful=keys(listed))
     assert not lone.node.pending.operations
+
+
+def test_a_key_needs_no_read_if_each_owner_has_one_live_version():
+    siblings = record(Version(Dot(ELSE, 1), b"value"), Version(Dot(ELSE, 2), b"", True))
+    lone = hold(hold(SingleNode(), "ab"), "c", siblings)
+    [(peer, question)] = sent(FetchRange, ask(lone)).items()
+    effects = lone.receive(peer, RangeFetched(question.id, keys("abc"), b"c", keys("b")))
+    assert reply(effects).doubtful == keys("bc")
 
 
 def test_another_owner_is_asked_after_a_wrong_answer():
@@ -80,7 +88,7 @@ def test_another_owner_is_asked_after_a_wrong_answer():
 
 def test_a_copy_that_cannot_be_read_does_not_count():
     lone = SingleNode()
-    lone.store.walk_visible = damaged
+    lone.store.walk_heads = damaged
     assert len(sent(FetchRange, ask(lone))) == 2
     assert only(m.Refused, fetch(lone)).reason == m.RefusedReason.STORAGE
 
@@ -103,8 +111,8 @@ def test_dead_rows_end_an_answer_and_move_its_cursor(dead, monkeypatch):
     monkeypatch.setattr(limits, "RANGE_ROWS_MAX", 4)
     lone = SingleNode()
     row = lone.state.ring.locate(PREFIX)[0]
-    lone.store.walk_visible = lambda *_, **__: ((row + b"%d" % n, dead) for n in range(1, 99))
-    assert only(RangeFetched, fetch(lone)) == RangeFetched(9, [], b"4")
+    lone.store.walk_heads = lambda *_, **__: ((row + b"%d" % n, dead) for n in range(1, 99))
+    assert only(RangeFetched, fetch(lone)) == RangeFetched(9, [], b"4", [])
 
 
 def test_the_callers_clock_decides_what_has_expired():
@@ -126,7 +134,7 @@ def test_time_ends_an_answer():
             lone.wait(0.6 * ranges.STEP_SECONDS)
             yield row + b"%d" % number, TOMBSTONE
 
-    lone.store.walk_visible = slowly
+    lone.store.walk_heads = slowly
     assert only(RangeFetched, fetch(lone)).cursor == b"3"
 
 
@@ -134,13 +142,13 @@ def test_time_ends_an_answer():
 def test_a_lease_holder_lists_alone_only_while_its_copy_is_current(obstacle):
     lone = holding()
     lone.compare()
-    assert reply(ask(hold(lone, "a"))) == RangeListed(1, [b"a"], b"")
+    assert reply(ask(hold(lone, "a"))) == RangeListed(1, [b"a"], b"", [])
     if obstacle == "missed write":
         lone.state.leases.copies.drop_others([lone.state.ring.locate(PREFIX + b"b")[0]], [7])
     elif obstacle == "ended lease":
         lone.wait(2 * TERM)
     elif obstacle == "damage":
-        lone.store.walk_visible = damaged
+        lone.store.walk_heads = damaged
     elif obstacle == "distrust":
         lone.state.leases.copies.clear()
     effects = ask(lone, level=Consistency.ALL if obstacle == "level" else Consistency.QUORUM)

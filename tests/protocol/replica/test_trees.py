@@ -239,15 +239,12 @@ class Unreadable(Store):
         return super().scan_visible(start, end)
 
 
-def test_a_change_from_what_cannot_be_read_costs_the_tree(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_change_from_what_cannot_be_read_costs_the_tree() -> None:
     store = Store()
     trees = built(store)
     trees.begin(1)
 
-    def get(key: bytes) -> bytes:
-        raise CorruptionError("block 7 is damaged")
-
-    monkeypatch.setattr(store.disk, "get", get)
+    store.disk.damaged.add(key_of(1))
     store.disk.failing = "full"
     write(store, (key_of(1), record((ELSE, NOW, b"v"))))
     assert trees.root(1) is not None, "nothing has changed"
@@ -259,7 +256,6 @@ def test_a_change_from_what_cannot_be_read_costs_the_tree(monkeypatch: pytest.Mo
     write(store, (key_of(1), record((ELSE, NOW + 1, b"w"))))
     trees.lost_track(row_key(6, b"\0k"))
     assert list(trees.unknown) == [1]
-    monkeypatch.undo()
     build_all(trees)
     assert is_right(trees, store)
 

@@ -22,6 +22,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.record import size_of, without_values
 
 T = TypeVar("T")
 
@@ -40,6 +41,8 @@ class Noted:
         self._process = process
         self._reader = reader = process.state.reader
         self.visible = reader.visible
+        self.visible_head, self.stored_bytes = reader.visible_head, reader.stored_bytes
+        self.scan_heads, self.walk_heads = reader.scan_heads, reader.walk_heads
         self.scan = reader.scan
         self.scan_visible = reader.scan_visible
         self.scan_readable = reader.scan_readable
@@ -62,6 +65,13 @@ class Noted:
         self.notes[key] = None
         self.notes[key] = found = self._reader.newest(key)
         return found
+
+    def newest_head(self, key: bytes) -> bytes | None:
+        self.notes[key] = None
+        head = self._reader.newest_head(key)
+        is_cut = head and len(head) < size_of(head)
+        self.notes[key] = without_values(head) if is_cut else head
+        return head
 
     def stage(self, rows: Iterable[Row]) -> Staged:
         """Note what the rows replace, before they hide it."""

@@ -216,4 +216,4 @@ class Sample:
 
 def is_unchanged(store: ReplicaStore, candidate: Candidate) -> bool:
     """Whether this member still holds the record that was judged."""
-    return records.digest(store.peek(candidate.key)) == candidate.digest
+    return records.digest(store.peek(candidate.key, head=True)) == candidate.digest

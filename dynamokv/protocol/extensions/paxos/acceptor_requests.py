@@ -119,7 +119,10 @@ def agrees(state: NodeState, message: PrepareAll) -> bool:
         ):
             return False
         try:
-            if awaits_repair(state, key) or records.digest(state.reader.visible(key)) != digest:
+            if (
+                awaits_repair(state, key)
+                or records.digest(state.reader.visible_head(key)) != digest
+            ):
                 return False
         except StorageError:
             return False

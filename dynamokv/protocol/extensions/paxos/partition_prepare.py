@@ -205,7 +205,7 @@ class PartitionPrepares:
 
     def _durable(self, key: bytes) -> bytes | None:
         try:
-            return self._state.reader.visible(key)
+            return self._state.reader.visible_head(key)
         except StorageError:
             return None
 

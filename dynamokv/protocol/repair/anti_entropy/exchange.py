@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from functools import partial
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
@@ -73,7 +74,7 @@ class PartitionReader:
 
     def __init__(self, state: NodeState, task: str, partition: int, *, damaged: bool) -> None:
         reader, self._budget, self._task, self.cost = state.reader, state.read_budget, task, 0
-        self._scan = reader.scan_readable if damaged else reader.scan_visible
+        self._scan = reader.scan_readable if damaged else reader.scan_heads
         self.partition = partition
         self._first, self._end = row_keys.partition_range(partition)
         self._rows: Iterator[tuple[bytes, bytes]] = iter(())
@@ -261,7 +262,8 @@ class ExchangeSession:
         if not 0 < len(found) <= len(sent.keys):
             return self.give_up()
         # Each merge reads the own record. Those that this step has no time for are fetched again.
-        own = state.read_budget.look_up("exchanges", store.peek, sent.keys[: len(found)]).rows
+        head = partial(store.peek, head=True)
+        own = state.read_budget.look_up("exchanges", head, sent.keys[: len(found)]).rows
         if len(own) < len(found):
             found, self._chunk = found[: len(own)], len(own)
         rows: list[tuple[bytes, bytes]] = []

@@ -179,9 +179,12 @@ def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
 
 
 def read_hints(state: NodeState, keys: Iterable[bytes]) -> list[bytes]:
-    """What this member's durable hints hold of these keys. Raises ``StorageError``."""
+    """What this member's durable hints hold of these keys, as far as one answer has room. Raises
+    ``StorageError``."""
     replicas, hints = state.ring.replicas, state.hints
-    return [hints.durable_record(key, replicas(row_keys.partition_of(key))) for key in keys]
+    return records.fitting(
+        hints.durable_record(key, replicas(row_keys.partition_of(key))) for key in keys
+    )
 
 
 def serve_fetch_hints(state: NodeState, peer: bytes, message: m.FetchHints) -> list[Effect]:
@@ -190,7 +193,7 @@ def serve_fetch_hints(state: NodeState, peer: bytes, message: m.FetchHints) -> l
         found = read_hints(state, message.keys)
     except (StorageError, IndexError) as error:  # the latter: there is no such partition
         return refuse(peer, message.id, m.RefusedReason.STORAGE, str(error))
-    return [Send(peer, m.Fetched(message.id, records.fitting(found)))]
+    return [Send(peer, m.Fetched(message.id, found))]
 
 
 @dataclass(slots=True)

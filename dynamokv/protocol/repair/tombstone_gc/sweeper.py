@@ -104,7 +104,7 @@ class TombstoneSweeper:
             return 0
         keys, reader, budget = self._sweeps[partition], self.state.reader, self.state.read_budget
         if keys is None and (span := index.to_scan(horizon)):
-            page = budget.page("sweeping", reader.scan_visible(*span.within(partition)), count)
+            page = budget.page("sweeping", reader.scan_heads(*span.within(partition)), count)
             # Tell the index where the scan continues; ``None`` if it has finished the span.
             index.scanned(page.following or None)
             if dead := self._dead_in_page(index, page.rows, horizon):
@@ -112,7 +112,7 @@ class TombstoneSweeper:
             return page.cost
         if keys is None:
             keys = index.dead(horizon)
-        page = budget.look_up("sweeping", reader.newest, keys[:count])
+        page = budget.look_up("sweeping", reader.newest_head, keys[:count])
         self._sweeps[partition] = keys[len(page.rows) :]
         if dead := [key for key, record in page.rows if self._is_dead(index, key, record, horizon)]:
             # A refusal needs no handling: a row stays listed until the store has deleted it.

@@ -30,7 +30,7 @@ def damage(process, row):
             raise CorruptionError("block 7 is damaged")
         return newest(key)
 
-    reader.newest = read
+    reader.newest = reader.newest_head = read
 
 
 @pytest.mark.parametrize("fast_path", [True, False])
