@@ -274,7 +274,8 @@ class AsyncMemberRole(AsyncManagement, MemberRole):
 
         Raises:
             ChangeRefused: this is the last member of the ring or its region, or the last that can
-                vote on membership changes. Or it was cut off while it left: keep its directory.
+                vote on membership changes. Or it was cut off while it left, or had hints on a full
+                disk: keep its directory.
             ChangeTimeout: the timeout passed. The removal continues while this member runs.
         """
         await self._manage(Management.LEAVE, [self.node_id], timeout)
@@ -292,7 +293,8 @@ class BlockingMemberRole(BlockingManagement, MemberRole):
 
         Raises:
             ChangeRefused: this is the last member of the ring or its region, or the last that can
-                vote on membership changes. Or it was cut off while it left: keep its directory.
+                vote on membership changes. Or it was cut off while it left, or had hints on a full
+                disk: keep its directory.
             ChangeTimeout: the timeout passed. The removal continues while this member runs.
         """
         self._manage(Management.LEAVE, [self.node_id], timeout)

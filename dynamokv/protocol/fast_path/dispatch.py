@@ -93,12 +93,12 @@ def _if_current(
     members_only: bool = False,
 ) -> FastHandler:
     """Serve only messages that name this member's topology, and have not timed out in the queue."""
-    is_over = state.load.queue_delay.is_over
+    ring, is_over = state.ring, state.load.queue_delay.is_over
 
     def handle(peer: bytes, message: Any) -> list[Effect] | None:
-        if message.version != state.ring.version or is_over(peer, message.budget_ms):
+        if message.version != ring.version or is_over(peer, message.budget_ms):
             return None
-        if members_only and peer not in state.ring.member_ids:
+        if members_only and peer not in ring.member_ids:
             return None
         return serve(state, peer, message)
 
