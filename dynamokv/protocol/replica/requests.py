@@ -307,9 +307,11 @@ def read_partitions(
                 elif left <= 0 or room < 0 or monotonic() >= ends_at:
                     following = key
                     break
-                if len(record) == limits.ROW_HEAD_BYTES and _needs_register(ring, key, record):
-                    record = state.reader.visible(key) or records.without_values(record)
                 room -= len(record)
+                if len(record) == limits.ROW_HEAD_BYTES:
+                    # Its values count too, because ``items()`` reads those of a page at once.
+                    room -= records.size_of(record)
+                    record = _enough_of(state, key, record)
                 if is_passing(record):  # a tombstone, or values that expire
                     record = _with_tombstone(key, record)
                     if skips_deleted and last_expiry_ms(record) <= records.LONG_AGO_MS:
@@ -328,12 +330,14 @@ def read_partitions(
     return Scanned(message.id, following or partition_range(message.until)[0], keys, found), skipped
 
 
-def _needs_register(ring: RingMap, key: bytes, head: bytes) -> bool:
-    """Whether only its value tells if an atomic key is deleted or cleared."""
-    if not is_atomic_row(key):
-        return False
-    value_bytes = records.size_of(head) - records.head_bytes(head)
-    return is_marked(ring.clears, key) or (is_passing(head) and value_bytes <= EMPTIED_BYTES_MAX)
+def _enough_of(state: NodeState, key: bytes, head: bytes) -> bytes:
+    """The head, unless only its value tells whether an atomic key is deleted or cleared."""
+    is_short = records.size_of(head) - records.head_bytes(head) <= EMPTIED_BYTES_MAX
+    if is_atomic_row(key) and (
+        is_marked(state.ring.clears, key) or (is_short and is_passing(head))
+    ):
+        return state.reader.visible(key) or records.without_values(head)
+    return head
 
 
 def _with_tombstone(key: bytes, record: bytes) -> bytes:

@@ -76,7 +76,7 @@ ERROR_TEXT_MAX = 300
 LONE_BYTES = 32 * 1024
 """A disk syncs a row of this size about as soon as a smaller one."""
 
-KEPT_ROW_BYTES = 2048
+KEPT_ROW_BYTES = 4096
 """Of a larger row that a write builds on, only the head is kept. A batch of deletes would otherwise
 hold all the values that it deletes."""
 

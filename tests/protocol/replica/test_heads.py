@@ -112,6 +112,13 @@ def test_digests_listings_comparisons_and_new_trees_read_no_value_but_a_scrub_do
     assert (build_tree(lone), lone.store.disk.whole) == (from_heads, 1)
 
 
+def test_a_page_of_keys_is_bounded_by_their_values(lone, monkeypatch):
+    monkeypatch.setattr(limits, "SCAN_PAGE_BYTES", 2 * len(LARGE))
+    for number in range(9):
+        lone.hold(LARGE, name_of(b"", b"%d" % number))
+    assert len(listed(lone)) == 2
+
+
 def test_a_long_head_is_read_whole_and_from_the_snapshot(lone):
     lone.hold(LONG_HEAD)
     assert lone.store.visible_head(lone.row) == LONG_HEAD
