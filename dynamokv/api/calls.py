@@ -72,6 +72,10 @@ NO_ATOMIC_COPIES: Final = (
     "kv.bucket(name, max_stale=...) for local copies, or watch() to follow an atomic key"
 )
 
+_NOT_UNDER_ITEMS: Final = (
+    "a partition key has no buckets, atomic keys, sets, counters or locks of its own, so all "
+    "partition keys would share these: get them from the store, and put it into their keys"
+)
 _SEPARATOR: Final = key_kinds.SEPARATOR
 _RESERVED: Final = (
     f"the key contains the bytes {_SEPARATOR.hex()}, which mark counters and the items of ordered "
@@ -227,6 +231,8 @@ class Scope(NamedTuple):
     ) -> Scope:
         """The settings of a bucket. Values that are None are inherited; a type and ``evict``
         never are."""
+        if self.kind is ITEM:
+            raise errors.UsageError(_NOT_UNDER_ITEMS)
         serializer = self.serializer
         # The first fields, without ``_replace``: that would cost more than a hit of a local copy.
         changed = (
@@ -238,20 +244,18 @@ class Scope(NamedTuple):
             serializer.inner if type(serializer) is TypedSerializer else serializer,
             False,
             self.chose_resolver or resolver is not None,
-            ORDINARY,
-            limits.KEY_BYTES_MAX,
         )
         return _new(Scope, changed + self[len(changed) :])
 
     def atomic(self, name: Key, ttl: Duration | None, timeout: Duration | None) -> Scope:
         """The settings of an atomic bucket; the one without a name is ``""``."""
+        if self.kind is ITEM:
+            raise errors.UsageError(_NOT_UNDER_ITEMS)
         return self.untyped()._replace(
             prefix=row_keys.atomic_name(_bucket_bytes(name) if name else b"", b""),
             ttl_ms=self.ttl_ms if ttl is None else milliseconds("ttl", ttl),
             budget_ms=self.budget_of(timeout),
             evict=False,
-            kind=ORDINARY,
-            key_bytes_max=limits.KEY_BYTES_MAX,
         )
 
     def ordered(self, partition_key: Key) -> Scope:
@@ -260,6 +264,11 @@ class Scope(NamedTuple):
             raise errors.UsageError(
                 "this bucket is ordered already: join both parts in its partition key, or begin "
                 "its keys with the second, as in dynamokv.sort_key(part, ...)"
+            )
+        if not isinstance(partition_key, (str, bytes)) or not partition_key:
+            raise errors.InvalidKey(
+                f"a partition key must be str or bytes, and not empty, but is {partition_key!r:.60}: "
+                "convert an id with str()"
             )
         key = self.name(partition_key)[len(self.prefix) :]
         if _SEPARATOR in key:

@@ -161,6 +161,8 @@ def test_both_keys_share_one_limit(bucket):
         items.get("s" * 17)
     with pytest.raises(KeyTooLarge, match="1,016"):
         bucket.ordered("p" * 1016)
+    with pytest.raises(InvalidKey, match="partition key"):
+        bucket.ordered(42)
 
 
 @pytest.mark.parametrize(
@@ -178,6 +180,8 @@ def test_both_keys_share_one_limit(bucket):
         (lambda it: it.put(5, "value"), "sort_key"),
         (lambda it: it.clear(None), "prefix"),
         (lambda it: it.ordered("again"), "ordered already"),
+        (lambda it: it.atomic(), "from the store"),
+        (lambda it: it.counters("views"), "from the store"),
         (lambda it: it.partition_keys(), "parent"),
     ],
 )
