@@ -2,17 +2,32 @@
 
 A dict, not a skip list, because a ring mostly reads single keys. One thread writes and any thread
 reads, without a lock: to read or set one key is atomic with and without the GIL. To iterate is not,
-so scans and walks take their keys from ``SortedKeys``.
+so the keys are also listed for scans and walks.
+
+They are listed in groups, by their first bytes, which name the partition of a row. A reader sorts
+only the groups in its range, so writes do not pay for an order that nobody needs. Only keys that
+overflow a group are sorted as they are written. Otherwise the first walk of a wide partition would
+hold up the event loop.
 """
 
 from __future__ import annotations
 
+import heapq
+from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.compaction.jobs import LogPart
 from dynamokv.storage.sorted_keys import SortedKeys
+
+PREFIX_BYTES: Final = 2
+"""Keys that share this many bytes are one group."""
+
+GROUP_KEYS: Final = 1024
+"""The most keys of a group. To sort them takes a third of a millisecond."""
 
 ROW_OVERHEAD_BYTES: Final = 200
 """Memory of a row besides its bytes: two bytes objects, a dict slot, and the dict's free space.
@@ -30,7 +45,16 @@ class Memtable:
             not included.
     """
 
-    __slots__ = ("_keys", "deletions", "logs", "rows", "size_bytes")
+    __slots__ = (
+        "_groups",
+        "_overflow",
+        "_prefixes",
+        "_sorted",
+        "deletions",
+        "logs",
+        "rows",
+        "size_bytes",
+    )
 
     def __init__(self, rows: dict[bytes, bytes | None] | None = None) -> None:
         self.rows: dict[bytes, bytes | None] = {} if rows is None else rows
@@ -39,7 +63,11 @@ class Memtable:
         )
         self.deletions = list(self.rows.values()).count(None)
         self.logs: list[LogPart] = []
-        self._keys = SortedKeys(self.rows)
+        # By prefix: the keys as they came, and the first of these in order.
+        self._groups = defaultdict[bytes, list[bytes]](list)
+        self._sorted: dict[bytes, list[bytes]] = {}
+        self._prefixes: list[bytes] = []
+        self._overflow = SortedKeys(self.rows)
 
     def apply(self, batch: Sequence[Row]) -> None:
         """Make the rows of a batch visible, one after the other."""
@@ -52,7 +80,10 @@ class Memtable:
             else:
                 added += ROW_OVERHEAD_BYTES + len(key)
                 # Listed first, so that a scan in another thread finds each row that a get has seen.
-                self._keys.add(key)
+                if len(group := self._groups[key[:PREFIX_BYTES]]) < GROUP_KEYS:
+                    group.append(key)
+                else:
+                    self._overflow.add(key)
             rows[key] = value
             if value is not None:
                 added += len(value)
@@ -62,9 +93,28 @@ class Memtable:
 
     def between(self, start: bytes, end: bytes) -> list[Row]:
         """Rows with start <= key < end in key order, as of this call. Includes deletion markers."""
-        return list(self.walk(start, end, reverse=False))
+        rows, slices = self.rows, self._slices(start, end, reverse=False)
+        keys = sorted(chain(*slices, *self._overflow.slices(start, end)))
+        return [(key, rows[key]) for key in keys if key in rows]
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
         """The same rows, lazily and from either end. Later writes may show."""
-        rows, slices = self.rows, self._keys.slices(start, end, reverse=reverse)
-        return ((key, rows[key]) for keys in slices for key in keys if key in rows)
+        grouped = chain.from_iterable(self._slices(start, end, reverse=reverse))
+        overflow = chain.from_iterable(self._overflow.slices(start, end, reverse=reverse))
+        rows, keys = self.rows, heapq.merge(grouped, overflow, reverse=reverse)
+        return ((key, rows[key]) for key in keys if key in rows)
+
+    def _slices(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[list[bytes]]:
+        """As ``SortedKeys.slices``, for the keys of the groups."""
+        prefixes = self._prefixes
+        if len(prefixes) != len(self._groups):
+            # Without the GIL, the writer may add a group while this iterates. A copy is atomic.
+            prefixes = self._prefixes = sorted(dict.copy(self._groups))
+        near = prefixes[bisect_left(prefixes, start[:PREFIX_BYTES]) : bisect_left(prefixes, end)]
+        for prefix in reversed(near) if reverse else near:
+            known = self._sorted.get(prefix, [])
+            if new := self._groups[prefix][len(known) :]:
+                # Sorting a sorted list with a short tail takes one pass.
+                known = self._sorted[prefix] = sorted(known + new)
+            keys = known[bisect_left(known, start) : bisect_left(known, end)]
+            yield keys[::-1] if reverse else keys
