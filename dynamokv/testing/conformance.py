@@ -22,10 +22,10 @@ from dynamokv.api.node import join
 from dynamokv.config import NodeConfig
 from dynamokv.config.engines import EngineSetting
 from dynamokv.errors import CorruptionError, DataDirLocked, DiskFull, StorageError
-from dynamokv.ports import Quarantines, Row, StorageEngine
+from dynamokv.ports import Quarantines, ReadsHeads, Row, StorageEngine
 from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.startup.opening import create_engine
-from dynamokv.storage.walks import walk
+from dynamokv.storage.walks import has_own, walk
 from dynamokv.testing.crash_images import crash_image, crash_images_during, files_limited_to
 from dynamokv.testing.simulation.memory import apply_to_dict
 from dynamokv.types import NODE_ID_BYTES
@@ -48,8 +48,8 @@ class EngineConformance:
             engine = MyEngine
 
     They cover reads, scans, threads, locking, reopening, a crash during a write, a full disk, and a
-    real member. Those of ``drop`` and ``checkpoint`` are skipped if the engine lacks these methods.
-    Those of ``walk`` then use ``scan``, as a member does.
+    real member. Those of ``drop``, ``checkpoint`` and ``head`` are skipped if the engine lacks
+    these methods. Those of ``walk`` then use ``scan``, as a member does.
 
     A crash is a copy of the open store's directory, so no test can tell whether ``sync`` really
     reaches the disk. For a full disk, the size of this process's files is limited during one call.
@@ -255,6 +255,19 @@ class EngineConformance:
                     store.apply([(key, rng.choice((b"", None))) for key in keys], sync=False)
             assert [key for key, _ in rows] == sorted(dict(rows), reverse=reverse)
             assert sorted(key for key, value in rows if value) == lasting
+
+    def test_a_head_is_the_value_or_exactly_its_first_bytes(self, tmp_path: Path) -> None:
+        store, rng, size = self.open(tmp_path), random.Random(5), limits.ROW_HEAD_BYTES
+        if not has_own(store, "head", "get"):
+            _skip("the engine lacks the optional method head")
+        values = [None, *map(rng.randbytes, (0, size - 1, size, size + 1, 5000, 70_000))]
+        for turn in range(3):
+            rows = {b"%d" % at: values[(at + turn) % len(values)] for at in range(10)}
+            store.apply(list(rows.items()), sync=False)
+            _check_heads(store, rows)
+            if self.durable:
+                store.close()
+                _check_heads(store := self.open(tmp_path), rows)
 
     # --- threads ----------------------------------------------------------------------------------
 
@@ -533,6 +546,24 @@ def check_walks(store: StorageEngine, start: bytes, end: bytes, expected: Sequen
         inside = sorted({key for key, _ in rows if start <= key < end}, reverse=reverse)
         assert [key for key, _ in rows] == inside, f"{call} must keep to its order and its bounds"
         assert sorted(row for row in rows if row[1] is not None) == list(expected), call
+
+
+def _check_heads(store: StorageEngine, rows: dict[bytes, bytes | None]) -> None:
+    """Check the three ways to read heads, for all of these rows but the first and the last."""
+    heads, (_, *keys, end) = cast("ReadsHeads", store), sorted(rows)
+    reads: dict[str, Sequence[Row]] = {
+        "head": [(key, heads.head(key)) for key in keys],
+        "scan_heads": list(heads.scan_heads(keys[0], end)),
+        "walk_heads": list(heads.walk_heads(keys[0], end, reverse=False)),
+        "walk_heads in reverse": list(heads.walk_heads(keys[0], end, reverse=True))[::-1],
+    }
+    live = [key for key in keys if rows[key] is not None]
+    for call, found in reads.items():
+        assert [key for key, head in found if head is not None] == live, f"{call} has other keys"
+        for key, head in found:
+            cut = (value := rows[key]) and value[: limits.ROW_HEAD_BYTES]
+            assert head in (value, cut), f"{call} may cut only to {limits.ROW_HEAD_BYTES} bytes"
+    assert {key: store.get(key) for key in rows} == rows, "get must return whole values after head"
 
 
 def _random_batch(rng: random.Random) -> list[Row]:

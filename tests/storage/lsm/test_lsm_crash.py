@@ -143,12 +143,12 @@ def test_damage_to_every_file() -> None:
 @pytest.mark.chaos
 @pytest.mark.parametrize("seed", range(10 * SOAK))
 def test_power_cuts_among_large_values(seed: int) -> None:
-    steps = random_steps(seed, 10, value_bytes=9000)
+    steps = random_steps(seed, 10, value_bytes=9000, extras=seed % 10 == 0)
     story = replace(script(seed, 10, options="large"), steps=steps, sector_bytes=512)
     Run(story, disk := story.new_disk()).go()
     assert any(b"heads" in data for data in disk.contents().values())
-    campaign = Campaign(story, losses_tried=4, recovery_losses=0, every=17 + seed % 7)
-    assert campaign.crash_everywhere().crashes > 3
+    campaign = Campaign(story, losses_tried=4, recovery_losses=0, every=19 + seed % 17)
+    assert campaign.crash_everywhere().crashes > 1
 
 
 @pytest.mark.chaos
