@@ -267,7 +267,7 @@ class Scope(NamedTuple):
             )
         if not isinstance(partition_key, (str, bytes)) or not partition_key:
             raise errors.InvalidKey(
-                f"a partition key must be str or bytes, and not empty, but is {partition_key!r:.60}: "
+                f"a partition key must be a non-empty str or bytes, not {partition_key!r:.60}: "
                 "convert an id with str()"
             )
         key = self.name(partition_key)[len(self.prefix) :]
