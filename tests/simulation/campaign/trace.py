@@ -130,7 +130,9 @@ class Trace:
         """A process, by its id or its link."""
         found = self._names.get(peer)
         if found is None:
-            found = self._names[peer] = peer.decode() if peer.isascii() and peer[0] else "somebody"
+            found = self._names[peer] = (
+                peer.decode(errors="replace") if peer.isascii() and peer[0] else "somebody"
+            )
         return found
 
     def request(self, id: int) -> str:
@@ -330,11 +332,13 @@ class Trace:
                 yield ", ".join(map(self.record, message.records))
             case m.PutRequest():
                 for name, value in zip(message.names, message.values, strict=True):
-                    yield name[1:].decode() + ("" if message.delete else f"={_shown(value)}")
+                    yield name[1:].decode(errors="replace") + (
+                        "" if message.delete else f"={_shown(value)}"
+                    )
                 yield "deleted" if message.delete else ""
                 yield "with a context" if message.contexts else ""
             case m.GetRequest():
-                yield ", ".join(name[1:].decode() for name in message.names)
+                yield ", ".join(name[1:].decode(errors="replace") for name in message.names)
             case atomic.AtomicRequest():
                 yield atomic.Action(message.action).name
             case Submit():

@@ -71,7 +71,7 @@ class OrderedTrial(SloppyTrial):
             self.users.start(self.clients[0], self.users.put, keys=random.sample(SORT_KEYS, 14))
             self.call(10)
             rounds = [self.split_round, self.change_round, self.doubt_round, self.lease_round]
-            rounds += [self.split_round, self.change_round, self.fallback_round, self.fold_round]
+            rounds += [self.stale_round, self.change_round, self.fallback_round, self.fold_round]
             for play_round in random.sample(rounds, 4):
                 self.users.busiest = random.choices(COUNTERS, (1, 2, 1))[0]
                 self._target = random.choice((_ITEM, self._busiest_counter()))
@@ -103,16 +103,18 @@ class OrderedTrial(SloppyTrial):
         """Whether the ring becomes whole and idle in time. Everything is then read."""
         self.return_all()
         self.users.finish()
-        if is_settled := self.comes(lambda: self._is_stored() and self.is_whole(), seconds):
+        if is_settled := self.comes(lambda: self._is_idle() and self.is_whole(), seconds):
             self.users.settle(self.random.choice(self.members()))
         return is_settled
 
     def _busiest_counter(self):
         return _SCOPE.counters().name(self.users.counter(self.users.busiest))
 
-    def _is_stored(self):
+    def _is_idle(self):
+        """No write is under way, and each restart has been noticed."""
         return not any(
-            it.state.reader.staged or it.core.pending.operations for it in self.members()
+            it.state.reader.staged or it.core.pending.operations or it.state.peers.unheard
+            for it in self.members()
         )
 
     def owners(self, _name=None):
@@ -137,6 +139,25 @@ class OrderedTrial(SloppyTrial):
         self.call(10)
         self.strike({self.restart: 1, self.split: 1, self.cut_off_an_owner: 1})
         self.call(12)
+
+    def stale_round(self):
+        """An owner misses puts and deletes, and lists before its slow disk has caught up."""
+        self._target, users = _ITEM, self.users
+        if len(owners := [it for it in self.owners() if it in self.callers()]) < 2:
+            return
+        behind, writer = self.random.sample(owners, 2)
+        users.start(writer, users.put, keys=self.random.sample(SORT_KEYS, 8))
+        self.cluster.run(0.1)
+        self._cut_off(behind)
+        for call in (users.put, users.put, users.put, users.delete, users.delete, users.reset):
+            users.start(writer, call)
+        users.finish()
+        behind.machine.commit_latency.set(200 * MILLISECOND, 300 * MILLISECOND)
+        self.network.heal()
+        for _ in range(8):
+            users.start(behind, users.page)
+        self.call(8)
+        behind.machine.commit_latency.set(MILLISECOND // 10, 5 * MILLISECOND)
 
     def doubt_round(self):
         """One owner misses writes, and another loses them. Then the two are on one side."""
@@ -210,17 +231,17 @@ class OrderedTrial(SloppyTrial):
     def fold_round(self):
         """Shares rest until a horizon passes them. Then all owners fold at once, or one resets."""
         random, users = self.random, self.users
-        for _ in range(3):
+        for share_of_resets in (0.0, 0.1, 0.4):
             self._target = self._busiest_counter()
             if random.random() < 0.5:
                 self.strike({self.cut_off_an_owner: 2, self.restart: 1})
             for _ in range(2):
                 for at in (it for it in self.owners() if it in self.callers()):
-                    call = users.reset if random.random() < 0.15 else users.increment
+                    call = users.reset if random.random() < share_of_resets else users.increment
                     users.start(at, call, random.choice(("ONE", "QUORUM")))
                 self.cluster.run(0.04)
             self.settle(0.5)
-            self.cluster.run(random.choice((0.1, 0.6, 1.2)))
+            self.cluster.run(random.choice((0.3, 1.2, 1.2)))
 
     def cut_off_an_owner(self):
         """The last one to be cut off is back at once, so that a quorum has a stale owner."""
