@@ -11,8 +11,8 @@ KEY_KINDS: Final = (
         "a range shows keys without reading them",
         Edit(
             "dynamokv.api.ordered.ranges:RangePages.keys",
-            "(yield from self._existing(session, listed))",
-            "listed",
+            " if key not in gone",
+            "",
         ),
         "ordered",
     ),
@@ -20,8 +20,8 @@ KEY_KINDS: Final = (
         "a page ends with the longest answer",
         Edit(
             "dynamokv.protocol.coordinator.range_listing:RangeAnswers.union",
-            "max(ends) if reverse else min(ends)",
-            "min(ends) if reverse else max(ends)",
+            "if reverse else min(",
+            "if not reverse else min(",
         ),
         "ordered",
     ),
@@ -82,7 +82,7 @@ KEY_KINDS: Final = (
     Mutant(
         "a base from before a reset counts",
         Edit("dynamokv.wire.stored.counters:CounterParts.sums", " if base.cut >= self.cut", ""),
-        "ordered",
+        "protocol/coordinator/test_counters.py::test_a_concurrent_fold_does_not_undo_a_reset",
     ),
     Mutant(
         "a share brings back what was reset",
