@@ -105,6 +105,13 @@ class Results:
         assert name in self.figures, name
         self._values.setdefault(name, []).extend(values)
 
+    def add_row(self, row: Row) -> None:
+        """Record a figure that depends on the options, with its target."""
+        self.figures[row.name] = row.figure
+        if row.target:
+            self._targets = {**self._targets, row.name: row.target}
+        self.add(row.name, *row.values)
+
     def rows(self) -> list[Row]:
         """The rows of the figures that were measured."""
         return [

@@ -66,16 +66,21 @@ def _thread_files(name: str, pids: Iterable[int]) -> Iterator[bytes]:
                 yield (task / name).read_bytes()
 
 
+def family(pid: int) -> Iterator[int]:
+    """A process and its descendants, parents first."""
+    yield pid
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process exited.
+        for child in b" ".join(_thread_files("children", [pid])).split():
+            yield from family(int(child))
+
+
 def resident_bytes(pid: int) -> int:
     """The memory of a process and its descendants. Shared pages count once (PSS)."""
-    total, waiting = 0, [pid]
-    while waiting:
-        folder = PROC / str(waiting.pop())
+    total = 0
+    for each in family(pid):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process exited.
-            lines = (folder / "smaps_rollup").read_text("ascii").splitlines()
+            lines = (PROC / str(each) / "smaps_rollup").read_text("ascii").splitlines()
             total += sum(int(line.split()[1]) * KiB for line in lines if line.startswith("Pss:"))
-            for task in (folder / "task").iterdir():
-                waiting += map(int, (task / "children").read_text("ascii").split())
     return total
 
 

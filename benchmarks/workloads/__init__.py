@@ -27,7 +27,8 @@ SUMMARIES: Final = {
     "services.switching": "what threads that compute lose to a lowered switch interval",
     "writes": "each kind of write from a worker, against a replicated Redis and another revision",
     "writes.timeline": "one atomic write from a worker, step by step",
-    "storage": "the LSM engine against RocksDB",
+    "storage": "the LSM engine against RocksDB; with --large, a ring of 5 GB a member",
+    "storage.cold": "gets from the disk among ten million rows, against RocksDB",
     "storage.collecting": "expiries beside ten times the data; a listing among dead keys",
     "healing": "repair of a member that was killed or lost its disk",
     "healing.idle": "CPU time and disk writes of a ring without calls; how soon it notices a death",
@@ -67,6 +68,7 @@ NEEDS: Final = {
     ),
     "clearing": ("django", ("django",)),
     "eviction": ("django", ("django",)),
+    "cold": ("rocksdb", ("rocksdict",)),
     "storage": ("rocksdb", ("rocksdict",)),
 }
 """The workloads that measure nothing without an extra: its name, and the modules that they need."""

@@ -4,10 +4,9 @@ There is no member and no network. Each engine runs in its own process, with the
 and durability, and the two take turns. Each round starts with empty stores. A step lasts until the
 engine's background work is done, so that this work does not disturb the next measurement.
 
-With --large, a whole member is measured instead, with --rows rows of 1 KB and with ten times as
-many: its memory, its restart after a kill, the repair of one key, and gets that miss the page
-cache. That needs Linux, and 25 GB of disk. A revision for --against must be able to read
-the files of this one.
+With --large, a ring of three with the default settings is loaded through the API instead, and goes
+through --steps. Each prints its bytes read and written, CPU time, peak memory and peak disk as it
+ends. That needs Linux, and free disk of five times --megabytes.
 """
 
 from __future__ import annotations
@@ -35,6 +34,7 @@ SIZES: Final = {"100B": 100, "1KB": 1000}
 """The sizes of the values, in bytes."""
 
 MEMORY_SAMPLE_SECONDS: Final = 0.02
+LARGE_STEPS: Final = tuple(large.STEPS)
 
 STEPS: Final = {
     "put": ("put, one row per call", "rows/s"),
@@ -81,7 +81,7 @@ def _figures() -> dict[str, Figure]:
     return figures
 
 
-FIGURES: Final = _figures() | large.FIGURES
+FIGURES: Final = _figures()
 TARGETS: Final = {
     f"storage.{size}.{name}": target
     for size in SIZES
@@ -100,7 +100,6 @@ TARGETS: Final = {
     }.items()
 } | {
     "storage.memory.lsm.over_bound": Target("the memory settings are a promise", at_most=1.2),
-    **large.TARGETS,
 }
 
 
@@ -111,10 +110,12 @@ class Counts:
     scans: partitions that are scanned, of 512.
     groups: synced puts of 64 rows.
     steady: puts at a steady rate, before all rows are overwritten `overwrites` times.
-    large: measure a large member. The remaining options are for that.
-    folder: keeps the stores for the next run. By default they are temporary.
-    repeats: kills and repairs. Each store has three times as many turns of cold gets.
-    turn: the seconds of a turn.
+    large: measure a large ring. The remaining options are for that.
+    megabytes: of values at each member, but at most `rows` values.
+    value_bytes: 0 runs one ring with values of 50,000 bytes, and one with 100.
+    steps: they keep their order. `load` always runs, and `restore` adds `backup`.
+    shrink_seconds: the longest wait for deleted space.
+    folder: where the members' temporary directories are.
     """
 
     rounds: int = 1
@@ -125,19 +126,24 @@ class Counts:
     steady: int = 400_000
     overwrites: int = 5
     large: bool = False
+    megabytes: int = 5000
+    value_bytes: int = 0
+    steps: tuple[str, ...] = LARGE_STEPS
+    shrink_seconds: float = 300.0
     folder: Path | None = None
-    repeats: int = 3
-    turn: float = 0.5
-    revision: str = ""
-
-    @property
-    def compares_revisions(self) -> bool:
-        return self.large
 
 
 FULL: Final = Counts()
 QUICK: Final = Counts(
-    rows=1000, calls=200, scans=10, groups=4, steady=200, overwrites=2, repeats=1, turn=0.02
+    rows=1000,
+    calls=200,
+    scans=10,
+    groups=4,
+    steady=200,
+    overwrites=2,
+    megabytes=2,
+    value_bytes=large.LARGE_VALUE_BYTES,
+    shrink_seconds=1.0,
 )
 
 
@@ -215,7 +221,7 @@ async def _memory(engine: str, rows: int, results: Results) -> None:
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
-    if rows.keys() <= large.FIGURES.keys():
+    if rows.keys().isdisjoint(FIGURES):
         return {}
     labels = {
         "put": "put, rows/s",

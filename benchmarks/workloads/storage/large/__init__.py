@@ -1,197 +1,150 @@
-"""A large member: what ten times the data costs in memory, restart time, repair and cold reads.
-
-``bulk_load`` makes the stores, and ``member`` has the jobs that run in a member's process.
-"""
+"""A large ring: what each step of its life costs in bytes, CPU time, memory and disk."""
 
 from __future__ import annotations
 
 import asyncio
-import tempfile
 import time
-from collections import defaultdict
-from collections.abc import Awaitable
-from pathlib import Path
-from statistics import median
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Final
 
-from benchmarks.harness import revisions
-from benchmarks.harness.figures import Figure, Results, Target, progress
-from benchmarks.harness.machine import HAS_PROC, with_peak_memory
-from benchmarks.workloads.storage.large.bulk_load import Dataset
+from benchmarks.harness.figures import Figure, Results, Row, Target
+from benchmarks.harness.machine import HAS_PROC
+from benchmarks.harness.report import shown
 from benchmarks.workloads.storage.large.member import LargeMember
-from dynamokv.bench.child import ROOT, Child, Processes
+from benchmarks.workloads.storage.large.ring import LargeRing
+from benchmarks.workloads.storage.large.steps import SHRUNK, Life
 from dynamokv.limits import MiB
 
 if TYPE_CHECKING:
     from benchmarks.workloads.storage import Counts
 
-SIZES: Final = {"1x": 1, "10x": 10}
-SAMPLE_SECONDS: Final = 0.1
+MB: Final = 1_000_000
+LARGE_VALUE_BYTES: Final = 50_000
+VALUE_BYTES: Final = (LARGE_VALUE_BYTES, 100)
+WARNINGS_SHOWN: Final = 3
 
-MEASURED: Final = {
-    "memory.reads": ("peak memory with helpers, random gets", "MiB"),
-    "memory.writes": ("peak memory with helpers, puts after these", "MiB"),
-    "restart": ("from a kill under writes until repair works", "s"),
-    "repair": ("sent to repair one key of a second copy", "bytes"),
-    "cold.lsm": ("cold gets of 32 callers, lsm", "gets/s"),
-    "cold.rocksdb": ("cold gets of 32 callers, rocksdb", "gets/s"),
-    "cold.revision": ("cold gets of 32 callers, other revision", "gets/s"),
-    "cold.over_rocksdb": ("cold gets, lsm / rocksdb", "x"),
-    "cold.over_revision": ("cold gets, lsm / other revision", "x"),
-    "slow.one": ("disk of 5 ms, one caller", "gets/s"),
-    "slow.many": ("disk of 5 ms, 64 callers", "gets/s"),
-    "slow.over_one": ("disk of 5 ms, 64 callers / one", "x"),
-    "slow.cached": ("disk of 5 ms, p99 of cached keys meanwhile", "ms"),
+MEMORY_MIB_MAX: Final = 96 + 64 + 64 + 128 + 3 * 90 + 50 + 10 + 16 + 50
+"""The rows of "Sizing a member" in docs/reference/configuration.md, and 50 MiB for Python."""
+
+STEPS: Final = {
+    "load": "load at full speed",
+    "kill": "restart after a kill",
+    "repair": "repair 1,000 keys without hints",
+    "listing": "list a bucket of 100",
+    "delete": "delete half",
+    "overwrite": "overwrite all remaining keys",
+    "replace": "replace a member",
+    "join": "a fourth member joins",
+    "backup": "back up",
+    "restore": "restore into a new ring",
 }
-GROWTH: Final = {
-    "memory.reads": Target("settings bound the memory, and the data does not", at_most=1.2),
-    "restart": Target("a restart hashes only what has changed", at_most=2.0),
-    "repair": Target("a repair sends only the digests near the key", at_most=2.0),
+"""The methods of ``Life`` in their order, with labels. Those with a bound come first."""
+
+USAGE: Final = {
+    "read": ("read, all members", "MB", MB, sum),
+    "compacted": ("of that, by compactions", "MB", MB, sum),
+    "written": ("written, all members", "MB", MB, sum),
+    "cpu": ("CPU time, all members", "s", 1000, sum),
+    "memory": ("peak memory of a member, with helpers", "MiB", MiB, max),
+    "disk": ("peak disk of a member", "MB", MB, max),
+    "size": ("disk of a member afterwards", "MB", MB, max),
 }
-FIGURES: Final = {
-    f"storage.large.{size}.{name}": Figure(f"storage: a member with {size} the rows", *shown)
-    for size in SIZES
-    for name, shown in MEASURED.items()
-} | {
-    f"storage.large.growth.{name}": Figure("storage: 10x the rows / 1x", MEASURED[name][0], "x")
-    for name in GROWTH
+"""Each resource's label, its unit with the unit's size, and how the members' values combine."""
+
+_READ: Final = (
+    "read except by compactions / one member's store",
+    "%",
+    Target("whoever needs only versions reads no values", at_most=5),
+)
+RATIOS: Final = {
+    "load": ("peak disk / settled size", "x", Target("merges take bounded steps", at_most=1.3)),
+    "kill": _READ,
+    "repair": _READ,
+    "listing": _READ,
+    "delete": ("size / size before", "x", Target("deleted space returns", at_most=SHRUNK)),
 }
-TARGETS: Final = {
-    f"storage.large.{size}.{name}": target
-    for size in SIZES
-    for name, target in {
-        "memory.reads": Target("the defaults fit a container of 256 MiB", at_most=256.0),
-        "memory.writes": Target("the defaults fit a container of 256 MiB", at_most=256.0),
-        "cold.over_rocksdb": Target("cold reads overlap", at_least=1.0),
-        "cold.over_revision": Target("cold reads overlap", at_least=1.0),
-        "slow.over_one": Target("cold reads overlap", at_least=10.0),
-        "slow.cached": Target("a cold read keeps no other call waiting", at_most=10.0),
-    }.items()
-} | {f"storage.large.growth.{name}": target for name, target in GROWTH.items()}
-
-Found = defaultdict[str, list[float]]
-"""The values of each figure in ``MEASURED``."""
+"""The label, unit and bound of a step's own figure. The bounds are for 5 GB in values of 50 KB."""
 
 
-class Members(Processes):
-    """The members that hold copies of one dataset, with the revision in ``root``."""
+def _empty_rows(value_bytes: int, step: str) -> dict[str, Row]:
+    """The figures and targets of a step, by the last part of their names."""
+    labels = {part: (label, unit) for part, (label, unit, _, _) in USAGE.items()} | {
+        "seconds": ("duration", "s"),
+        "failed": ("failed writes", "keys"),
+        "wrong": ("wrong values in the sample", "reads"),
+    }
+    targets = {
+        "memory": Target("settings bound the memory", at_most=MEMORY_MIB_MAX),
+        "wrong": Target("every copy has the last write", at_most=0, required=True),
+    }
+    if step in RATIOS:
+        labels["ratio"] = RATIOS[step][:2]
+        if value_bytes >= LARGE_VALUE_BYTES:
+            targets["ratio"] = RATIOS[step][2]
+    name, group = f"storage.large.{value_bytes}.{step}", f"values of {value_bytes:,} B"
+    return {
+        part: Row(f"{name}.{part}", Figure(f"{group}: {STEPS[step]}", *it), (), targets.get(part))
+        for part, it in labels.items()
+    }
 
-    def __init__(self, dataset: Dataset, root: Path = ROOT) -> None:
-        super().__init__(root)
-        self.dataset = dataset
-        # Beside the dataset, because hard links do not cross file systems.
-        copies = tempfile.TemporaryDirectory("", "copies-", dataset.folder.parent)
-        self.copies = Path(self.enter_context(copies))
 
-    async def process(self, name: str) -> Child:
-        """The process of a member that has not started yet."""
-        # The stores that are only compared may need more descriptors.
-        limited = self.dataset.engine == "lsm" and self._root == ROOT
-        return await self.spawn(LargeMember, self.dataset, self.copies / name, limited=limited)
-
-    async def start_single(self) -> Child:
-        """Start a ring of one with all rows, and wait until it has its Merkle trees."""
-        if not (directory := self.copies / "single").exists():
-            self.dataset.copy_founder(directory)
-            self.dataset.load(directory)
-        child = await self.process("single")
-        await child.run(LargeMember.start)
-        await child.run(LargeMember.await_trees)
-        return child
-
-    async def start_pair(self) -> tuple[Child, Child]:
-        """Start a ring of two with equal copies. They join while empty, which copies nothing."""
-        self.dataset.copy_founder(self.copies / "a")
-        pair = a, b = await self.process("a"), await self.process("b")
-        await b.run(LargeMember.start, await a.run(LargeMember.start))
-        await asyncio.gather(*(child.run(LargeMember.aclose) for child in pair))
-        for name, child in zip("ab", pair, strict=True):
-            self.dataset.load(self.copies / name)
-            await child.run(LargeMember.count_repair_bytes)
-        await asyncio.gather(*(child.run(LargeMember.start) for child in pair))
-        for job in (LargeMember.await_comparisons, LargeMember.take_repair_bytes):
-            await asyncio.gather(*(child.run(job) for child in pair))
-        return pair
+def chosen_steps(wanted: Collection[str]) -> list[str]:
+    """These steps and those that they need, in order."""
+    needed = {"load", "backup"} if "restore" in wanted else {"load"}
+    return [step for step in STEPS if step in wanted or step in needed]
 
 
 async def measure(counts: Counts, results: Results) -> None:
     if not HAS_PROC:
-        results.notes.append("skipped: the large member needs Linux")
+        results.notes.append("skipped: the large ring needs Linux")
         return
-    found = {size: Found(list) for size in SIZES}
-    async with Processes() as stack:
-        folder = (counts.folder or stack.folder).resolve()
-        folder.mkdir(parents=True, exist_ok=True)
-        variants = {engine: (engine, ROOT) for engine in ("lsm", "rocksdb")}
-        if counts.revision:
-            root = stack.enter_context(revisions.unpacked(counts.revision))
-            variants["revision"] = ("lsm", root)
-        for size, factor in SIZES.items():
-            rows, members = counts.rows * factor, {}
-            for name, (engine, root) in variants.items():
-                progress(f"preparing {rows:,} rows for {name}")
-                dataset = Dataset(folder / f"{engine}-{rows}", engine, rows)
-                members[name] = await stack.enter_async_context(Members(dataset, root))
-                await asyncio.to_thread(dataset.build)
-            await _cold_gets(members, counts, found[size])
-            await _memory_and_restarts(members["lsm"], counts, found[size])
-            await _repairs(members["lsm"], counts, found[size])
-            for name, values in found[size].items():
-                results.add(f"storage.large.{size}.{name}", *values)
-    for name in GROWTH:
-        small, large = (median(found[size][name]) for size in SIZES)
-        results.add(f"storage.large.growth.{name}", large / small)
-    results.notes.append(f"1x is {counts.rows:,} rows of 1 KB")
+    for value_bytes in [counts.value_bytes] if counts.value_bytes else VALUE_BYTES:
+        keys = min(counts.rows, counts.megabytes * MB // value_bytes)
+        if keys < 1:
+            raise SystemExit("--rows and --megabytes must allow one value of --value-bytes")
+        results.notes.append(f"loaded with {keys:,} values of {value_bytes:,} B")
+        async with LargeRing(keys, value_bytes, counts.folder) as ring:
+            await ring.found()
+            for step in chosen_steps(counts.steps):
+                await _measure_step(ring, Life(ring, counts.shrink_seconds), step, results)
+            await asyncio.gather(*map(ring.kill, ring.members))
 
 
-async def _cold_gets(members: dict[str, Members], counts: Counts, found: Found) -> None:
-    progress("cold gets")
-    children = {name: await each.start_single() for name, each in members.items()}
-    for child in children.values():  # Each engine opens its tables, and reads their indexes.
-        await child.run(LargeMember.gets, count=counts.calls // 10)
-    for turn in range(3 * counts.repeats):
-        order = sorted(children, reverse=bool(turn % 2))
-        rates = {it: await children[it].run(LargeMember.cold_gets, counts.turn) for it in order}
-        for name, rate in rates.items():
-            found[f"cold.{name}"].append(rate)
-            if name != "lsm":
-                found[f"cold.over_{name}"].append(rates["lsm"] / rate)
-    for _ in range(counts.repeats):
-        for name, value in (await children["lsm"].run(LargeMember.slow_gets, counts.turn)).items():
-            found[f"slow.{name}"].append(value)
-    # The next start needs the trees that this saves, and ``stop`` kills a member that is slow.
-    await children["lsm"].run(LargeMember.aclose)
-    await asyncio.gather(*(child.stop() for child in children.values()))
-
-
-async def _memory_and_restarts(members: Members, counts: Counts, found: Found) -> None:
-    progress("memory and restarts")
-    child = await members.start_single()
-    gets = child.run(LargeMember.gets, count=counts.calls)
-    found["memory.reads"].append(await _peak_memory(gets, child))
-    peaks = []
-    for _ in range(counts.repeats):
-        puts = child.run(LargeMember.keep_writing, counts.calls // 5)
-        peaks.append(await _peak_memory(puts, child))
-        killed = time.perf_counter()
-        await child.kill()
-        child = await members.start_single()
-        found["restart"].append(time.perf_counter() - killed)
-    found["memory.writes"].append(max(peaks))
-    await child.stop()
-
-
-async def _peak_memory(work: Awaitable[object], child: Child) -> float:
-    _, peaks = await with_peak_memory(work, [child.pid], SAMPLE_SECONDS)
-    return peaks[child.pid] / MiB
-
-
-async def _repairs(members: Members, counts: Counts, found: Found) -> None:
-    progress("repairs")
-    pair = a, b = await members.start_pair()
-    for _ in range(counts.repeats):
-        partition = await a.run(LargeMember.diverge)
-        root = await a.run(LargeMember.root, partition)
-        await b.run(LargeMember.await_root, partition, root)
-        found["repair"].append(sum([await it.run(LargeMember.take_repair_bytes) for it in pair]))
-    await asyncio.gather(a.stop(), b.stop())
+async def _measure_step(ring: LargeRing, life: Life, step: str, results: Results) -> None:
+    """Run a step until the ring has settled, check it, and print its figures at once."""
+    rows = _empty_rows(ring.values.size_bytes, step)
+    print(rows["read"].figure.group, flush=True)
+    ring.doing = step
+    ring.failures.clear()
+    await ring.reset_meters()
+    store_bytes, began = min(ring.sizes().values()), time.monotonic()
+    async with asyncio.TaskGroup() as group:
+        watching = group.create_task(ring.watch())
+        await getattr(life, step)()
+        await ring.settle()
+        watching.cancel()
+    found = {"seconds": time.monotonic() - began, "failed": ring.failures.total()}
+    compacted, sizes = await ring.each(LargeMember.take_compacted), ring.sizes()
+    used = {name: meter.used() for name, meter in ring.meters.items()}
+    for name, its in used.items():
+        its.update(compacted=compacted[name], size=sizes[name])
+    details = {"failed": ", ".join(f"{error} {count}" for error, count in ring.failures.items())}
+    for part, (_, _, unit, combine) in USAGE.items():
+        found[part] = combine(its[part] for its in used.values()) / unit
+        details[part] = "  ".join(f"{name} {shown(its[part] / unit)}" for name, its in used.items())
+    if step == "load":
+        found["ratio"] = max(its["disk"] / its["size"] for its in used.values())
+    elif step == "delete":
+        found["ratio"] = life.shrunk
+    else:
+        found["ratio"] = 100 * (found["read"] - found["compacted"]) * MB / store_bytes
+    found["wrong"] = await ring.count_wrong(life.suspects)
+    for part, empty in rows.items():
+        row = Row(empty.name, empty.figure, (found[part],), empty.target)
+        results.add_row(row)
+        bound = f"{row.target} {row.verdict}" if row.target else ""
+        line = f"  {row.figure.label:48}{shown(row.median):>8} {row.figure.unit:6}{bound:15}"
+        print(f"{line}{details.get(part, '')}".rstrip(), flush=True)
+    for name, warnings in (await ring.each(LargeMember.take_warnings)).items():
+        for warning in warnings[-WARNINGS_SHOWN:]:
+            print(f"  {name} warned: {warning}", flush=True)
