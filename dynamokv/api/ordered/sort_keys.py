@@ -31,22 +31,20 @@ def sort_key(*parts: SortKeyPart) -> str:
     precedes 10. The key of the first parts is a ``prefix`` of the whole key.
 
     Args:
-        parts: text, bytes, numbers, ``datetime`` with a time zone, ``date``, ``timedelta``,
-            ``UUID``, or tuples of these. ``int``, ``float`` and ``Decimal`` sort together. A date
-            precedes all times of that day in UTC.
+        parts: text, bytes, numbers, ``datetime`` with a time zone, ``date``, ``timedelta`` or
+            ``UUID``. A tuple stands for its parts, as if it were unpacked. ``int``, ``float`` and
+            ``Decimal`` sort together. A date precedes all times of that day in UTC.
 
     Raises:
         InvalidKey: there is no part, or one has no order, such as None, NaN or a naive time.
     """
-    if len(parts) == 1 and isinstance(parts[0], tuple):
-        parts = parts[0]
-    if not parts:
+    if not (key := _joined(parts)):
         raise InvalidKey("sort_key() needs at least one part, such as a time and an id")
-    return _joined(parts)
+    return key
 
 
 def _joined(parts: tuple[object, ...]) -> str:
-    return "".join([_encoded(part) + "!" for part in parts])
+    return "".join([_joined(it) if isinstance(it, tuple) else _encoded(it) + "!" for it in parts])
 
 
 def _encoded(part: object) -> str:
@@ -69,8 +67,6 @@ def _encoded(part: object) -> str:
             return "d" + _number(Decimal(part // timedelta(microseconds=1)))
         case UUID():
             return f"u{part}"
-        case tuple():
-            return "l" + _joined(part)
     raise InvalidKey(
         f"sort_key() cannot order a {type(part).__name__}: pass text, bytes, a number, a datetime, "
         "a date, a timedelta, a UUID, or a tuple of these"
