@@ -226,12 +226,14 @@ def beside(*levels):
     return lone
 
 
-def test_the_leader_is_asked_once_all_levels_are_known():
-    lone = beside(FEATURE_LEVEL)
+def test_the_leader_is_asked_once_its_own_level_is_known():
+    lone = beside()
+    lone.state.peers.slow.clear()  # so that another member leads
     effects = lone.step(e.Request(7, RAISE))
     assert (reply(effects), sent(WantLevel, effects)) == (LevelWanted(7, lone.topology.epoch), {})
-    connect(lone, lone.peers[1], FEATURE_LEVEL)
-    lone.state.peers.slow.clear()  # so that another member leads
+    connect(lone, lone.peers[0], FEATURE_LEVEL)
+    lone.step(e.PeerDown(lone.peers[1]))
+    lone.state.peers.slow.clear()
     effects = lone.receive(CLIENT, RAISE._replace(version=lone.state.ring.version))
     assert sent(WantLevel, effects) == {lone.state.leader(): WantLevel(RAISE.level)}
 

@@ -85,7 +85,7 @@ class RingLevel(Mechanism):
         if ring.record.level < request.level:
             if obstacle := self._obstacle(request.level):
                 return [e.answer(origin, Failed.because(origin.id, *obstacle))]
-            if self._all_have(request.level):
+            if self._state.leader() in self._named_levels(request.level):
                 effects = self._tell_leader(WantLevel(request.level))
         return [*effects, e.answer(origin, LevelWanted(origin.id, ring.epoch))]
 
@@ -99,7 +99,9 @@ class RingLevel(Mechanism):
         changed = [it for it, at in state.peers.changed_at.items() if at > lately]
         expected = state.member_ids_up().union(changed)
         absent = [it for it in ring.member_ids if it not in expected]
-        if GroupService(ring.record, expected).can_decide() and all(it in named for it in absent):
+        # The leader may remember a release that this member has never heard of.
+        may_know = state.leader() != state.node_id or all(it in named for it in absent)
+        if may_know and GroupService(ring.record, expected).can_decide():
             return None
         down = ", ".join(map(ring.address_of, absent[:3])) or "most voters"
         return FailedCode.UNAVAILABLE, f"{down} cannot be reached: {FIRST_USE}"
