@@ -173,6 +173,7 @@ class Space:
             lambda: _bytes_in(store.directory),
             lambda: volume_of(store.directory)[1],
         )
+        jobs.free_bytes = self._free_bytes_now
         self._unevictable: tuple[object, float] = (None, 0.0)
         self.purge_share = 0.0
         self.on_garbage: Callable[[], object] = lambda: None
@@ -344,9 +345,18 @@ class Space:
         rows = sum(it.size_bytes - len(it.rows) * ROW_OVERHEAD_BYTES for it in view.memtables())
         return _table_bytes(view) * (1 - share) + rows + self._store.manifest.writer.size_bytes
 
+    def _volume_now(self) -> tuple[int, int]:
+        store = self._store
+        return volume_of(store.directory) if isinstance(store.files, RealFiles) else (0, 0)
+
+    def _free_bytes_now(self) -> float:
+        """Unlike ``free_bytes``, this is not lowered by a compaction that has just ended."""
+        total, free = self._volume_now()
+        return min(free if total else inf, max(self._quota.bytes - self._storage_bytes(), 0))
+
     def _read_volume(self) -> None:
         room, directory = self._room, self._store.directory
-        total, free = volume_of(directory) if isinstance(self._store.files, RealFiles) else (0, 0)
+        total, free = self._volume_now()
         limits = [(room.bytes_max - room.headroom_bytes, room.headroom_bytes, room.bound)]
         volume = None
         if total:

@@ -1,8 +1,9 @@
 """Write stalls: slow writers down when flushes or compactions are behind. Also switches memtables.
 
-When level 0 grows, each write is delayed in proportion to its size. So compactions can catch up
-before writes have to stop. When there is no room at all, a write waits for a flush or a compaction,
-up to a time limit. Stalls are counted. A refused write has had no effect.
+When level 0 has many tables, or more bytes than one compaction takes, each write is delayed in
+proportion to its size. So compactions can catch up before writes have to stop. When there is no
+room at all, a write waits for a flush or a compaction, up to a time limit. Stalls are counted. A
+refused write has had no effect.
 """
 
 from __future__ import annotations
@@ -15,8 +16,10 @@ from typing import Final
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.limits import MiB
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
+from dynamokv.storage.lsm.compaction.picker import backlog_steps
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.store import TableStore
+from dynamokv.storage.lsm.tree import LevelTree
 from dynamokv.storage.lsm.view import View
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 from dynamokv.util.logs import get_logger
@@ -33,8 +36,8 @@ STALL_SECONDS_MAX: Final = 30.0
 """A write that waits longer than this is refused. A flush takes far less."""
 
 SLOW_BYTES_PER_SECOND: Final = 64 * MiB
-"""Write rate at ``slow_tables``. Each further table in level 0 reduces it to a half, a third and so
-on. So compactions catch up long before writes must stop."""
+"""Write rate at ``slow_tables``, or when level 0 takes two compactions. Each further table or
+compaction reduces it to a half, a third and so on. So they catch up before writes must stop."""
 
 SLOW_PAUSE_SECONDS: Final = 0.00005
 """Shortest pause; smaller delays are added up until they reach it. The kernel needs half of this
@@ -44,8 +47,9 @@ CHECK_SECONDS: Final = 0.1
 """Longest sleep of a write that waits for room. Every finished job wakes it earlier. Then it checks
 its deadline and the health of the store again."""
 
-SLOW_PAUSE_SECONDS_MAX: Final = 0.1
-"""Longest pause. It keeps a single large batch from being delayed for seconds."""
+SLOW_PAUSE_SECONDS_MAX: Final = 0.5
+"""Longest pause. It keeps a single large batch from being delayed for seconds. With a shorter one,
+batches of megabytes would outrun the compactions."""
 
 ROTATE_RETRY_SECONDS: Final = 0.1
 """Time between two attempts to start a new log on a full disk."""
@@ -82,6 +86,9 @@ class WriteStall:
         self._rotate_at = 0.0
         self._delayed_at: int | None = None
         self._overslept = 0.0
+        # By how many compactions level 0 exceeds a single one, as of this tree.
+        self._excess_steps = 0.0
+        self._tree: LevelTree | None = None
         self._tables_max = store.options.stop_tables
         self.stalls = 0
         self.stall_seconds = 0.0
@@ -100,6 +107,7 @@ class WriteStall:
             view.active.size_bytes >= self._memtable_bytes
             or self._writer.size_bytes >= self._check_at_bytes
             or view.level0_tables >= self._slow_tables
+            or self._excess_steps > 0
             or self._wal.torn
         )
 
@@ -121,21 +129,23 @@ class WriteStall:
             self.wait("flush", lambda: len(self._store.view.frozen) < FROZEN_MAX)
             self._rotate()
             self.work_off()
-        if self._level0() < self._slow_tables:
+        if self._background is not None and (tree := self._store.view.tree) is not self._tree:
+            self._tree, self._excess_steps = tree, backlog_steps(tree, self._store.options) - 1
+        over = max(self._level0() - self._slow_tables + 1, self._excess_steps)
+        if over <= 0:
             self._delayed_at = None
         elif self._level0() >= self._stop_tables:
             # A limit that was lowered for lack of space only delays writes.
             with suppress(*(DiskFull,) if self._level0() < self._tables_max else ()):
                 self.wait("merge", lambda: self._level0() < self._stop_tables)
         elif self._background is not None:
-            self._delay_write()
+            self._delay_write(over)
 
-    def _delay_write(self) -> None:
+    def _delay_write(self, over: float) -> None:
         """Delay the writer for the bytes that were written since the last delay."""
         written_bytes = self._writer.written_bytes
         if self._delayed_at is None:
             self._delayed_at = written_bytes
-        over = self._level0() - self._slow_tables + 1
         due = (written_bytes - self._delayed_at) * over / SLOW_BYTES_PER_SECOND - self._overslept
         if due >= SLOW_PAUSE_SECONDS:
             self._delayed_at = written_bytes

@@ -233,8 +233,9 @@ def test_a_volume_is_full_only_if_this_store_lacks_room_for_compactions(
     monkeypatch.setattr(space, "volume_of", lambda at: asked.append(at) or (999 * GiB, free_bytes))
     with closing(LSMEngine(tmp_path, background=False, clock=count().__next__)) as engine:
         engine.watch_bound(reports.append)
+        asked.clear()
         engine.apply(list(ROWS.items()), sync=False)
-        assert len(asked) == 1, "only the opening asks, and no write"
+        assert not asked, "no write asks"
         engine.space.tick()
         assert (reports, engine.used_share >= 1) == ([None] + [space.DISK] * is_full, is_full)
         free_bytes = GiB

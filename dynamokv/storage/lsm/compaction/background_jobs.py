@@ -6,6 +6,8 @@ Rules:
   compaction, because writers may be waiting for the flush.
 - A failed job is retried, with backoff. Only a failed sync or a failed manifest
   stops the store: after either, the state of the disk is unknown.
+- A compaction that has filled the disk is not retried until it may fit, because writes fail during
+  each attempt. It does get a first attempt: its output may be far smaller than its inputs.
 - If a write-ahead log cannot be read back, the flush uses the memtable itself. So a damaged log
   loses nothing while its memtable is in memory.
 
@@ -22,6 +24,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 from typing import Final, Protocol
 
 from dynamokv.errors import DiskFull, DynamoKVError, StorageError
@@ -39,6 +42,7 @@ from dynamokv.storage.lsm.compaction.jobs import (
     Salvage,
     Scrub,
     format_for,
+    job_bytes,
 )
 from dynamokv.storage.lsm.compaction.picker import pick
 from dynamokv.storage.lsm.compaction.run_job import write_memtable
@@ -48,12 +52,16 @@ from dynamokv.storage.lsm.options import LazyOptions
 from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.tree import LevelTree, LostRange, TableMeta, TreeEdit
 from dynamokv.storage.lsm.view import View
+from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
 from dynamokv.util.resources import start_thread
 from dynamokv.util.threads import OwnThread
 
 RETRY_SECONDS: Final = (0.1, 0.3, 1.0, 3.0)
 """Pause after the first failure in a row, the second one, and so on."""
+
+SPACE_CHECK_SECONDS: Final = 1.0
+"""Interval at which a compaction that waits for disk space is considered again."""
 
 COUNTERS: Final = (
     "flushes",
@@ -84,6 +92,21 @@ class _PurgePass:
         self.tries = Counter[int]()
 
 
+class _Shortage(NamedTuple):
+    """A compaction for which the disk was too full."""
+
+    input_bytes: int
+    free_bytes: float
+    failure: JobFailed
+
+    def rules_out(self, merge: Merge, free_bytes: float) -> bool:
+        """Whether a compaction exceeds the free space, with less than twice this one's share."""
+        input_bytes = job_bytes(merge)
+        return free_bytes < input_bytes and (
+            free_bytes * self.input_bytes <= 2 * self.free_bytes * input_bytes
+        )
+
+
 class BackgroundJobs:
     """The background jobs of one store, one step a call. ``JobThreads`` calls the steps; without
     threads, the writer does.
@@ -92,6 +115,7 @@ class BackgroundJobs:
         closing: the store is being closed. Failures from now on are a result of that, and are not
             counted.
         trouble: the last failure of ``"flush"`` and of ``"merge"``; absent after a success.
+        free_bytes: returns the disk space that a job can take now; ``Space`` sets it.
         quota_refusals: jobs that a disk quota has made fail.
         retry_at: the time of ``clock`` before which a failed flush or merge is not retried.
     """
@@ -120,6 +144,8 @@ class BackgroundJobs:
         self.retry_at = {"flush": 0.0, "merge": 0.0}
         self.trouble: dict[str, JobFailed] = {}
         self._purge = _PurgePass(0.0)
+        self._shortage: _Shortage | None = None
+        self.free_bytes: Callable[[], float] = lambda: inf
         self.closing = False
         self.quota_refusals = 0
         self.counters = dict.fromkeys(COUNTERS, 0)
@@ -201,15 +227,34 @@ class BackgroundJobs:
             if meta is not None:
                 return Salvage(meta)
             self._damaged.pop(number, None)
-        # A purge frees the space for a compaction, which then copies no garbage.
-        if isinstance(self._store.options, LazyOptions) and (job := self._next_purge(view, purge)):
+        if self._purges_first(view) and (job := self._next_purge(view, purge)):
             return job
         return (
-            pick(tree, self._store.options, frozenset(self._damaged))
+            self._next_compaction(tree)
             or self._next_purge(view, purge)
             or self._next_scrub(tree)
             or self._next_upgrade(view)
         )
+
+    def _purges_first(self, view: View) -> bool:
+        """A purge frees the space for compactions, which then copy no garbage. But those come first
+        while level 0 holds writers up, and after failures the two take turns."""
+        options = self._store.options
+        if isinstance(options, LazyOptions):
+            return True
+        if failures := self._failures["merge"]:
+            return failures % 2 == 0
+        return view.level0_tables < options.slow_tables
+
+    def _next_compaction(self, tree: LevelTree) -> Merge | TreeEdit | None:
+        free_bytes, shortage = self.free_bytes(), self._shortage
+        job = pick(tree, self._store.options, frozenset(self._damaged), free_bytes)
+        if shortage and isinstance(job, Merge) and shortage.rules_out(job, free_bytes):
+            self.trouble["merge"] = shortage.failure  # so that no writer waits for it
+            self.retry_at["merge"] = self._clock() + SPACE_CHECK_SECONDS
+            return None
+        self._shortage = None
+        return job
 
     def begin_purge(self, share: float) -> None:
         """Once the memtables are flushed, rewrite each table that has this share of garbage."""
@@ -269,9 +314,11 @@ class BackgroundJobs:
         if isinstance(job, Salvage):
             # Tables are opened by path, so in a directory that was moved, sound ones look missing.
             self._store.check_directory()
-        task = self._task(job)
+        task, free_bytes = self._task(job), self.free_bytes()
         outcome = self._perform_merge(task)
         if isinstance(outcome, JobFailed):
+            if outcome.full and isinstance(job, Merge):
+                self._shortage = _Shortage(job_bytes(job), free_bytes, outcome)
             self._failed("merge", outcome)
             return False
         if isinstance(outcome, Damaged):

@@ -54,6 +54,8 @@ class Merge:
     """Whether an older table may hold rows that the deletion markers hide."""
     table_bytes: int
     """Size at which the next table begins; 0: no limit."""
+    cuts: tuple[bytes, ...] = ()
+    """Keys, in order, at which the next table begins whatever the size."""
 
 
 @dataclass(frozen=True, slots=True)

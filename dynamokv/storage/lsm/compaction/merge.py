@@ -85,7 +85,7 @@ class _BufferedRun:
                 self._has_more = False
             else:
                 self._blocks.append(block)
-                self._size_bytes += _memory_bytes(block)
+                self._size_bytes += memory_bytes(block)
 
     def take(self, last: bytes) -> list[Row]:
         """Remove and return the rows up to this key, inclusive."""
@@ -96,10 +96,10 @@ class _BufferedRun:
         if blocks and (end := bisect_right(blocks[0], last, key=_key_of)):
             rows += blocks[0][:end]
             del blocks[0][:end]
-        self._size_bytes = self._size_bytes - _memory_bytes(rows) if blocks else 0
+        self._size_bytes = self._size_bytes - memory_bytes(rows) if blocks else 0
         return rows
 
 
-def _memory_bytes(rows: list[Row]) -> int:
+def memory_bytes(rows: Sequence[Row]) -> int:
     """An estimate that leaves the keys out, because they are small."""
     return len(rows) * ROW_MEMORY_BYTES + sum(map(len, filter(None, map(_value_of, rows))))

@@ -12,7 +12,11 @@ Invariants:
 - A deletion marker is dropped only if no older table can hold the row that it hides. Otherwise the
   deleted row would reappear.
 - No result contains a ``busy`` table: one that is damaged, and waits for its salvage.
-- Every result moves rows to a lower level or reduces the number of tables. So picking terminates.
+- A leveled compaction reads at most ``step_bytes``, or two tables, because its inputs stay on the
+  disk until its output is complete. So level 1 makes room before a backlog leaves level 0, and a
+  table that overlaps too much of the next level is split first.
+- Every result moves rows to a lower level, reduces the number of tables, or splits a table into
+  parts that overlap less. So picking terminates.
 - Each style accepts any tree that the other one left, because a store can change its options.
 """
 
@@ -21,6 +25,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, takewhile
+from math import inf
 from typing import Final, TypeAlias
 
 from dynamokv.storage.lsm.compaction.jobs import INGESTED, Merge
@@ -36,23 +41,48 @@ LAZY_ROW_BYTES: Final = 1024
 """With ``LazyOptions``, level 0 is compacted when it has this many tables, or smaller rows on
 average. For those, a lookup in every table would cost a purge more than compactions do."""
 
+BACKLOG_SHARE: Final = 3 / 4
+"""The part of a step that level 1 has to leave to a backlog in level 0. With less, level 1 is
+rewritten too often; with more, level 2."""
+
 Tables: TypeAlias = tuple[TableMeta, ...]
 
 
+def step_bytes(options: LSMOptions) -> int:
+    """The most that a leveled compaction reads: level 1, and half as much again of level 0 as
+    triggers a compaction. That is 448 MiB by default, which leaves room for flushes in 512 MiB."""
+    table_bytes = max(options.memtable_bytes, options.table_bytes)
+    return options.level_bytes + options.merge_tables * table_bytes * 3 // 2
+
+
+def backlog_steps(tree: LevelTree, options: LSMOptions) -> float:
+    """The size of level 0 in steps; 0 if its tables are meant to stay there."""
+    if options.compaction is Compaction.SIZE_TIERED or isinstance(options, LazyOptions):
+        return 0.0
+    tables = tree.levels[0]
+    return _size(tables) / step_bytes(options) if len(tables) >= options.merge_tables else 0.0
+
+
 def pick(
-    tree: LevelTree, options: LSMOptions, busy: frozenset[int] = frozenset()
+    tree: LevelTree,
+    options: LSMOptions,
+    busy: frozenset[int] = frozenset(),
+    free_bytes: float = inf,
 ) -> Merge | TreeEdit | None:
     """The next compaction, or a trivial move that rewrites nothing; ``None`` if none is due.
 
-    ``busy``: numbers of the tables that must not be read.
+    ``busy``: numbers of the tables that must not be read. ``free_bytes``: of the disk. Steps shrink
+    to fit it beside a log and a flush, down to two tables.
     """
     if options.compaction is Compaction.SIZE_TIERED:
         return _pick_tiered(tree, options, busy)
+    spare_bytes = max(free_bytes - 2 * options.memtable_bytes, 2 * options.table_bytes)
+    room_bytes = min(step_bytes(options), spare_bytes)
     for level in _full_levels(tree, options, busy):
         found = (
-            _leave_level_0(tree, options, busy)
+            _leave_level_0(tree, options, busy, room_bytes)
             if level == 0
-            else _leave_level(tree, level, options, busy)
+            else _leave_level(tree, level, tree.levels[level], options, busy, room_bytes)
         )
         if found is not None:
             return found
@@ -90,7 +120,7 @@ def _oldest(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> Table
 
 
 def _leave_level_0(
-    tree: LevelTree, options: LSMOptions, busy: frozenset[int]
+    tree: LevelTree, options: LSMOptions, busy: frozenset[int], room_bytes: float
 ) -> Merge | TreeEdit | None:
     leaving = _oldest(tree, options, busy)
     alone = [
@@ -104,9 +134,19 @@ def _leave_level_0(
     if alone:
         return _move(1, alone)
     if isinstance(options, LazyOptions):
-        totals = list(accumulate(table.size_bytes for table in leaving))
-        leaving = leaving[: max(1, bisect_right(totals, options.level_bytes))]
-    below = _overlapping_sorted(tree.levels[1], *key_range(leaving))
+        leaving = _first(leaving, options.level_bytes)
+
+    def under(tables: Tables) -> Tables:
+        return _overlapping_sorted(tree.levels[1], *key_range(tables))
+
+    least = _first(leaving, room_bytes * BACKLOG_SHARE)
+    if under(least) and _size(least + under(least)) > room_bytes:
+        if any(level > 1 for level in _full_levels(tree, options, busy)):
+            return None  # those first, or level 2 would grow for as long as the backlog lasts
+        return _leave_level(tree, 1, under(least), options, busy, room_bytes)
+    while len(leaving) > 1 and _size(leaving + under(leaving)) > room_bytes:
+        leaving = leaving[:-1]
+    below = under(leaving)
     if any(table.number in busy for table in below):
         return None
     runs = [(table,) for table in reversed(leaving)]
@@ -114,10 +154,15 @@ def _leave_level_0(
 
 
 def _leave_level(
-    tree: LevelTree, level: int, options: LSMOptions, busy: frozenset[int]
+    tree: LevelTree,
+    level: int,
+    candidates: Tables,
+    options: LSMOptions,
+    busy: frozenset[int],
+    room_bytes: float,
 ) -> Merge | TreeEdit | None:
     best: tuple[float, TableMeta, Tables] | None = None
-    for table in tree.levels[level]:
+    for table in candidates:
         below = _overlapping_sorted(tree.levels[level + 1], table.first_key, table.last_key)
         if table.number in busy or any(other.number in busy for other in below):
             continue
@@ -129,7 +174,22 @@ def _leave_level(
     _, table, below = best
     if _moves_freely(tree, level, table):
         return _move(level + 1, [table])
+    if len(below) > 1 and table.size_bytes + _size(below) > room_bytes:
+        cuts = tuple(_cuts(below, room_bytes - table.size_bytes))
+        return Merge(((table,),), level, True, options.table_bytes, cuts)
     return _merge(tree, [(table,), below], level + 1, options.table_bytes)
+
+
+def _cuts(tables: Tables, size_bytes: float) -> Iterator[bytes]:
+    """The keys that divide a sorted run into parts of at most this size, or of one table."""
+    while tables := tables[len(_first(tables, size_bytes)) :]:
+        yield tables[0].first_key
+
+
+def _first(tables: Tables, size_bytes: float) -> Tables:
+    """As many of the first tables as fit into this size, but at least one."""
+    totals = list(accumulate(table.size_bytes for table in tables))
+    return tables[: max(1, bisect_right(totals, size_bytes))]
 
 
 def _moves_freely(tree: LevelTree, level: int, table: TableMeta) -> bool:

@@ -15,6 +15,8 @@ The output of a flush or compaction is a sequence of new SSTables, split by size
 from __future__ import annotations
 
 import os
+from bisect import bisect_left
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -45,7 +47,7 @@ from dynamokv.storage.lsm.compaction.jobs import (
     Salvage,
     Scrub,
 )
-from dynamokv.storage.lsm.compaction.merge import SLICE_BYTES, merge
+from dynamokv.storage.lsm.compaction.merge import SLICE_BYTES, memory_bytes, merge
 from dynamokv.storage.lsm.compaction.metered_files import UNLIMITED, MeteredFiles, Stopped, Throttle
 from dynamokv.storage.lsm.faults import damage_of
 from dynamokv.storage.lsm.file_names import FileType, build_name, build_prefix, file_name
@@ -228,8 +230,15 @@ class _JobRun:
         runs = [self._rows(run) for run in job.runs]
         # A few large rows could make a table many times its size, and its compactions too.
         slice_bytes = min(SLICE_BYTES, max(job.table_bytes or SLICE_BYTES, SLICE_BYTES_MIN))
-        for rows in merge(runs, slice_bytes):
-            new.add(rows if job.keep_deletions else [x for x in rows if x[1] is not None])
+        cuts = deque(job.cuts)
+        for merged in merge(runs, slice_bytes):
+            rows = merged if job.keep_deletions else [x for x in merged if x[1] is not None]
+            while cuts and rows and cuts[0] <= rows[-1][0]:
+                at = bisect_left(rows, cuts.popleft(), key=lambda row: row[0])
+                new.add(rows[:at])
+                new.cut()
+                rows = rows[at:]
+            new.add(rows)
 
     def _purge(self, job: Purge, open_tables: Mapping[int, Table]) -> None:
         others: dict[int, Table] = {}
@@ -337,11 +346,13 @@ def _with_blocks_for(rows: Iterable[Row], format: Format) -> Format:
 
 
 ROWS_WATCHED: Final = 256
-"""Rows between two checks of the table size, where the size is limited."""
+BYTES_WATCHED_MIN: Final = 8 * KiB
+"""Rows between two checks of the table size, where the size is limited. They are fewer if they
+exceed both an eighth of a table and these bytes, because oversized tables fit into no step."""
 
 ROWS_UNWATCHED: Final = 4096
-"""The same without a size limit. Large enough for cheap calls, small enough not to copy a whole
-memtable."""
+"""Rows per call without a size limit. Large enough for cheap calls, small enough not to copy a
+whole memtable."""
 
 
 class OutputTables:
@@ -379,16 +390,19 @@ class OutputTables:
 
     def add(self, rows: Sequence[Row]) -> None:
         """Append rows, in key order over all calls."""
-        size = ROWS_WATCHED if self._table_bytes else ROWS_UNWATCHED
+        size = ROWS_UNWATCHED
+        if self._table_bytes and rows:
+            watched_bytes = max(self._table_bytes // 8, BYTES_WATCHED_MIN)
+            size = min(ROWS_WATCHED, 1 + len(rows) * watched_bytes // memory_bytes(rows))
         for start in range(0, len(rows), size):
             builder = self._builder = self._builder or self._begin()
             builder.add(rows[start : start + size])
             if self._table_bytes and builder.size_bytes >= self._table_bytes:
-                self._end()
+                self.cut()
 
     def finish(self) -> tuple[TableMeta, ...]:
         """Complete the last table. All tables are then synced and verified."""
-        self._end()
+        self.cut()
         return tuple(self._finished)
 
     def abandon(self) -> None:
@@ -409,7 +423,8 @@ class OutputTables:
             last_sequence=newest,
         )
 
-    def _end(self) -> None:
+    def cut(self) -> None:
+        """Complete the current table, so that the next row begins another."""
         if self._builder is not None:
             self._finished.append(self._builder.finish())
             self._builder = None

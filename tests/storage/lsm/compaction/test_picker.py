@@ -1,16 +1,19 @@
 from __future__ import annotations
 
 import random
+from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from itertools import pairwise
+from functools import partial
+from itertools import groupby, pairwise
+from math import inf
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynamokv.storage.lsm.compaction.jobs import Merge
-from dynamokv.storage.lsm.compaction.picker import pick
+from dynamokv.storage.lsm.compaction.jobs import Merge, job_bytes
+from dynamokv.storage.lsm.compaction.picker import pick, step_bytes
 from dynamokv.storage.lsm.options import Compaction, LSMOptions
 from dynamokv.storage.lsm.tree import LevelTree, Range, TableMeta, TreeEdit, overlapping
 
@@ -24,6 +27,8 @@ OPTIONS = LSMOptions(
     stop_tables=9,
 )
 TIERED = replace(OPTIONS, compaction=Compaction.SIZE_TIERED)
+ROOMY = replace(OPTIONS, memtable_bytes=10_000)
+"""Any compaction fits into one step."""
 ROW_BYTES = 100
 
 Rows = dict[bytes, bytes | None]
@@ -92,9 +97,11 @@ class Store:
         size = merge.table_bytes // ROW_BYTES if merge.table_bytes else max(len(keys), 1)
         first = min(table.first_sequence for table in inputs)
         last = max(table.last_sequence for table in inputs)
+        parts = [list(part) for _, part in groupby(keys, partial(bisect_right, merge.cuts))]
         made = [
-            self.meta({key: merged[key] for key in keys[at : at + size]}, first, last)
-            for at in range(0, len(keys), size)
+            self.meta({key: merged[key] for key in part[at : at + size]}, first, last)
+            for part in parts
+            for at in range(0, len(part), size)
         ]
         return TreeEdit(
             removed=tuple(table.number for table in inputs),
@@ -140,9 +147,7 @@ def spans(tables: Sequence[TableMeta]) -> list[tuple[int, int]]:
     return [(int(table.first_key), int(table.last_key)) for table in tables]
 
 
-def merged(
-    store: Store, options: LSMOptions = OPTIONS, busy: frozenset[int] = frozenset()
-) -> Merge:
+def merged(store: Store, options: LSMOptions = ROOMY, busy: frozenset[int] = frozenset()) -> Merge:
     found = pick(store.tree, options, busy)
     assert isinstance(found, Merge)
     return found
@@ -386,6 +391,55 @@ def test_what_a_byte_costs(compaction: Compaction, written_most: float, held_mos
     assert written <= written_most
     assert held <= held_most
     assert tables < SCALED.slow_tables
+
+
+def steps_of(store: Store, free_bytes: float = inf) -> list[int]:
+    """Run all compactions, and return the size of each one's inputs."""
+    sizes, answer = [], store.answer()
+    while (found := pick(store.tree, SCALED, free_bytes=free_bytes)) is not None:
+        if isinstance(found, Merge):
+            sizes.append(job_bytes(found))
+            found = store.result(found)
+        store.tree = store.tree.apply(found)
+        assert len(sizes) < 2000, "it goes in circles"
+    assert store.answer() == answer
+    return sizes
+
+
+def test_a_default_step_leaves_room_for_flushes_in_the_free_disk_of_the_manual() -> None:
+    assert step_bytes(LSMOptions()) + 2 * LSMOptions().memtable_bytes == 512 << 20
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("free_bytes", [inf, 25_000, 13_000])
+def test_a_backlog_is_merged_in_steps_that_fit_the_disk(free_bytes: float) -> None:
+    """All of level 0 was merged at once, which doubled the size of the store."""
+    store, rng = Store(), random.Random(5)
+    for _ in range(50):
+        store.flush({key(rng.randrange(5000)): rng.choice([b"x", b"y", None]) for _ in range(32)})
+    assert max(steps_of(store, free_bytes)) <= min(step_bytes(SCALED), free_bytes)
+    assert len(store.tree.levels[0]) < SCALED.merge_tables
+
+
+@pytest.mark.slow
+def test_a_backlog_costs_fewer_writes_than_compactions_that_keep_up() -> None:
+    late, prompt, rng = Store(), Store(), random.Random(6)
+    for _ in range(60):
+        rows: Rows = {rng.randbytes(4): b"x" for _ in range(32)}
+        late.flush(rows)
+        prompt.flush(rows)
+        steps_of(prompt)
+    steps_of(late)
+    assert late.written_bytes < 0.9 * prompt.written_bytes
+
+
+def test_a_table_that_overlaps_more_than_a_step_is_split_first() -> None:
+    store = store_of([], [], [(at, at + 31) for at in range(0, 1600, 32)])
+    wide = store.meta({key(at): b"y" if at % 4 else None for at in range(0, 1600, 6)}, 99, 99)
+    store.tree = store.tree.apply(TreeEdit(added=((1, wide),)))
+    split = merged(store, SCALED)
+    assert (split.runs, split.level, split.cuts[:2]) == (((wide,),), 1, (key(160), key(320)))
+    assert max(steps_of(store)) <= step_bytes(SCALED)
 
 
 def test_the_helper_finds_what_overlaps_at_its_ends() -> None:
