@@ -5,7 +5,7 @@ Invariants:
 - A job changes no existing file. It leaves finished, synced and verified tables under temporary
   names, or nothing. So a crash or an error at any moment costs only the work.
 - Memory is bounded by a slice of the rows, whatever the size of the tables. A flush is bounded by
-  its memtable.
+  its memtable. A large value is read only when it is written, and so never if it is garbage.
 - A job that meets damage reports the damaged file and writes nothing. Only the caller can decide
   whether a partial table is acceptable. ``Salvage`` alone is asked for a partial table.
 
@@ -18,7 +18,7 @@ import os
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from itertools import chain, islice
 from pathlib import Path
@@ -55,7 +55,7 @@ from dynamokv.storage.lsm.framing import SALT_BYTES
 from dynamokv.storage.lsm.garbage import is_garbage
 from dynamokv.storage.lsm.open_files import OpenFiles
 from dynamokv.storage.lsm.sstable.builder import TableBuilder
-from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
+from dynamokv.storage.lsm.sstable.table import LargeValues, Table, TableDamaged, loaded
 from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from dynamokv.storage.lsm.wal.replay import replay
 from dynamokv.util.resources import table_descriptors
@@ -73,6 +73,9 @@ ROWS_AT_ONCE: Final = 4096
 
 SLICE_BYTES_MIN: Final = 64 * KiB
 """A compaction reads this much ahead, however small its tables are."""
+
+COPY_BYTES: Final = 256 * KiB
+"""Large values that are handed to the table builder at once."""
 
 PURGE_CACHE_BYTES: Final = 2 * MiB
 """For the index parts of the tables in which a purge looks keys up. It does so in key order."""
@@ -137,6 +140,7 @@ class _JobRun:
         self._directory = directory
         self._salt = salt
         self._output: OutputTables | None = None
+        self._has_deferred = False
         self._lost: list[LostRange] = []
         self._blocks: list[Block] = []
         self._summaries: list[BlockSummary] = []
@@ -227,18 +231,18 @@ class _JobRun:
         oldest = min(table.first_sequence for table in tables)
         newest = max(table.last_sequence for table in tables)
         new = self._begin(tables, (oldest, newest), job.table_bytes)
-        runs = [self._rows(run) for run in job.runs]
         # A few large rows could make a table many times its size, and its compactions too.
         slice_bytes = min(SLICE_BYTES, max(job.table_bytes or SLICE_BYTES, SLICE_BYTES_MIN))
         cuts = deque(job.cuts)
-        for merged in merge(runs, slice_bytes):
-            rows = merged if job.keep_deletions else [x for x in merged if x[1] is not None]
-            while cuts and rows and cuts[0] <= rows[-1][0]:
-                at = bisect_left(rows, cuts.popleft(), key=lambda row: row[0])
-                new.add(rows[:at])
-                new.cut()
-                rows = rows[at:]
-            new.add(rows)
+        with ExitStack() as opened:
+            for merged in merge([self._rows(run, opened) for run in job.runs], slice_bytes):
+                rows = merged if job.keep_deletions else [x for x in merged if x[1] is not None]
+                while cuts and rows and cuts[0] <= rows[-1][0]:
+                    at = bisect_left(rows, cuts.popleft(), key=lambda row: row[0])
+                    self._copy(rows[:at], new)
+                    new.cut()
+                    rows = rows[at:]
+                self._copy(rows, new)
 
     def _purge(self, job: Purge, open_tables: Mapping[int, Table]) -> None:
         others: dict[int, Table] = {}
@@ -257,17 +261,36 @@ class _JobRun:
 
         new = self._begin([job.table], (job.table.first_sequence, job.table.last_sequence))
         try:
-            with closing(self._open(job.table)) as table:
-                for rows in table.rows(b"", None):
-                    new.add([it for it in rows if not is_garbage(it, job.newer, job.older, opened)])
+            with ExitStack() as source:
+                for rows in self._rows([job.table], source):
+                    live = [it for it in rows if not is_garbage(it, job.newer, job.older, opened)]
+                    self._copy(live, new)
         finally:
             for other in others.values():
                 other.close()
 
-    def _rows(self, run: Iterable[TableMeta]) -> Iterator[list[Row]]:
+    def _rows(self, run: Iterable[TableMeta], opened: ExitStack) -> Iterator[list[Row]]:
+        """The rows of a sorted run, for ``_copy``. Large values are not read yet, so their tables
+        stay open in ``opened``."""
         for meta in run:
-            with closing(self._open(meta)) as table:
-                yield from table.rows(b"", None)
+            table = opened.enter_context(closing(self._open(meta)))
+            self._has_deferred |= table.heads is not None
+            yield from table.rows(b"", None, LargeValues.DEFERRED)
+            if table.heads is None:
+                table.close()
+
+    def _copy(self, rows: list[Row], new: OutputTables) -> None:
+        """Write rows of ``_rows``, with only a few large values in memory at a time."""
+        if not self._has_deferred:
+            new.add(rows)
+            return
+        part, size_bytes = list[Row](), 0
+        for row in loaded(rows):
+            part.append(row)
+            if (size_bytes := size_bytes + len(row[1] or b"")) >= COPY_BYTES:
+                new.add(part)
+                part, size_bytes = [], 0
+        new.add(part)
 
     def _ingest(self, job: Ingest) -> None:
         for block in job.blocks:

@@ -6,7 +6,7 @@ produces the same bytes as ``encode_batch`` followed by ``framing``, in half the
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from struct import Struct
 from struct import error as StructError
 from typing import Final
@@ -90,6 +90,13 @@ def decode_batch(payload: bytes) -> list[Row]:
             f"a batch in the write-ahead log has {len(payload)} bytes, but its rows take {at} bytes"
         )
     return rows
+
+
+def read_batch(read: Callable[[int], bytes]) -> Iterator[Row]:
+    """Decode a batch from a stream. ``read`` returns exactly so many bytes, or raises."""
+    for _ in range(*_U32.unpack(read(_U32.size))):
+        key_bytes, value_bytes = _LENGTHS.unpack(read(_LENGTHS.size))
+        yield read(key_bytes), None if value_bytes == DELETED else read(value_bytes)
 
 
 HEAD = Struct(">QIBQIHI")

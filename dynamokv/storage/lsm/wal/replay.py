@@ -9,9 +9,10 @@ would double the memory of a flush.
 
 from __future__ import annotations
 
+from io import BytesIO
 from typing import Final
 
-from xxhash import xxh3_64_intdigest
+from xxhash import xxh3_64, xxh3_64_intdigest
 
 from dynamokv.errors import CorruptionError
 from dynamokv.limits import MiB
@@ -24,10 +25,13 @@ from dynamokv.storage.lsm.framing import (
     decode_header,
     salt_seed,
 )
-from dynamokv.storage.lsm.wal.batch import FIXED, HEAD, ROW_AT, decode_batch
+from dynamokv.storage.lsm.wal.batch import FIXED, HEAD, ROW_AT, decode_batch, read_batch
 
 PIECE_BYTES: Final = 1 * MiB
 """Bytes per read; more if a single record is larger."""
+
+WHOLE_BYTES_MAX: Final = 4 * MiB
+"""A larger record is read row by row. That is slower, but makes no copies of the whole record."""
 
 _BATCH: Final = int(RecordType.BATCH)
 
@@ -60,6 +64,9 @@ def replay(
         wanted = PIECE_BYTES if used else replayer.record_bytes(data)
         if not used and (last or wanted > size_bytes - at):
             raise CorruptionError(f"the write-ahead log has no valid record at offset {at}")
+        if wanted > WHOLE_BYTES_MAX:
+            replayer.apply_long_record(file, at, data)
+            used, wanted = wanted, PIECE_BYTES
         at += used
     return replayer.sequence
 
@@ -108,6 +115,31 @@ class _Replayer:
         self._rows.update(decode_batch(data[RECORD_BYTES:]))
         self.sequence += 1
         return len(data)
+
+    def apply_long_record(self, file: ReadFile, at: int, head: bytes) -> None:
+        """Apply the record at this offset, which begins with ``head``."""
+        checksum, length, type, found, *_ = HEAD.unpack_from(head)
+        digest = xxh3_64(head[8:RECORD_BYTES], self._seed)
+        damaged = f"batch {self.sequence} of the write-ahead log is damaged"
+        at, end, piece = at + RECORD_BYTES, at + RECORD_BYTES + length, BytesIO()
+
+        def read(size_bytes: int) -> bytes:
+            nonlocal at, piece
+            data = piece.read(size_bytes)
+            if missing := size_bytes - len(data):
+                more = file.read_at(at, min(max(missing, PIECE_BYTES), end - at))
+                if len(more) < missing:
+                    raise CorruptionError(damaged)
+                digest.update(more)
+                at, piece = at + len(more), BytesIO(more)
+                data += piece.read(missing)
+            return data
+
+        self._rows.update(read_batch(read))
+        expected = (digest.intdigest(), _BATCH, self.sequence)
+        if at < end or piece.read(1) or (checksum, type, found) != expected:
+            raise CorruptionError(damaged)
+        self.sequence += 1
 
     def record_bytes(self, data: bytes) -> int:
         """Size of the record at the start of ``data``."""

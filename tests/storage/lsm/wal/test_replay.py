@@ -60,6 +60,7 @@ def test_any_piece_gives_the_same_rows(monkeypatch: pytest.MonkeyPatch) -> None:
         assert whole[0] == 5 + count
         for size in range(32, len(data) + 1):
             monkeypatch.setattr(replaying, "PIECE_BYTES", size)
+            monkeypatch.setattr(replaying, "WHOLE_BYTES_MAX", size * (1 + size % 2 * 9))
             assert replayed(data, len(data)) == whole
             # What was appended since is not read.
             assert replayed(data + b"more", len(data)) == whole
@@ -67,11 +68,12 @@ def test_any_piece_gives_the_same_rows(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("piece_bytes", [40, 1000])
+@pytest.mark.parametrize(("piece_bytes", "whole_bytes"), [(40, 40), (40, 1000), (1000, 1000)])
 def test_every_flipped_bit_and_every_cut_is_noticed(
-    monkeypatch: pytest.MonkeyPatch, piece_bytes: int
+    monkeypatch: pytest.MonkeyPatch, piece_bytes: int, whole_bytes: int
 ) -> None:
     monkeypatch.setattr(replaying, "PIECE_BYTES", piece_bytes)
+    monkeypatch.setattr(replaying, "WHOLE_BYTES_MAX", whole_bytes)
     data = log_of(BATCHES)
     for bit in range(8 * len(data)):
         flipped = bytearray(data)
