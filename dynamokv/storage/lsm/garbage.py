@@ -10,13 +10,14 @@ Rules:
 - Samples are drawn by bytes, so a few large values weigh as much as they cost. They depend on the
   tables alone, so an estimate changes only if the store does.
 - A table is always sampled at the same places, so an estimate reads little but the new tables.
+- To find garbage takes only the heads of large values.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate
 from operator import attrgetter
 from typing import Final
@@ -25,12 +26,16 @@ from dynamokv.ports import Row
 from dynamokv.storage.lsm.compaction.jobs import Purge, Runs
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
+from dynamokv.storage.lsm.sstable.heads import STORED_BYTES_MIN
 from dynamokv.storage.lsm.sstable.table import MISSING, Table
 from dynamokv.storage.lsm.tree import LevelTree, TableMeta, overlapping
 from dynamokv.storage.lsm.view import View
 
 STORE_SAMPLES: Final = 128
 """Rows that stand for a store. They take milliseconds, and a share of 1/8 is found within 0.03."""
+
+TRAFFIC_SAMPLES: Final = 256
+"""The same for ``shares_worth_purging``, which is asked seldom: 1/5 is found within 0.025."""
 
 TABLE_SAMPLES: Final = 32
 """Rows that stand for one table."""
@@ -66,6 +71,25 @@ def share_of_store(view: View) -> float:
     return _share(view, view.tree.tables(), STORE_SAMPLES, list(view.memtables()))
 
 
+def shares_worth_purging(view: View) -> tuple[float, float]:
+    """Two parts of ``share_of_store``: large rows, and small rows that were deleted.
+
+    A row also counts as deleted if a value of at most half its size hides it, because that is how
+    a ring deletes. Raises as ``Table.get`` does.
+    """
+    large = small = 0
+    memtables = list(view.memtables())
+    for table, place in _samples(view, view.tree.tables(), TRAFFIC_SAMPLES):
+        key, size_bytes = table.key_at(place)
+        if not _is_unseen(view, memtables, table, key, is_marker=size_bytes is None):
+            continue
+        if size_bytes is not None and size_bytes >= STORED_BYTES_MIN:
+            large += 1
+        else:
+            small += 2 * _newest_bytes(view, key) <= (size_bytes or 0)
+    return large / TRAFFIC_SAMPLES, small / TRAFFIC_SAMPLES
+
+
 def share_that_stays(view: View, is_evictable: Callable[[Row], bool]) -> float:
     """The share of all tables that is neither garbage nor evictable. Raises as ``Table.get``
     does."""
@@ -79,24 +103,47 @@ def _share(
     memtables: Sequence[Memtable],
     also: Callable[[Row], bool] | None = None,
 ) -> float:
+    found = 0
+    for table, place in _samples(view, tables, samples):
+        key, size_bytes = table.key_at(place)
+        found += _is_unseen(view, memtables, table, key, is_marker=size_bytes is None) or (
+            also is not None and also(table.row_at(place))
+        )
+    return found / samples
+
+
+def _samples(view: View, tables: Sequence[TableMeta], total: int) -> Iterator[tuple[Table, float]]:
+    """Tables, each with a place for ``Table.key_at``."""
+    for at, count in _spread(tables, total).items():
+        number = tables[at].number
+        # Any number of such steps is spread evenly. Equal ones could fall on every second row only.
+        for step in range(number, number + count):
+            yield view.tables[number], step * _GOLDEN_RATIO % 1
+
+
+def _is_unseen(
+    view: View, memtables: Sequence[Memtable], table: Table, key: bytes, *, is_marker: bool
+) -> bool:
+    """Whether a row of this table is garbage once these memtables are flushed."""
+
     def opened(meta: TableMeta) -> Table:
         return view.tables[meta.number]
 
-    found = 0
-    for at, count in _spread(tables, samples).items():
-        table = tables[at]
-        read = opened(table).key_at if also is None else opened(table).row_at
-        # Any number of such steps is spread evenly. Equal ones could fall on every second row only.
-        for step in range(table.number, table.number + count):
-            row = read(step * _GOLDEN_RATIO % 1)
-            found += (
-                (also is not None and also(row))
-                or any(start <= row[0] < end for start, end in table.dropped)
-                or any(row[0] in memtable.rows for memtable in memtables)
-                or view.hides(row[0], key_hash(row[0]), opened(table))
-                or (row[1] is None and not _holds(_around(view.tree, table)[2], row[0], opened))
-            )
-    return found / samples
+    return (
+        any(start <= key < end for start, end in table.meta.dropped)
+        or any(key in memtable.rows for memtable in memtables)
+        or view.hides(key, key_hash(key), table)
+        or (is_marker and not _holds(_around(view.tree, table.meta)[2], key, opened))
+    )
+
+
+def _newest_bytes(view: View, key: bytes) -> int:
+    """The size of a key's value, or of its head; 0 if it has none."""
+    for memtable in view.memtables():
+        if key in memtable.rows:
+            return len(memtable.rows[key] or b"")
+    value = view.find(key, key_hash(key), head=True)
+    return 0 if value is MISSING or value is None else len(value)
 
 
 def _spread(tables: Sequence[TableMeta], count: int) -> Counter[int]:
@@ -110,7 +157,7 @@ def _around(tree: LevelTree, table: TableMeta) -> tuple[int, Runs, Runs]:
     """The level of a table, and the sorted runs that are newer and older than it."""
     runs = (*((meta,) for meta in tree.levels[0]), *tree.levels[1:])
     for at, run in enumerate(runs):
-        if _covering(run, table.first_key) is table:
+        if _covering(run, table.first_key) == table:
             return max(0, at - len(tree.levels[0]) + 1), runs[:at], runs[at + 1 :]
     raise AssertionError(f"table {table.number} is not in the tree")
 
@@ -118,7 +165,7 @@ def _around(tree: LevelTree, table: TableMeta) -> tuple[int, Runs, Runs]:
 def _holds(runs: Runs, key: bytes, opened: Callable[[TableMeta], Table]) -> bool:
     hash = key_hash(key)
     for run in runs:
-        if (meta := _covering(run, key)) and opened(meta).get(key, hash) is not MISSING:
+        if (meta := _covering(run, key)) and opened(meta).get(key, hash, head=True) is not MISSING:
             return True
     return False
 

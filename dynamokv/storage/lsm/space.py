@@ -13,7 +13,10 @@ Rules:
 - The headroom on a volume is no larger than the store. A large disk may be mostly used by other
   programs, and still have all the space that a small store needs.
 - Garbage is purged when it takes a part of the headroom, or when writes have paused after
-  deletions. Under load with room to spare, compactions remove it without any additional work.
+  deletions.
+- Beside traffic, it is purged when deleted rows and old large values take a fifth of the files.
+  Overwritten small rows are left to the compactions that their writes cause, and so is garbage
+  that is small beside the traffic. To purge those would add much work, and free little for long.
 - A cache may have a lower bound than the limit (``storage/volume.py``). Garbage is purged near that
   too, or it would take the space that the bound leaves to the application.
 - Only a change of the store leads to another estimate, so an idle store reads nothing.
@@ -40,7 +43,7 @@ from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm import garbage
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs
 from dynamokv.storage.lsm.file_names import DAMAGED
-from dynamokv.storage.lsm.memtable import ROW_OVERHEAD_BYTES
+from dynamokv.storage.lsm.memtable import ROW_OVERHEAD_BYTES, Memtable
 from dynamokv.storage.lsm.record_writer import RecordWriter
 from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.view import View
@@ -70,9 +73,19 @@ QUIET_SHARE: Final = 1 / 8
 QUIET_GARBAGE_BYTES: Final = 1 * MiB
 """In a pause, garbage is purged if it is this share of the files, and this large."""
 
+TRAFFIC_SHARE: Final = 1 / 5
+"""The share at any other time. A purge then writes at most four bytes for each one that it frees.
+Small rows count half if the writes since the last purge have replaced them, as in a queue."""
+
+TRAFFIC_SECONDS: Final = 20.0
+"""That garbage must also exceed what is written in this time."""
+
+TRAFFIC_ESTIMATE_SECONDS: Final = 5.0
+"""Shortest time between two estimates beside traffic."""
+
 ESTIMATED_BYTES_PER_SECOND: Final = 256 * MiB
 ESTIMATE_SECONDS_MAX: Final = 60.0
-"""The time between two estimates in pauses grows with the files. Each takes over a hundred random
+"""The time between two estimates grows with the files. Each takes over a hundred random
 reads, which a large store with a few deletions would otherwise make every second."""
 
 TABLE_SHARE: Final = 1 / 16
@@ -185,7 +198,14 @@ class Space:
         self._files_offset = self._used_offset = self._data_offset = 0.0
         # As of the last check for a pause.
         self._checked_at, self._checked_bytes = -inf, 0
-        self._deletions, self._estimate_at = (0, 0), -inf
+        # The active memtable of the last tick, and the largest size that a tick has seen it have.
+        self._memtable: Memtable | None = None
+        self._peak_bytes = 0
+        # As of the last estimate of the garbage, and of the last purge that one has led to.
+        self._deletions = (0, 0)
+        self._estimated: object = None
+        self._estimated_at, self._estimated_bytes = -inf, 0
+        self._purged_bytes = inf
 
     @property
     def files_bytes(self) -> float:
@@ -231,7 +251,8 @@ class Space:
             self.measure()
 
     def close(self) -> None:
-        """Forget the listeners."""
+        """Forget the listeners and the memtable."""
+        self._memtable = None
         self._on_full, self.on_garbage = lambda _: None, lambda: None
 
     def note_write(self, replaced_bytes: int = 0) -> None:
@@ -254,14 +275,16 @@ class Space:
         """Follow the volume and the store, and ask for a purge if one is due."""
         self._read_volume()
         now, written_bytes = self._clock(), self._log.written_bytes
+        if (active := self._store.view.active) is not self._memtable:
+            self._memtable, self._peak_bytes = active, 0
+        self._peak_bytes = max(self._peak_bytes, active.size_bytes)
         if now - self._checked_at < QUIET_SECONDS:
             self.note_write()
         else:
             is_quiet = written_bytes - self._checked_bytes < QUIET_BYTES
             self._checked_at, self._checked_bytes = now, written_bytes
             self.measure()
-            if is_quiet and now >= self._estimate_at:
-                self._follow_deletions(now)
+            self._follow_garbage(now, is_quiet=is_quiet)
         if self.purge_share and self._log.failure is None:
             self.on_garbage()
 
@@ -317,20 +340,47 @@ class Space:
                 self._unevictable = view.tree, share * _table_bytes(view)
         return min(limit, default_bound(*volume, self._unevictable[1]))
 
-    def _follow_deletions(self, now: float) -> None:
-        """Estimate the garbage, if rows were deleted since the last estimate."""
-        view = self._store.view
+    def _follow_garbage(self, now: float, *, is_quiet: bool) -> None:
+        """Estimate the garbage if that is due, and if the store has changed."""
+        files, seconds = self._storage_bytes(), now - self._estimated_at
+        interval = min(files // ESTIMATED_BYTES_PER_SECOND, ESTIMATE_SECONDS_MAX)
+        if not is_quiet:
+            interval = max(interval, TRAFFIC_ESTIMATE_SECONDS)
+        if self._jobs.is_purging or seconds < interval:
+            return
+        view, written = self._store.view, self._log.written_bytes
         deletions = (
             sum(memtable.deletions for memtable in view.memtables()),
             sum(table.deletions + len(table.dropped) for table in view.tree.tables()),
         )
-        if deletions == self._deletions or self._jobs.is_purging:
+        state: object = (view.tree, len(view.rows), view.active.size_bytes // QUIET_BYTES)
+        least = min(QUIET_GARBAGE_BYTES, self._room.headroom_bytes / 8)
+        if is_quiet and any(deletions) and deletions != self._deletions:
+            self._deletions, least = deletions, max(least, files * QUIET_SHARE)
+            found = files - self._data_bytes() if files >= least else 0
+        elif state != self._estimated:
+            rate = 0 if is_quiet else (written - self._estimated_bytes) / seconds
+            least, traffic = max(least, files * TRAFFIC_SHARE), rate * TRAFFIC_SECONDS
+            found = self._bytes_worth_purging(view) if files >= max(least, traffic) else 0
+            if traffic > least:
+                least, state = traffic, None  # to be judged again when the traffic falls
+        else:
             return
-        self._deletions, files = deletions, self._storage_bytes()
-        self._estimate_at = now + min(files // ESTIMATED_BYTES_PER_SECOND, ESTIMATE_SECONDS_MAX)
-        least = max(files * QUIET_SHARE, min(QUIET_GARBAGE_BYTES, self._room.headroom_bytes / 8))
-        if any(deletions) and files >= least and files - (data := self._data_bytes()) >= least:
-            self._want_purge(data, files)
+        self._estimated, self._estimated_at, self._estimated_bytes = state, now, written
+        if not any(deletions):
+            self._deletions = deletions
+        if found >= least:
+            self._purged_bytes = written
+            self._want_purge(files - found, files, is_quick=self._room.is_enforced and not is_quiet)
+
+    def _bytes_worth_purging(self, view: View) -> float:
+        """The garbage that counts beside traffic. That of the log is what its memtable has lost."""
+        large = small = 0.0
+        with suppress(StorageError, OSError):  # reads and scrubs report the damage
+            large, small = (it * _table_bytes(view) for it in garbage.shares_worth_purging(view))
+        is_replaced = self._log.written_bytes - self._purged_bytes >= small
+        in_log = self._peak_bytes - view.active.size_bytes if view.active is self._memtable else 0
+        return large + (small / 2 if is_replaced else small) + in_log
 
     def _want_purge(self, data_bytes: float, files_bytes: int, *, is_quick: bool = False) -> None:
         if not self._jobs.is_purging:

@@ -91,20 +91,65 @@ def test_a_few_large_rows_among_many_small_ones_give_their_space_back():
     assert engine.storage_bytes < 100 * KiB
 
 
+def traffic(engine, seconds, bytes_per_second=space.QUIET_BYTES):
+    for _ in range(seconds):
+        engine.apply([(b"busy", bytes(bytes_per_second))], sync=False)
+        engine.space.tick()
+
+
 @pytest.mark.slow
-def test_nothing_is_purged_under_load_or_for_little_garbage():
+def test_nothing_is_purged_under_heavy_load_or_for_little_garbage():
     engine = filled(SimulatedDisk(tracing=False))
     asked = []
     engine.space.on_garbage = lambda: asked.append(True)
     delete(engine, sorted(ROWS)[:20])
     pause(engine)
-    delete(engine, sorted(ROWS)[:300])
-    for _ in range(3):
-        engine.apply([(b"busy", bytes(space.QUIET_BYTES))], sync=False)
-        engine.space.tick()
+    traffic(engine, 10, 150_000)
+    engine.write_stall.work_off = engine.background_jobs.flush_step
+    delete(engine, sorted(ROWS)[:200])
+    traffic(engine, 10, 150_000)
     assert not asked
-    engine.space.tick()
+    traffic(engine, 10)
     assert asked
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [LEVELS, LSMOptions()], ids=["in tables", "in the log"])
+@pytest.mark.parametrize("remains", [None, b"tombstone"])
+def test_space_returns_beside_a_trickle_of_writes(options, remains):
+    """Only a pause led to a purge, and only after the tombstones were collected."""
+    engine = filled(SimulatedDisk(tracing=False), options)
+    traffic(engine, 2)
+    before = engine.storage_bytes
+    engine.apply([(key, remains) for key in sorted(ROWS)[::2]], sync=False)
+    traffic(engine, 6)
+    assert engine.storage_bytes < 0.6 * before
+    assert [engine.get(key) for key in sorted(ROWS)[::2]] == [remains] * 200
+    assert all(engine.get(key) == ROWS[key] for key in sorted(ROWS)[1::2])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("new_bytes", "is_purged"), [(30, True), (1000, False)])
+def test_small_rows_are_purged_if_deleted_but_not_if_overwritten(new_bytes, is_purged):
+    engine = opened(SimulatedDisk(tracing=False), LSMOptions())
+    for size_bytes in (1000, new_bytes):
+        engine.apply([(b"%04d" % n, bytes(size_bytes)) for n in range(2000)], sync=False)
+        engine.write_stall.flush_early()
+    traffic(engine, 12)
+    assert bool(engine.stats()["merges"]) == is_purged
+
+
+@pytest.mark.slow
+def test_estimates_and_purges_read_no_large_value_that_is_garbage():
+    disk, value = SimulatedDisk(), Random(0).randbytes(MiB)
+    engine = opened(disk, LSMOptions())
+    for _ in range(2):
+        engine.apply([(b"%d" % n, value) for n in range(4)], sync=False)
+        engine.write_stall.flush_early()
+    disk.trace.clear()
+    traffic(engine, 1)
+    assert engine.storage_bytes < 5 * MiB
+    assert 0 < sum(call.size_bytes for call in disk.trace) < 2 * MiB
 
 
 @pytest.mark.slow
@@ -171,7 +216,7 @@ def test_a_table_that_is_dropped_under_a_purge_is_not_reported_as_damaged(caplog
 def test_a_large_store_with_a_delete_every_second_is_seldom_sampled(monkeypatch):
     engine, estimates = filled(SimulatedDisk(tracing=False)), []
     monkeypatch.setattr(space, "ESTIMATED_BYTES_PER_SECOND", 1)
-    monkeypatch.setattr(garbage, "share_of_store", lambda view: estimates.append(view) or 0.0)
+    monkeypatch.setattr(garbage, "_samples", lambda view, *_: estimates.append(view) or [])
     for second in range(100):
         delete(engine, [b"absent %d" % second])
         engine.space.tick()

@@ -163,7 +163,7 @@ class Table:
         self.filter_false = 0
         self.filter_rebuilt = False
         self._blocks = _NO_CACHE if blocks is None else blocks
-        self._keys_at: dict[float, Row] = {}
+        self._keys_at: dict[float, tuple[bytes, int | None]] = {}
         self._first_keys: dict[int, bytes] = {}
         self._index: Index | None = None
         self.words: array[int] | None = None
@@ -377,11 +377,11 @@ class Table:
         within = (at - offsets[block]) / (offsets[block + 1] - offsets[block])
         return rows[bisect_right(ends, within * ends[-1], 0, len(rows) - 1)]
 
-    def key_at(self, share: float) -> Row:
-        """``row_at`` with an empty value. It is remembered, so ask for few different shares."""
+    def key_at(self, share: float) -> tuple[bytes, int | None]:
+        """``row_at`` with about the size of the value. It is remembered, so ask for few shares."""
         if (row := self._keys_at.get(share)) is None:
             key, value = self.row_at(share, LargeValues.DEFERRED)
-            row = key, value and b""
+            row = key, None if value is None else len(value)
             if self._pins_index or len(self._keys_at) < FEW_SAMPLES:
                 self._keys_at[share] = row
         return row
