@@ -48,6 +48,9 @@ class Engine:
     def get(self, key): return self.rows.get(key)
     def scan(self, start, end): return iter(sorted(r for r in self.rows.items() if start <= r[0] < end))
     def drop(self, start, end): self.apply([(key, None) for key, _ in self.scan(start, end)], sync=True)
+    def head(self, key): return self.get(key) and self.get(key)[:192]
+    def scan_heads(self, start, end): return self.scan(start, end)
+    def walk_heads(self, start, end, *, reverse): return iter(sorted(self.scan(start, end), reverse=reverse))
     def flush(self): pass
     def stats(self): return {"rows": len(self.rows), "storage_bytes": self.log.tell()}
     def close(self): self.log.close(); self.lock.release()
@@ -80,6 +83,8 @@ MISTAKES = {
     "errors are SQLite's": (SQLITE, "except sqlite3.Error", "except KeyError", "disk_refuses"),
     "no lock": (SQLITE, "DirectoryLock(directory)", "DirectoryLock(directory); self.directory_lock.release()", "once_at"),  # noqa: E501
     "no size": (SQLITE, '"storage_bytes"', '"size"', "stats"),
+    "a head has another length": (LOG, "[:192]", "[:200]", "a_head"),
+    "heads are never reversed": (LOG, ", reverse=reverse", "", "a_head"),
     "the log is buffered": (LOG, "buffering=0", "buffering=1 << 20", "synced_rows"),
     "a short write passes": (LOG, APPEND, "if not self.log.write(line):", "disk_refuses"),
     "writes follow a torn one": (LOG, "self.failed = True", "pass", "disk_refuses"),
