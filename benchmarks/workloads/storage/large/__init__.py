@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterable
 from typing import TYPE_CHECKING, Final
 
 from benchmarks.harness.figures import Figure, Results, Row, Target
@@ -40,7 +40,7 @@ STEPS: Final = {
 }
 """The methods of ``Life`` in their order, with labels. Those with a bound come first."""
 
-USAGE: Final = {
+USAGE: Final[dict[str, tuple[str, str, int, Callable[[Iterable[int]], int]]]] = {
     "read": ("read, all members", "MB", MB, sum),
     "compacted": ("of that, by compactions", "MB", MB, sum),
     "written": ("written, all members", "MB", MB, sum),
