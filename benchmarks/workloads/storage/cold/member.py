@@ -75,7 +75,7 @@ class ColdMember(contextlib.AsyncExitStack):
         with slow_disk():
             one = await self.gets(seconds=seconds, callers=1)
         with slow_disk():
-            hot, waits = [key_of(number) for number in range(HOT_KEYS)], []
+            hot, waits = [key_of(number) for number in range(HOT_KEYS)], list[float]()
             await asyncio.gather(*map(self._node.get, hot))
             many = asyncio.create_task(self.gets(seconds=seconds, callers=calls.CALLERS))
             await asyncio.sleep(seconds / 10)  # All callers begin in one round of the loop.
