@@ -108,11 +108,14 @@ class Internals:
     # --- stored records, for backups and commands -------------------------------------------------
 
     def read_records(
-        self, names: list[bytes], level: int, *, sealed: bool = False
+        self, names: list[bytes], level: int, *, sealed: bool = False, partly: bool = False
     ) -> Call[dict[bytes, tuple[bytes, bytes]]]:
         """The undecoded record of each name with all its siblings, ``b""`` for none. If ``sealed``,
-        it comes with the checksum that a write needs to use its context."""
-        return record_reads.read_records(self._session, self.scope, names, level, sealed=sealed)
+        it comes with the checksum that a write needs to use its context. If ``partly``, names are
+        left out once the answers are full."""
+        return record_reads.read_records(
+            self._session, self.scope, names, level, sealed=sealed, partly=partly
+        )
 
     def write_batches(self, names: list[bytes], sizes: list[int]) -> list[list[bytes]]:
         """Split names, whose values have these sizes, into batches for one write request each."""

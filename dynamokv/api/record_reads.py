@@ -12,9 +12,16 @@ from dynamokv.wire import messages as m
 
 
 def read_records(
-    session: Access, scope: Scope, names: list[bytes], level: int, *, sealed: bool = False
+    session: Access,
+    scope: Scope,
+    names: list[bytes],
+    level: int,
+    *,
+    sealed: bool = False,
+    partly: bool = False,
 ) -> Call[dict[bytes, tuple[bytes, bytes]]]:
     """The record of each name, ``b""`` for none, and if requested the checksum of its context.
+    ``partly``: only those that fit into the first answers, which bounds their size.
 
     Raises:
         ReadFailed, Unavailable: not enough owners answered.
@@ -40,4 +47,6 @@ def read_records(
                 )
             elif reply.code != m.FailedCode.REGROUP:
                 raise error_of(reply)
+        if partly and found:
+            break
     return found

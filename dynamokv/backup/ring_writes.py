@@ -37,6 +37,7 @@ from collections import defaultdict, deque
 from collections.abc import Sequence
 from concurrent.futures import Future
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from dynamokv import limits
@@ -80,6 +81,9 @@ which a member refuses the requests of applications."""
 
 SINGLES_AT_ONCE: Final = 256
 """Counters, and atomic and expiring keys among them, which may need requests of their own."""
+
+FIRST_ATOMIC_KEYS: Final = 16
+"""These go ahead of their batch, to show how large the values are that the ring has."""
 
 BATCHES_UNDER_WAY: Final = 2
 
@@ -296,17 +300,31 @@ class RingWrites:
         """Write records as they are at the time ``saved_ms``; those of ``replaced`` even if the
         ring has their keys. The names are added to ``written`` before they are sent, because an
         attempt that fails may have written some, and the next one finds those in the ring."""
-        scope, names = self._scope, list(saved)
-        found = yield from self._store.read_records(names, Consistency.QUORUM, sealed=True)
+        read, names = partial(self._store.read_records, sealed=True, partly=True), list(saved)
+        while names:
+            # The ring's values may be far larger than the saved ones.
+            found = yield from read(names, Consistency.QUORUM)
+            yield from self._write_over(found, saved, saved_ms, replaced, written)
+            names = [name for name in names if name not in found]
+
+    def _write_over(
+        self,
+        found: dict[bytes, tuple[bytes, bytes]],
+        saved: dict[bytes, bytes],
+        saved_ms: int,
+        replaced: set[bytes],
+        written: set[bytes],
+    ) -> Call[None]:
+        """``_write`` for the keys whose records and seals were ``found`` in the ring."""
         # The usual key, which the ring lacks and which has one simple value, needs no decisions.
         new = {
             name: value
             for name, (record, _) in found.items()
             if not record and (value := _simple_value(saved[name])) is not None
         }
-        others = [name for name in names if name not in new]
+        others = [name for name in found if name not in new]
         rows = {name: _versions_over(found[name][0], saved[name], saved_ms) for name in others}
-        wall_ms = scope.clock.wall_ms()
+        wall_ms = self._scope.clock.wall_ms()
         contexts = {
             name: token_of(record, seal)
             for name, (record, seal) in found.items()
@@ -431,19 +449,24 @@ def _write_atomic(
 ) -> Call[tuple[list[bytes], float]]:
     """Write atomic keys. Returns those that got a new value, and by how many seconds their versions
     are still behind those of the backup."""
-    outcomes = yield from together(
-        [_write_key(scope, name, it, overwrite=name in replaced) for name, it in rows.items()]
-    )
+    sizes: list[int] = []
+    outcomes: list[tuple[bool, float]] = []
+    writes = (_write_key(scope, *it, sizes, overwrite=it[0] in replaced) for it in rows.items())
+    at_once = FIRST_ATOMIC_KEYS
+    while part := [*islice(writes, at_once)]:
+        outcomes += yield from together(part)
+        at_once = max(1, limits.CALLS_AT_ONCE_BYTES // max(1, *sizes))
     written = [name for name, (is_written, _) in zip(rows, outcomes, strict=True) if is_written]
     return written, max(lag for _, lag in outcomes)
 
 
 def _write_key(
-    scope: Scope, name: bytes, saved: Version, *, overwrite: bool
+    scope: Scope, name: bytes, saved: Version, sizes: list[int], *, overwrite: bool
 ) -> Call[tuple[bool, float]]:
     """``_write_atomic`` for one key. ``saved.dot.time`` is its version in the backup. A write of
-    the application that comes in between is kept."""
+    the application that comes in between is kept. ``sizes`` gets that of the ring's value."""
     found = yield from ask_atomic(scope, name, Action.READ)
+    sizes.append(len(found.content))
     replaces = overwrite or not found.applied
     is_behind = found.content == saved.value and found.version < saved.dot.time
     if not (replaces or is_behind):
