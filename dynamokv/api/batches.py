@@ -8,7 +8,9 @@ default timeout, so that a batch may have any size. A ``timeout`` applies to the
 keys that were not sent in time fail without any effect.
 
 The size of a read is known only from its answer. So a read of large values goes on in smaller
-parts, and repeats what a member has refused under the load of the first ones.
+parts, and repeats what a member has refused under the load of the first ones. Likewise, only the
+coordinator knows the size of the siblings that writes with contexts keep. If it refuses a group for
+that, its keys are written singly, a few at a time.
 """
 
 from __future__ import annotations
@@ -50,7 +52,10 @@ ValueOf: TypeAlias = Callable[[Scope, bytes, Any, bytes, Key], Any]
 """Makes the result for a key from its record, as ``calls.value_of`` does."""
 
 PAUSE_SECONDS: Final = limits.QUEUE_SECONDS
-"""Before refused reads are repeated: time for the member's queue to drain."""
+"""Before refused requests are repeated: time for the member's queue to drain."""
+
+SPLIT_AT_ONCE: Final = 16
+"""Requests in each step of a write whose groups were split. Each may rewrite several MiB."""
 
 
 def batch_get(
@@ -127,7 +132,7 @@ def _read(
             answered, refused = [*zip(asked, (yield requests), strict=True)], 0
             is_large = is_large or any(_is_cut(*it) for it in answered)
             for group, reply in answered:
-                if is_large and type(reply) is m.Failed and reply.code == m.FailedCode.OVERLOADED:
+                if is_large and _is_shed(reply):
                     groups.append(group)
                     refused += 1
                     continue
@@ -316,21 +321,28 @@ def _batch_write(
         if options.delete and options.level in SLOPPY:
             groups = _apart(groups, [bool(contexts[key]) for key in keys])
         replies: list[tuple[list[int], m.Message]] = []
+        is_split = False
         while groups and (left_ms := _left_ms(scope, deadline)):
+            at_once, was_split = SPLIT_AT_ONCE if is_split else len(groups), is_split
+            asked, groups = groups[:at_once], groups[at_once:]
             options = options._replace(budget_ms=left_ms)
             requests = [
                 _request(options, [keys[at] for at in group], names, values, contexts)
-                for group in groups
+                for group in asked
             ]
             answers = yield from calls.write(scope, written, requests)
-            answered = list(zip(groups, answers, strict=True))
-            replies += [it for it in answered if not _must_split(*it)]
-            groups = [
-                part
-                for group, reply in answered
-                if _must_split(group, reply)
-                for part in _regrouped(session, written, group, reply, writes=True)
-            ]
+            for group, reply in zip(asked, answers, strict=True):
+                if _must_split(group, reply):
+                    groups += _regrouped(session, written, group, reply, writes=True)
+                    is_split |= reply.code == m.FailedCode.NO_COPY
+                elif was_split and _is_shed(reply):
+                    groups.append(group)
+                else:
+                    replies.append((group, reply))
+            if was_split and any(map(_is_shed, answers)):
+                yield PAUSE_SECONDS
+            if groups and timeout is None and m.PutDone in map(type, answers):
+                deadline = scope.clock.monotonic() + budget_ms / 1000
         duration = scope.clock.monotonic() - started
         for group, reply in replies:
             for position, at in enumerate(group):
@@ -367,6 +379,11 @@ def _is_cut(group: list[int], reply: m.Message) -> bool:
     return type(reply) is m.GetDone and len(reply.records) < len(group)
 
 
+def _is_shed(reply: m.Message) -> bool:
+    """Whether a request was refused for a passing load."""
+    return type(reply) is m.Failed and reply.code == m.FailedCode.OVERLOADED and not reply.no_room
+
+
 def _apart(groups: list[list[int]], has_context: list[bool]) -> list[list[int]]:
     """Separate the deletes with a context from those without one, which need more owners."""
     kinds = (True, False)
@@ -376,7 +393,7 @@ def _apart(groups: list[list[int]], has_context: list[bool]) -> list[list[int]]:
 
 def _must_split(group: list[int], reply: m.Message) -> bool:
     """Whether nothing was done, and smaller requests may succeed: the keys have different owners
-    since the request was made, or the fallback members lack one of several."""
+    since the request was made, the fallback members lack one of several, or they are too large."""
     return type(reply) is m.Failed and (
         reply.code == m.FailedCode.REGROUP
         or (reply.code == m.FailedCode.NO_COPY and len(group) > 1)

@@ -36,6 +36,7 @@ from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
 from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.touch import TouchOp
+from dynamokv.protocol.coordinator.waiting import in_turn, refuse_barrier
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.extensions.clearing.dispatch import Clearing
 from dynamokv.protocol.extensions.eviction.dispatch import Eviction
@@ -151,7 +152,7 @@ class RequestRouter:
             **dict.fromkeys(_KEY_REQUESTS, gated(self._coordinate_for)),
             # ``Submit`` wraps an atomic write for the fast path. Here it is an ordinary request.
             Submit: lambda peer, submit: self._dispatch(peer, request_of(submit)),
-            m.Replicate: gated(serve_replicate),
+            m.Replicate: gated(lambda *write: refuse_barrier(*write) or serve_replicate(*write)),
             m.Fetch: gated(serve_fetch),
             m.FetchRange: gated(serve_range),
             **{kind: gated(handler) for kind, handler in node.atomic.questions.items()},
@@ -181,7 +182,7 @@ class RequestRouter:
             return held
         is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
         if is_read and (effects := self._read_leased(origin, message)):
-            return effects
+            return self._end_turn(origin, effects) if state.load.large_records.turns else effects
         fast = self.uses_fast_path and self._fast_requests.get(kind)
         if fast and (effects := fast(origin, message)):
             # Only a review stores a new id for vector clocks, or a new upper bound of the clock.
@@ -199,7 +200,8 @@ class RequestRouter:
             return held
         is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
         if is_read and (effects := self._read_leased(_new(Origin, (peer, message.id)), message)):
-            return effects
+            has_turns = state.load.large_records.turns
+            return self._end_turn(Origin(peer, message.id), effects) if has_turns else effects
         fast = self.uses_fast_path and self._fast.get(kind)
         if fast and (effects := fast(peer, message)) is not None:
             has_to_store = state.dots.has_new_actor or state.hybrid.needs_ceiling
@@ -211,6 +213,11 @@ class RequestRouter:
             return self._on_indirect_write(peer, message)
         effects = self._dispatch(peer, message)
         return self.after_feed(effects) if kind in _OF_FEEDS else node.review(effects)
+
+    def _end_turn(self, origin: Origin, effects: list[Effect]) -> list[Effect]:
+        """A copy has answered a read, so it needs no room that was reserved for it."""
+        self._state.load.large_records.redeem(origin, self._state.clock.monotonic())
+        return effects
 
     def after_request(self, effects: list[Effect]) -> list[Effect]:
         """Finish an event of a request. Only in case of trouble does the node review its state."""
@@ -305,8 +312,9 @@ class RequestRouter:
             kind = SloppyPut
         # If this disk may be an old copy, new versions need a new id in version vectors.
         self._node.stale_disk.distrust_actor()
-        now = self._state.clock.monotonic()
-        return self._pending.start(kind(self._state.new_id(), origin, request, now), now)
+        state, now = self._state, self._state.clock.monotonic()
+        put, is_busy = kind(state.new_id(), origin, request, now), state.load.large_records.is_busy
+        return self._pending.start(in_turn(state, put) if is_busy else put, now)
 
     def stand_in(self, origin: Origin, request: m.GetRequest | m.PutRequest) -> list[Effect]:
         """Coordinate a request at a sloppy level that this member has forwarded in vain."""

@@ -72,10 +72,30 @@ class NewVersion(NamedTuple):
 def make_all(
     state: NodeState, request: PutRequest, keys: list[bytes]
 ) -> Sequence[NewVersion | PutError]:
-    """For each key of a put, its new version, or the reason why it is refused."""
+    """For each key of a put, its new version, or the reason why it is refused. It is empty if the
+    batch has to be split."""
     if not any(request.contexts):
         return make_plain(state, request, keys, request.values)
-    return [*map(partial(make, state, request), keys, request.values, request.contexts)]
+    made = map(partial(make, state, request), keys, request.values, request.contexts)
+    # The sender of increments does not split them, and a counter has no large value.
+    may_split = keys[1:] and request.contexts[0][:1] not in counters.CHANGES
+    return unless_too_large(state, made) if may_split else [*made]
+
+
+def unless_too_large(
+    state: NodeState, made: Iterable[NewVersion | PutError]
+) -> list[NewVersion | PutError]:
+    """All of these versions; or none, as soon as they are more than one request may hold. The
+    largest one does not count, so that a single key always passes."""
+    taken: list[NewVersion | PutError] = []
+    room, largest = state.load.large_records.bytes_max, 0
+    for it in made:
+        if type(it) is NewVersion:
+            room, largest = room - len(it.record), max(largest, len(it.record))
+            if room + largest < 0:
+                return []
+        taken.append(it)
+    return taken
 
 
 def count_refusals(state: NodeState, errors: Iterable[int]) -> None:

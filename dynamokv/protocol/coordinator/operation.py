@@ -41,10 +41,12 @@ class PendingOperation(Coordinated, Generic[State]):
         has_failed: its answer is a ``Failed``, which another attempt might avoid.
         no_room: an owner has refused it because its memory or disk is full.
         sent: what it has sent under its present id, for retransmission.
+        stored_bytes: the size of the stored records that it holds after ``start``.
+        is_paced: it waits for its turn, or has waited, so a long queue does not refuse it.
     """
 
-    epoch = 0
-    is_light = replied = done = has_failed = no_room = False
+    epoch = stored_bytes = 0
+    is_light = is_paced = replied = done = has_failed = no_room = False
 
     @abstractmethod
     def start(self, state: State) -> list[Effect]:

@@ -33,6 +33,7 @@ from dynamokv.protocol.coordinator.operation import FastOperation, PendingOperat
 from dynamokv.protocol.coordinator.relay import note_writes, through_relays
 from dynamokv.protocol.coordinator.retries import Retries, is_recent
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
+from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
@@ -117,7 +118,8 @@ class PendingRequests(Generic[State]):
             refusal = admission.refusal(size, reads=reads)
         if refusal and admission.fits_reserve(request, size):
             refusal = None  # Requests at the level ``ONE`` may exceed the limits a little.
-        if operation.origin.peer and state.load.queue_delay.is_behind(now) and _sheds_load(state):
+        may_shed = operation.origin.peer and not operation.is_paced
+        if may_shed and state.load.queue_delay.is_behind(now) and _sheds_load(state):
             refusal = BEHIND  # Incoming messages have been queueing for too long.
         if refusal:
             origin = operation.origin
@@ -127,6 +129,8 @@ class PendingRequests(Generic[State]):
             # ``intercept`` withholds a failure from the application if the call will be retried.
             return self.retries.intercept(operation, effects) if operation.has_failed else effects
         self.track(operation, now, size)
+        if operation.stored_bytes > LARGE_RECORDS_BYTES:
+            state.load.large_records.hold(operation.id, operation.stored_bytes)
         return self._account(operation.id, operation, effects, now)
 
     def track(self, operation: PendingOperation[State], began: float, size: int) -> None:
@@ -144,7 +148,8 @@ class PendingRequests(Generic[State]):
     def admits(self, size: int, *, reads: bool = False) -> bool:
         """Whether the load allows a fast operation."""
         load = self.state.load
-        return not (load.credit.short or load.admission.refusal(size, reads=reads))
+        is_short = load.credit.short or (load.large_records.is_busy and not reads)
+        return not (is_short or load.admission.refusal(size, reads=reads))
 
     def enter(self, operation: FastOperation, asked: Sequence[NodeId], size: int) -> int:
         """Register a fast operation that sends these peers a message of this size. Returns its
@@ -399,6 +404,8 @@ class PendingRequests(Generic[State]):
             # The operation has taken a new id for a new round. Answers to the old id count as late.
             self.operations[operation.id] = self.operations.pop(id)
             self.state.load.admission.rename(id, operation.id)
+            if id in (held := self.state.load.large_records.held):
+                held[operation.id] = held.pop(id)
             if not operation.origin.peer:
                 self.by_ticket[operation.origin.id] = operation.id
             self._set_timer(min(operation.turn, operation.deadline), operation.id)
@@ -445,6 +452,8 @@ class PendingRequests(Generic[State]):
             self._drop_timers()
         else:
             self.timers[:] = [_NEVER]
+        if id in load.large_records.held and (first := load.large_records.leave(id)):
+            self._set_timer(now, first)
         if (began := load.admission.leave(id)) is not None:
             load.background_rate.answered(now - began)
 

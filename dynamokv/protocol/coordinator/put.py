@@ -107,7 +107,7 @@ class PutOp(QuorumOperation):
             return self._end(*self.quorum.why_not(state))
         self.writes = writes = self._create_versions(state, keys)
         if not writes.keys:
-            return self._reply(state)  # Every key was refused, and the reply says why.
+            return self._refuse(state)
         return self._replicate(state, [*zip(writes.keys, writes.records, strict=True)], peers)
 
     def _choose_replicas(self, state: NodeState, key: bytes, level: int) -> list[NodeId]:
@@ -146,7 +146,15 @@ class PutOp(QuorumOperation):
         writes = WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)
         if writes.errors:
             count_refusals(state, writes.errors)
+        if self.request.contexts:
+            self.stored_bytes = sum(map(len, writes.records)) - sum(map(len, self.request.values))
         return writes
+
+    def _refuse(self, state: NodeState) -> list[Effect]:
+        """End a put that has made no version: each key has its error, or the batch is too large."""
+        if self.writes.errors:
+            return self._reply(state)
+        return self._end(FailedCode.NO_COPY, "the keys keep too large siblings for one batch")
 
     def _replicate(self, state: NodeState, rows: list[Row], peers: list[NodeId]) -> list[Effect]:
         """Write ``rows`` locally, and send the records to these owners, all in one step."""

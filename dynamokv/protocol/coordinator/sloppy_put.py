@@ -29,6 +29,7 @@ from dynamokv.protocol.coordinator.new_versions import (
     CONTEXT_ENTRIES_MAX,
     count_refusals,
     make_as_fallback,
+    unless_too_large,
 )
 from dynamokv.protocol.coordinator.put import CREATE, REPLICATE, REPLY, PutOp
 from dynamokv.protocol.coordinator.quorum import LOST, WON, why_not_here
@@ -92,7 +93,7 @@ class SloppyPut(PutOp):
         if state.node_id not in owners:
             return self._stand_in(state, keys)
         self.writes = self._create_versions(state, keys)
-        return self._spread(state) if self.writes.keys else self._reply(state)
+        return self._spread(state) if self.writes.keys else self._refuse(state)
 
     def _has_strict_quorum(
         self, state: NodeState, keys: list[bytes], owners: tuple[NodeId, ...]
@@ -118,9 +119,9 @@ class SloppyPut(PutOp):
             if why := self._why_owner_needed(state, key, token):
                 return self._end(FailedCode.NO_COPY, within_region(state.ring, request.level, why))
         made = map(partial(make_as_fallback, state, request), keys, request.values, tokens)
-        self.writes = WriteSet(keys, [*made], given=None)
+        self.writes = WriteSet(keys, unless_too_large(state, made), given=None)
         count_refusals(state, self.writes.errors)
-        return self._spread(state) if self.writes.keys else self._reply(state)
+        return self._spread(state) if self.writes.keys else self._refuse(state)
 
     def _why_owner_needed(self, state: NodeState, key: bytes, token: bytes) -> str:
         """Why a fallback replica must not write this key; empty if it may."""

@@ -28,6 +28,7 @@ from dynamokv.protocol.extensions.paxos.reads import AtomicReadsOp, may_be_decid
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.fast_path.quorum_of_two import FastRead, Owners
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.protocol.replica import eligibility
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.atomic import AtomicDone, Prepare, PrepareAll
@@ -77,6 +78,8 @@ class FastAtomicRead(FastRead):
         self.turn = min(self.deadline, hedge_at)  # when its timer fires
         self.updater, self.yes = updater, [state.node_id]
         pending.enter(self, asked, message_bytes(self.prepare))
+        if len(record) > LARGE_RECORDS_BYTES:
+            state.load.large_records.hold(id, len(record))
         self.sent = [_new(Send, (owner, self.prepare)) for owner in asked]
         return self.sent
 

@@ -94,11 +94,12 @@ def _if_current(
 ) -> FastHandler:
     """Serve only messages that name this member's topology, and have not timed out in the queue."""
     ring, is_over = state.ring, state.load.queue_delay.is_over
+    large = state.load.large_records  # While it defers writes, a barrier must not pass them.
 
     def handle(peer: bytes, message: Any) -> list[Effect] | None:
         if message.version != ring.version or is_over(peer, message.budget_ms):
             return None
-        if members_only and peer not in ring.member_ids:
+        if members_only and (peer not in ring.member_ids or large.is_busy):
             return None
         return serve(state, peer, message)
 

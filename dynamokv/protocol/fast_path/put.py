@@ -21,6 +21,7 @@ from dynamokv.protocol.coordinator.sloppy_quorum import silent_at
 from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastWrite
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import SLOPPY
 from dynamokv.wire.message_size import MESSAGE_BYTES
@@ -52,13 +53,16 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     # causal context for the caller.
     if request.contexts:
         made: Any = make_all(state, request, keys)
-        if PutError in map(type, made):
-            return None  # a key is refused, which the general path reports
+        if not made or PutError in map(type, made):
+            return None  # a key or the batch is refused, which the general path reports
         put.versions = made
     else:
         put.versions = make_plain(state, request, keys, request.values)
     records, contexts = [*map(_RECORD, put.versions)], [*map(_CONTEXT, put.versions)]
-    id = pending.enter(put, others, sum(map(len, keys + records), MESSAGE_BYTES))
+    sent_bytes = sum(map(len, keys + records), MESSAGE_BYTES)
+    id = pending.enter(put, others, sent_bytes)
+    if sent_bytes - size > LARGE_RECORDS_BYTES:
+        state.load.large_records.hold(id, sent_bytes - size)  # the siblings that it keeps
     # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.
     put.coordinator, put.asked, put.yes = state.node_id, owners, []
     # The fields are: id, epoch, needed, replicas, sloppy, hinted, contexts, errors.

@@ -4,6 +4,7 @@ rate limit for background work.
 ``load_control`` holds the parts together:
 
 - ``admission`` bounds the requests in flight.
+- ``large_records`` bounds the stored records that they hold.
 - ``memory`` refuses new data while the memory or the disk is full.
 - ``credit`` bounds what is outstanding at each peer.
 - ``queue_delay`` drops requests that expired in a queue.

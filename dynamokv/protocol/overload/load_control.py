@@ -10,6 +10,7 @@ from dynamokv.protocol.overload.answer_times import AnswerTimes
 from dynamokv.protocol.overload.background_rate import BackgroundRate
 from dynamokv.protocol.overload.credit import Credit
 from dynamokv.protocol.overload.hedging import Hedging
+from dynamokv.protocol.overload.large_records import LargeRecords
 from dynamokv.protocol.overload.queue_delay import QueueDelay
 from dynamokv.protocol.overload.retry_budget import RetryBudget
 from dynamokv.protocol.overload.round_trips import RoundTrips
@@ -31,6 +32,7 @@ class LoadControl:
         self.has_rate_limits = False  # whether the runtime counts the calls that reach this member
         self.round_trips = RoundTrips()
         self.admission = Admission(in_flight_max, in_flight_bytes_max)
+        self.large_records = LargeRecords(in_flight_bytes_max)
         self.credit = Credit(credit_messages, credit_bytes, self.round_trips)
         self.hedging = Hedging(hedge_after)
         self.answer_times = AnswerTimes(self.hedging.adapt, self.round_trips)

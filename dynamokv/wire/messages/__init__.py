@@ -297,7 +297,8 @@ class FailedCode(IntEnum):
     """Not applied: a member of the ring is of a release that does not know the request."""
     NO_COPY = 10
     """Not applied: no owner answers, and fallback members do not know enough of one of the names.
-    Other names may succeed alone. Only calls at sloppy levels end like this."""
+    Other names may succeed alone. Only calls at sloppy levels end like this, and batches of writes
+    that keep too large siblings. The sender repeats each name alone."""
 
     @property
     def if_uncertain(self) -> FailedCode:

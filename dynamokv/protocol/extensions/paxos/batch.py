@@ -87,13 +87,20 @@ class AtomicBatchOp(PaxosRound):
         has_locks = any(map(is_lock_row, self.keys))
         may_skip = not has_locks and all(call.action != READ for call in self.calls)
         for key in dict.fromkeys(self.keys):
+            if self.stored_bytes > state.load.large_records.bytes_max:
+                return self._split()
             if awaits_repair(state, key):
                 return self._fail(UNREADABLE)
             self.ballots[key] = ballot = state.proposer.ballot(partition_of(key))
             self.records[key] = record = state.reader.newest(key) or records.ABSENT
             self.registers[key] = held = latest(record)
+            self.stored_bytes += len(record)
             may_skip = may_skip and self._updater.partitions.is_prepared(key, ballot, record, held)
         return self._decide(state, has_promises=False) if may_skip else self._prepare(state)
+
+    def _split(self) -> list[Effect]:
+        """Have the sender repeat each call alone, as a first attempt."""
+        return self._end(FailedCode.REGROUP, "the values are too large for one batch")
 
     # --- phase 1 ----------------------------------------------------------------------------------
 

@@ -15,7 +15,9 @@ from functools import partial
 from typing import Any, Final
 
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
+from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.waiting import in_turn
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.extensions.leases.replies import only_reads
 from dynamokv.protocol.extensions.paxos import acceptor_requests as acceptor
@@ -96,7 +98,18 @@ class AtomicCoordinator:
             if (effects := admit(pending, origin, request, is_first=leads)) is not None:
                 return effects
         now = state.clock.monotonic()
-        return pending.start(kind(state.new_id(), origin, request, now, self.updater), now)
+        operation = kind(state.new_id(), origin, request, now, self.updater)
+        is_busy = state.load.large_records.is_busy
+        return pending.start(self._in_turn(operation) if is_busy else operation, now)
+
+    def _in_turn(self, operation: PendingOperation[NodeState]) -> PendingOperation[NodeState]:
+        """A request that waits is routed again at its turn, and is no duplicate then."""
+        request = *operation.origin, operation.request.version
+        return in_turn(self._state, operation, partial(self._forget, request))
+
+    def _forget(self, request: tuple[bytes, int, int]) -> None:
+        for seen in self._seen:
+            seen.discard(request)
 
     def _pass_on(self, origin: Origin, request: Any, submit: _Submit | None) -> list[Effect]:
         """Serve a peer's request as one of the application, because its coordinator is far."""
@@ -104,7 +117,8 @@ class AtomicCoordinator:
         if only_reads(request):
             now = state.clock.monotonic()
             reads = AtomicReadsOp(state.new_id(), origin, request, now, self.updater)
-            return pending.start(reads, now)
+            is_busy = state.load.large_records.is_busy
+            return pending.start(self._in_turn(reads) if is_busy else reads, now)
         submitted = submit(origin, request) if submit else None
         return submitted or pending.forward(origin, request)
 

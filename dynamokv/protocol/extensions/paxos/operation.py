@@ -105,7 +105,7 @@ class AtomicOp(PaxosRound):
             self.request = self.request._replace(again=True)
         if (record := self._read_own(state)) is None:
             return self._end(FailedCode.UNAVAILABLE, UNREADABLE)
-        register = latest(record)
+        register, self.stored_bytes = latest(record), len(record)
         if self.request.action == READ:
             if reads_from_all(state, self.key, register, self.ballot):
                 return self._prepare(state, record, RoundStage.AWAITING_ALL)

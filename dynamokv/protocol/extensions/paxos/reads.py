@@ -56,8 +56,11 @@ class AtomicReadsOp(AtomicBatchOp):
     def _read_own(self, state: NodeState) -> list[Effect]:
         """Read this member's copies, and ask the other owners to confirm them."""
         for key in dict.fromkeys(self.keys):
+            if self.stored_bytes > state.load.large_records.bytes_max:
+                return self._split()
             if found := may_be_decided(state, key):
                 self.ballots[key], self.records[key], self.registers[key] = found
+                self.stored_bytes += len(self.records[key])
         # If no key can be read here, there is nothing to confirm, and all outcomes are ``ALONE``.
         return self._prepare(state) if self.records else self._on_promised(state)
 

@@ -1,0 +1,114 @@
+"""Backpressure at the coordinator: a request for large records waits until there is memory for
+them (``overload/large_records.py``).
+
+At its turn, it is routed anew, because the ring and this member may have changed meanwhile. Later
+requests for its keys wait behind it, so that the writes of a key keep their order. A barrier
+(``lost_write.py``) stays behind all deferred writes, or a worker could repeat one of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import compress
+from typing import Final
+
+from dynamokv.protocol.base.effects import Effect, Received, Request, Requeue, answer, refuse
+from dynamokv.protocol.coordinator.operation import PendingOperation
+from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
+from dynamokv.wire.messages import Failed, Message, PutRequest, RefusedReason, Replicate
+from dynamokv.wire.stored.keys import is_barrier_row
+from dynamokv.wire.stored.record import size_of
+
+WAITING_SHARE: Final = 0.8
+"""Of a request's timeout. A write that began later might time out, and be indeterminate."""
+
+POLL_SECONDS: Final = 0.005
+"""How often the first request looks for room. Those before it may end without being charged."""
+
+_TOO_LATE: Final = Refusal(
+    "overloaded_bytes",
+    "the request has waited too long behind others for large values: pass a longer timeout",
+)
+
+
+def in_turn(
+    state: NodeState, operation: PendingOperation[NodeState], on_turn: Callable[[], object] = tuple
+) -> PendingOperation[NodeState]:
+    """What to start while ``LargeRecords.is_busy``: this put or round of Paxos, or its wait."""
+    large, origin, request = state.load.large_records, operation.origin, operation.request
+    if large.redeem(origin, operation.began) or origin.id < BACKGROUND_TICKETS:
+        operation.is_paced = True
+        return operation
+    keys = state.ring.locate_all(request.names)[0]
+    # A put without a context keeps no stored value.
+    read = compress(keys, request.contexts) if type(request) is PutRequest else dict.fromkeys(keys)
+    size_bytes = sum([size_of(state.store.peek(key, head=True) or b"") for key in read])
+    if size_bytes > LARGE_RECORDS_BYTES or large.is_awaited(request.names) or _is_barrier(keys):
+        return WaitingOp(operation, size_bytes, on_turn)
+    return operation
+
+
+def refuse_barrier(state: NodeState, peer: bytes, write: Replicate) -> list[Effect]:
+    """The refusal of a peer's barrier that would overtake deferred writes. It is sent again."""
+    large = state.load.large_records
+    if not ((large.waiting or large.merges) and _is_barrier(write.keys)):
+        return []
+    return refuse(peer, write.id, RefusedReason.NOT_READY, "earlier writes wait for memory")
+
+
+def _is_barrier(keys: list[bytes]) -> bool:
+    return len(keys) == 1 and is_barrier_row(keys[0])
+
+
+class WaitingOp(PendingOperation[NodeState]):
+    """A request that has not begun. ``on_turn`` is called before it is routed again."""
+
+    is_paced = True
+
+    def __init__(
+        self, operation: PendingOperation[NodeState], size_bytes: int, on_turn: Callable[[], object]
+    ) -> None:
+        super().__init__(operation.id, operation.origin, operation.request, operation.began)
+        self._size_bytes, self._on_turn = size_bytes, on_turn
+        self.turn = self._until = self.began + WAITING_SHARE * (self.deadline - self.began)
+
+    def start(self, state: NodeState) -> list[Effect]:
+        """Join the queue. After a restart, the request keeps its place."""
+        large = state.load.large_records
+        if self.id not in large.waiting:
+            self.turn = self.turn if large.waiting else self.began
+            large.wait(self.id, self.request.names)
+        return []
+
+    def on_timer(self, state: NodeState, now: float) -> list[Effect]:
+        """The request is the first in the queue, or its time is over."""
+        peer, id = origin = self.origin
+        if now >= self._until:
+            self.done = True
+            return [answer(origin, Failed.because(id, *state.overloaded(_TOO_LATE)))]
+        large = state.load.large_records
+        overtakes = large.merges and _is_barrier(state.ring.locate_all(self.request.names)[0])
+        if overtakes or not large.reserve(origin, self._size_bytes, now):
+            self.turn = now + POLL_SECONDS
+            return []
+        self.done = True
+        self._on_turn()
+        request = self.request._replace(budget_ms=max(1, int((self.deadline - now) * 1000)))
+        return [Requeue(Received(peer, request) if peer else Request(id, request))]
+
+    def waits_for(self, peer: bytes) -> bool:
+        """It has asked nobody."""
+        return False
+
+    def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
+        """Ignore a stray answer."""
+        return []
+
+    def on_failure(
+        self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
+    ) -> list[Effect]:
+        """Ignore a stray refusal."""
+        return []
