@@ -216,7 +216,7 @@ class RequestRouter:
 
     def _end_turn(self, origin: Origin, effects: list[Effect]) -> list[Effect]:
         """A copy has answered a read, so it needs no room that was reserved for it."""
-        self._state.load.large_records.redeem(origin, self._state.clock.monotonic())
+        self._state.load.large_records.release(origin, self._state.clock.monotonic())
         return effects
 
     def after_request(self, effects: list[Effect]) -> list[Effect]:

@@ -125,6 +125,9 @@ class PendingRequests(Generic[State]):
             origin = operation.origin
             return [answer(origin, m.Failed.because(origin.id, *state.overloaded(refusal)))]
         effects = operation.start(state)
+        if operation.is_paced:
+            # Only now, because a start that meets a cold row is repeated, and keeps its turn.
+            state.load.large_records.release(operation.origin, now)
         if operation.done:
             # ``intercept`` withholds a failure from the application if the call will be retried.
             return self.retries.intercept(operation, effects) if operation.has_failed else effects

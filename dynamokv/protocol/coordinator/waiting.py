@@ -39,9 +39,10 @@ def in_turn(
 ) -> PendingOperation[NodeState]:
     """What to start while ``LargeRecords.is_busy``: this put or round of Paxos, or its wait."""
     large, origin, request = state.load.large_records, operation.origin, operation.request
-    if large.redeem(origin, operation.began) or origin.id < BACKGROUND_TICKETS:
+    if origin in large.turns or origin.id < BACKGROUND_TICKETS:
         operation.is_paced = True
         return operation
+    large.release(origin, operation.began)  # Expired turns must not keep the fast path closed.
     keys = state.ring.locate_all(request.names)[0]
     # A put without a context keeps no stored value.
     read = compress(keys, request.contexts) if type(request) is PutRequest else dict.fromkeys(keys)

@@ -71,18 +71,17 @@ class LargeRecords:
 
     def reserve(self, origin: Hashable, size_bytes: int, now: float) -> bool:
         """Give the first request its turn, if there is room."""
-        self.redeem(origin, now)
+        self.release(origin, now)
         if self._bytes >= self.bytes_max:
             return False
         self.turns[origin] = size_bytes, now + TURN_SECONDS
         self._add(size_bytes)
         return True
 
-    def redeem(self, origin: Hashable, now: float) -> bool:
-        """Whether a request has its turn. Its reservation ends, and so do the expired ones."""
+    def release(self, origin: Hashable, now: float) -> None:
+        """End the reservation of this request, if any, and those that have expired."""
         ended = [it for it, (_, until) in self.turns.items() if it == origin or until <= now]
         self._add(-sum([self.turns.pop(it)[0] for it in ended]))
-        return origin in ended
 
     def leave(self, id: int) -> int | None:
         """Remove a request in ``held``. Returns the id of the first one that waits."""

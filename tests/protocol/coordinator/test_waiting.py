@@ -1,5 +1,7 @@
 """A coordinator holds a bounded amount of stored records: requests wait, and batches are split."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from dynamokv.protocol.base import effects as e
@@ -90,6 +92,17 @@ def test_the_room_of_a_request_that_never_begins_is_freed(lone):
     lone.state.load.large_records.reserve("lost", len(VALUE), lone.state.clock.monotonic())
     assert not sent(m.Replicate, add_sibling(lone, A) + lone.after(POLL_SECONDS))
     assert sent(m.Replicate, lone.after(TURN_SECONDS))
+
+
+def test_a_request_keeps_its_turn_if_its_read_is_interrupted(lone, monkeypatch):
+    lone.state.load.large_records.reserve((e.LOCAL, 1), len(VALUE), lone.state.clock.monotonic())
+    assert not add_sibling(lone, A, ticket=2)
+    with monkeypatch.context() as patch:
+        patch.setattr(lone.store, "newest", Mock(side_effect=InterruptedError))
+        with pytest.raises(InterruptedError):
+            add_sibling(lone, A)
+    assert sent(m.Replicate, add_sibling(lone, A))
+    assert not lone.state.load.large_records.turns
 
 
 def test_a_barrier_overtakes_no_deferred_write(lone):
