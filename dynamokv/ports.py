@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final, Protocol, TypeAlias, runtime_checkable
+from typing import Any, Final, Protocol, TypeAlias, TypeVar, runtime_checkable
 
 from dynamokv.errors import DiskFull
 from dynamokv.util.classes import NamedTuple
@@ -52,6 +52,63 @@ class Rng(Protocol):
         made from them."""
 
 
+T = TypeVar("T")
+
+
+class WouldBlock(Exception):
+    """A read would wait for the disk. Nothing has failed: its row is being fetched, and the step is
+    to be repeated. The arguments are for the runtime."""
+
+
+class WorkingSet(Protocol):
+    """The rows that the core can read without waiting for a disk: those that this step has read,
+    and those that the first step of a pending request has. A step reads any other row, and any
+    range, only while it ``may_retry``.
+
+    If ``WouldBlock`` leaves the step of a message, the runtime delivers that message again. A
+    background task catches it, and tries again in a later tick.
+
+    Attributes:
+        may_retry: this step has changed nothing yet, so its reads may raise ``WouldBlock``.
+    """
+
+    may_retry: bool
+
+    def attempt(self, step: Callable[..., T], *arguments: Any) -> T:
+        """Call a function that may be repeated, so that its reads may raise ``WouldBlock``."""
+
+    def require(self, keys: Sequence[bytes], *, heads: bool = False) -> None:
+        """Add these rows, or their heads. If some are cold, fetch them and raise ``WouldBlock``."""
+
+    def has(self, keys: Sequence[bytes], *, heads: bool = False) -> bool:
+        """``require``, with False in place of the exception."""
+
+    def prefetch(self, keys: Iterable[bytes], *, heads: bool = False) -> None:
+        """Begin to fetch the first of these rows, because a read before them has missed."""
+
+    def off_loop(self, read: Callable[..., T], *arguments: Hashable) -> T:
+        """Call a function on another thread. Raises ``WouldBlock`` until its result is there."""
+
+
+class WholeStore:
+    """``WorkingSet`` of an engine that is in memory, or cannot tell if a read would wait."""
+
+    may_retry = False
+
+    def attempt(self, step: Callable[..., T], *arguments: Any) -> T:
+        """Call the function."""
+        return step(*arguments)
+
+    def has(self, keys: Sequence[bytes], *, heads: bool = False) -> bool:
+        """Always."""
+        return True
+
+    def prefetch(self, keys: Iterable[bytes], *, heads: bool = False) -> None:
+        """No row is cold."""
+
+    off_loop, require = attempt, prefetch
+
+
 class Reader(Protocol):
     """The protocol core's view of the local store, within one step.
 
@@ -65,6 +122,7 @@ class Reader(Protocol):
     """
 
     can_stream: bool
+    working_set: WorkingSet
     on_stage: Callable[[Staged], None] | None
     extender: BatchExtender | None
 
@@ -96,6 +154,9 @@ class Reader(Protocol):
     def visible(self, key: bytes) -> bytes | None:
         """The record that reads may return: durable at the level that this node promises."""
 
+    def cached(self, key: bytes) -> bytes | None:
+        """``visible`` for any thread. Raises ``WouldBlock`` if the row is cold."""
+
     def newest(self, key: bytes) -> bytes | None:
         """The record that writes build on: the last one written, durable or not."""
 
@@ -103,7 +164,7 @@ class Reader(Protocol):
         """``newest`` rows with start <= key < end, in key order."""
 
     def scan_visible(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """``visible`` rows with start <= key < end in key order, as of the call."""
+        """``visible`` rows with start <= key < end in key order, as of the call or later."""
 
     def scan_readable(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Like ``scan_visible``, but without the ranges that the store has quarantined."""
@@ -114,10 +175,12 @@ class Reader(Protocol):
     def newest_head(self, key: bytes) -> bytes | None:
         """The head of the ``newest`` record."""
 
-    def scan_heads(
-        self, start: bytes, end: bytes, *, snapshot: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
-        """The heads of ``scan_visible``. Without ``snapshot``, some may be newer than the call."""
+    def scan_heads(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """The heads of ``scan_visible``."""
+
+    def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[tuple[bytes, bytes]]:
+        """Either of the two, exactly as of the call. Only this scan goes on after it has raised
+        ``WouldBlock``. Any other then seems to have ended."""
 
     def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
         """The heads of ``visible`` rows as ``Walks.walk`` returns them, with any engine."""

@@ -10,7 +10,7 @@ from benchmarks.harness.calls import VALUE
 from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
-from dynamokv.ports import Clock, CopyTable, Reader, Staged
+from dynamokv.ports import Clock, CopyTable, Reader, Staged, WholeStore
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.node import MemberNode
@@ -106,16 +106,15 @@ class Rows:
         self.rows: dict[bytes, bytes] = {}
         self.visible = self.newest = self.visible_head = self.newest_head = self.rows.get
         self.staged: dict[bytes, bytes | None] = {}
+        self.cached, self.working_set = self.rows.get, WholeStore()
         self.stage: Callable[..., Any] = list
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         return iter(sorted(row for row in self.rows.items() if start <= row[0] < end))
 
-    scan_visible = scan_readable = scan
+    scan_visible = scan_readable = scan_heads = scan
 
-    def scan_heads(
-        self, start: bytes, end: bytes, *, snapshot: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
+    def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[tuple[bytes, bytes]]:
         """Whole rows."""
         return self.scan(start, end)
 

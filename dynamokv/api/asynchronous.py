@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
@@ -21,7 +20,6 @@ from dynamokv.api.resolvers import Resolver, ResolverName
 from dynamokv.api.ring_level import has_key_kinds, require_key_kinds
 from dynamokv.api.sessions.access import Access
 from dynamokv.errors import UsageError
-from dynamokv.types import SINGLES
 from dynamokv.util.durations import Duration
 from dynamokv.wire.stored.key_kinds import split_item
 
@@ -105,13 +103,6 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         if record is not None:
             return calls.value_of(scope, record, default, calls.NO_SEAL, key)
         request = calls.get_request(scope, key, consistency, timeout)
-        if request.level in SINGLES and session.is_on_its_way(request.names[0]):
-            # To look again costs a third of a request, and other tasks begin their reads meanwhile.
-            for _ in range(calls.COLD_ROUNDS):
-                await asyncio.sleep(0)
-                record = calls.read_here(session, scope, key, consistency, timeout)
-                if record is not None:
-                    return calls.value_of(scope, record, default, calls.NO_SEAL, key)
         return calls.value_in(scope, await session.request(request), default, key)
 
     async def read(

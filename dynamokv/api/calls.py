@@ -64,8 +64,6 @@ LEASED_LEVELS: Final = frozenset({ONE, Consistency.QUORUM})
 RING_DEPENDENT_LEVELS: Final = REGIONAL | SLOPPY
 """The levels that it serves in some rings (``CallingProcess.reads_locally_at``)."""
 
-COLD_ROUNDS: Final = 4
-"""Rounds of the event loop in which a task's ``get`` at ``ONE`` looks again for a cold row."""
 
 NO_ATOMIC_COPIES: Final = (
     "an atomic bucket has no max_stale, because its reads must see every earlier write: use "

@@ -260,6 +260,7 @@ class MemberNode:
         """Finish an event that may have changed anything: add to its effects what follows from the
         member's new state."""
         state, life = self.state, self.life
+        state.reader.working_set.may_retry = False  # these effects must not be lost
         # Watermarks of tombstone collection that no longer hold leave the disk before other writes.
         effects = state.horizons.before(effects)
         if state.dots.has_new_actor:

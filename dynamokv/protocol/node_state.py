@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 
 from dynamokv.causality.hlc import HybridClock
 from dynamokv.errors import StorageError
-from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
+from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng, WouldBlock
 from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.protocol.base.rpc import RpcTable
@@ -87,7 +87,9 @@ class NodeState(ProcessState):
             self.features.strict.add(node_id)  # as its peers do, to which it names an earlier level
         ring, counters = self.ring, self.counters
         self.reader, self.hybrid, self.is_arriving = reader, hybrid, False
-        self.read_budget = ReadBudget(clock, self.load.background_rate, self.deadlines)
+        self.read_budget = ReadBudget(
+            clock, self.load.background_rate, self.deadlines, reader.working_set
+        )
         self.dots = dots = DotSource(actor, hybrid, clock, rng)
         self.trees = MerkleTrees(reader)
         self.saved_trees = SavedTrees(
@@ -179,9 +181,9 @@ class NodeState(ProcessState):
         if self.store.note_reads is not None:
             self.store.note_reads((name,))  # eviction spares the keys that are read
         try:
-            return self.reader.visible(ring.prefixes[partition] + name) or b""
-        except StorageError:
-            # Another owner answers the read. The store has logged the damage.
+            return self.reader.cached(ring.prefixes[partition] + name) or b""
+        except (StorageError, WouldBlock):
+            # A request fetches a cold row, or asks another owner. The store has logged any damage.
             return None
 
     def after_forward(self, began: float, request: Any, done: AtomicDone) -> None:

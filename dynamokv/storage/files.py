@@ -21,12 +21,13 @@ import errno
 import os
 import sys
 from contextlib import suppress
-from functools import cached_property
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import DataDirLocked, DiskFull, StorageError
-from dynamokv.storage.page_cache import PageCache
+from dynamokv.ports import WouldBlock
+from dynamokv.storage.page_cache import IN_MEMORY, read_cached, this_thread
 from dynamokv.util import forks
 from dynamokv.util.libc import write_through
 from dynamokv.util.resources import NO_DESCRIPTOR
@@ -76,11 +77,6 @@ class RealFiles:
     def __init__(self) -> None:
         self._last_synced: _Directory | None = None
 
-    @cached_property
-    def page_cache(self) -> PageCache:
-        """Finds out which reads of these files would wait for the disk."""
-        return PageCache()
-
     def make_dir(self, path: Path) -> None:
         """Create a private directory and its parents, each synced into its own parent."""
         path = path.absolute()
@@ -113,8 +109,9 @@ class RealFiles:
 
     def open_read(self, path: Path) -> RealReadFile:
         """Open for reading at any offset."""
-        self.page_cache.check_assumption()
-        return RealReadFile(path, self.page_cache)
+        if not this_thread.may_wait:
+            raise WouldBlock  # to find a file may need the disk too
+        return RealReadFile(path)
 
     def open_append(self, path: Path) -> RealAppendFile:
         """Open for appending at the end, created when absent."""
@@ -177,15 +174,15 @@ class RealReadFile:
 
     _descriptor = -1
 
-    def __init__(self, path: Path, page_cache: PageCache) -> None:
-        self._page_cache = page_cache
+    def __init__(self, path: Path) -> None:
         self._descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        self._is_in_memory = _is_in_memory(os.fstat(self._descriptor).st_dev)
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
         """Up to ``size_bytes`` bytes; fewer at the end of the file."""
-        if self._page_cache.on_loop():
-            return self._page_cache.read(self._descriptor, offset, size_bytes)
-        return os.pread(self._descriptor, size_bytes, offset)
+        if this_thread.may_wait or self._is_in_memory:
+            return os.pread(self._descriptor, size_bytes, offset)
+        return read_cached(self._descriptor, offset, size_bytes)
 
     def size(self) -> int:
         """Length in bytes."""
@@ -272,6 +269,11 @@ class RealAppendFile:
     def close(self) -> None:
         """Close without syncing."""
         os.close(self._descriptor)
+
+
+@lru_cache(maxsize=16)
+def _is_in_memory(device: int) -> bool:
+    return _kind_of(device) in IN_MEMORY
 
 
 def _kind_of(device: int) -> str:

@@ -11,7 +11,7 @@ from tests.cost.requests import REQUESTS
 CALLS_MAX = {
     "core: get": 25,
     "core: put": 40,
-    "core: get on the general path": 80,
+    "core: get on the general path": 82,
     "core: put with a context": 148,
     "core: fetch": 7,
     "core: replicate": 9,

@@ -74,7 +74,7 @@ class Store(CommitQueue):
             # A test that makes a read fail, or slow, does that to the heads too.
             self.visible_head = lambda key: self.visible(key)
             self.newest_head = lambda key: self.newest(key)
-            self.scan_heads = lambda start, end, **_: self.scan_visible(start, end)
+            self.scan_heads = self.snapshot = lambda start, end, **_: self.scan_visible(start, end)
 
     def _start(self, job: Job) -> None:
         self._job = job

@@ -92,7 +92,7 @@ class Histories:
                 self.horizon = max([self.horizon, *process.state.horizons.adopted.values()])
                 for key, record in effect.rows:
                     if is_data_row(key) and record is not None:
-                        self.compare(process.name, process.state.reader.visible(key), record)
+                        self.compare(process.name, process.engine.get(key), record)
 
     def compare(self, where, held, record):
         """Check the siblings of a record that takes the place of ``held``."""

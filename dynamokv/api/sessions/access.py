@@ -65,11 +65,6 @@ class Access(abc.ABC):
             process.latencies.reads.add(now() - began)
         return record
 
-    def is_on_its_way(self, name: bytes) -> bool:
-        """Whether a ``read_here`` that has missed may succeed in the loop's next rounds, because a
-        quick disk is fetching the row."""
-        return False
-
     def copy_of(self, name: bytes) -> bytes | None:
         """The copy of a key under read leases (``wire.read_leases``). ``None`` if the caller has to
         make a request, which also raises if the handle cannot be used."""

@@ -68,9 +68,6 @@ class AnyLoopSession(Access):
     def read_here(self, name: bytes) -> bytes | None:
         return self._session().read_here(name)
 
-    def is_on_its_way(self, name: bytes) -> bool:
-        return self._session().is_on_its_way(name)
-
     def copy_of(self, name: bytes) -> bytes | None:
         return self._session().copy_for_others(name) if self._blocking.opened else None
 

@@ -238,16 +238,9 @@ class ProcessSession(BlockingAccess):
         if runtime is None or self._origin.is_parent:
             runtime = self.running()
         began = monotonic()
-        if (record := runtime.replica.read_here(name)) is not None:
+        if (record := runtime.state.read_here(name)) is not None:
             runtime.latencies.reads.add(monotonic() - began)
         return record
-
-    def is_on_its_way(self, name: bytes) -> bool:
-        runtime = self._runtime
-        if runtime is None or runtime.fetcher is None or runtime.replica is runtime.state:
-            return False
-        is_own = runtime.fetcher.is_quick and runtime.state.ring.owns(name)
-        return is_own and bool(asyncio._get_running_loop())
 
     def copy_of(self, name: bytes) -> bytes | None:
         runtime = self._runtime

@@ -6,9 +6,11 @@ in a step, and these rules hold for all of them:
     - A page ends at a number of rows, of bytes, or of seconds, whichever comes first. Rows alone
       are no bound if values are large, and bytes are none if the disk is slow.
     - A page has at least one row, so every task makes progress.
-    - All tasks together wait for the disk during at most ``DISK_SHARE`` of the time. One that has
-      waited *rests* until that holds again. Later reads of other tasks do not prolong its rest, so
-      none starves. Data in memory causes no rest.
+    - A page also ends at a cold row, which is then fetched. If that is its first row, it raises
+      ``WouldBlock``, and the task tries again later.
+    - Some engines cannot tell which rows are cold. Then all tasks together wait for the disk during
+      at most ``DISK_SHARE`` of the time. One that has waited *rests* until that holds again. Later
+      reads of other tasks do not prolong its rest, so none starves.
 
 A resting task gets no turn from the background rate. If a peer drives the task, the answer is held
 back instead (``paced``), which delays the peer's next request.
@@ -17,12 +19,12 @@ back instead (``paced``), which delays the peer's next request.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from math import inf
 from typing import Final, Protocol, runtime_checkable
 
 from dynamokv import limits
-from dynamokv.ports import Clock
+from dynamokv.ports import Clock, WholeStore, WorkingSet, WouldBlock
 from dynamokv.protocol.base.deadlines import Deadlines
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.base.mechanism import Mechanism
@@ -66,11 +68,13 @@ class RowPage(NamedTuple):
         is_last: no row follows. If it is false, the next page may still be empty.
         cost: the number of small rows in memory that take as long. A step that reads several short
             pages subtracts it from its budget of rows.
+        is_cold: it has ended at a cold row, so its iterator is of no further use.
     """
 
     rows: list[tuple[bytes, bytes]]
     is_last: bool
     cost: int
+    is_cold: bool = False
 
     @property
     def following(self) -> bytes:
@@ -81,8 +85,15 @@ class RowPage(NamedTuple):
 class ReadBudget(Mechanism):
     """The background reads of one member. A task has the same name as for the background rate."""
 
-    def __init__(self, clock: Clock, rate: BackgroundRate, deadlines: Deadlines) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        rate: BackgroundRate,
+        deadlines: Deadlines,
+        rows: WorkingSet | None = None,
+    ) -> None:
         self.due = inf
+        self._rows: WorkingSet = rows or WholeStore()
         self._clock, self._rate, self._deadlines = clock, rate, deadlines
         self._blocked = clock.blocked_timer() if isinstance(clock, TimesBlocking) else None
         self._blocked_before = 0.0
@@ -100,20 +111,28 @@ class ReadBudget(Mechanism):
         """Take up to ``count`` rows. The iterator keeps the others, and its errors pass through."""
         monotonic, taken = self._clock.monotonic, list[tuple[bytes, bytes]]()
         began, ends_at, size, is_last = self.begin(), inf, 0, False
-        for row in rows:
+        could_retry, self._rows.may_retry, is_cold = self._rows.may_retry, True, False
+        try:
+            for row in rows:
+                if not taken:
+                    # The time counts from the first row. A scan has read whole blocks for it, and
+                    # would otherwise read them again for each of their rows.
+                    ends_at = monotonic() + STEP_SECONDS
+                taken.append(row)
+                size += len(row[1])
+                if len(taken) >= count or size >= size_bytes or monotonic() >= ends_at:
+                    break
+            else:
+                is_last = True
+        except WouldBlock:
             if not taken:
-                # The time counts from the first row. A scan has read whole blocks for it, and would
-                # otherwise read them again for each of their rows.
-                ends_at = monotonic() + STEP_SECONDS
-            taken.append(row)
-            size += len(row[1])
-            if len(taken) >= count or size >= size_bytes or monotonic() >= ends_at:
-                break
-        else:
-            is_last = True
+                raise
+            is_cold = True
+        finally:
+            self._rows.may_retry = could_retry
         self.charge(task, began, len(taken), size)
         share = max(size / STEP_BYTES, (monotonic() - began) / STEP_SECONDS)
-        return RowPage(taken, is_last, max(len(taken), int(share * limits.TREE_STEP_ROWS)))
+        return RowPage(taken, is_last, max(len(taken), int(share * limits.TREE_STEP_ROWS)), is_cold)
 
     def look_up(
         self,
@@ -121,9 +140,21 @@ class ReadBudget(Mechanism):
         read: Callable[[bytes], bytes | None],
         keys: Sequence[bytes],
         size_bytes: int = STEP_BYTES,
+        *,
+        heads: bool = False,
     ) -> RowPage:
-        """A page of the first of these keys, each with its record, or ``b""`` if it has none."""
-        return self.page(task, ((key, read(key) or b"") for key in keys), len(keys), size_bytes)
+        """A page of the first of these keys, each with its record, or ``b""`` if it has none.
+        ``heads``: ``read`` mostly needs only those."""
+
+        def rows() -> Iterator[tuple[bytes, bytes]]:
+            for at, key in enumerate(keys):
+                try:
+                    yield key, read(key) or b""
+                except WouldBlock:
+                    self._rows.prefetch(keys[at:], heads=heads)
+                    raise
+
+        return self.page(task, rows(), len(keys), size_bytes)
 
     def begin(self) -> float:
         """Begin to time a page. Returns the present time, for ``charge``."""

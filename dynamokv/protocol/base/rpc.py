@@ -72,6 +72,8 @@ class RpcCaller(Generic[Subject]):
         ignores: the types of answers that leave a call open. ``Refresh`` says that the peer has a
             newer topology, on whose arrival most callers cancel their calls anyway.
         on_repeat: gets the subject of a request that is sent again.
+        require: gets a call and its answer first, and may raise ``WouldBlock``. The call then stays
+            open, and the answer comes again.
 
     Attributes:
         open: its calls that await an outcome, by subject.
@@ -83,8 +85,9 @@ class RpcCaller(Generic[Subject]):
         on_outcome: Callable[[Rpc[Subject], RpcResult], list[Effect]],
         ignores: tuple[type, ...] = (Refresh,),
         on_repeat: Callable[[Subject], None] = lambda _: None,
+        require: Callable[[Rpc[Subject], Any], None] = lambda *_: None,
     ) -> None:
-        self._table = table
+        self._table, self.require = table, require
         self.on_outcome, self.ignores, self.on_repeat = on_outcome, ignores, on_repeat
         self.open: dict[Subject, Rpc[Subject]] = {}
 
@@ -135,6 +138,7 @@ class RpcTable(Mechanism):
     def on_answer(self, peer: bytes, answer: Any) -> list[Effect] | None:
         """Pass an answer to its caller. Returns ``None`` if no call awaits it."""
         if call := self.open.get((answer.id, peer)):
+            call.caller.require(call, answer)
             return [] if type(answer) in call.caller.ignores else self._end(call, answer)
         call = self.open.get((answer.id, ANY_LEADER))
         return call.caller.on_outcome(call, answer) if call else None

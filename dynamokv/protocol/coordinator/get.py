@@ -18,6 +18,7 @@ from enum import Enum
 from itertools import repeat
 from typing import Final
 
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import LOCAL, Effect, Send, answer
 from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.quorum import (
@@ -47,7 +48,7 @@ class GetStage(Enum):
 
     COLLECT = "it waits for R answers"
     REPAIR = "the client has its reply, and further answers serve the read repair"
-    GRACE = "it waits for the end of the grace period after this node's start"
+    GRACE = "it waits for the end of the grace period after this node's start, or for cold rows"
 
 
 COLLECT, REPAIR, GRACE = GetStage
@@ -125,13 +126,26 @@ class GetOp(QuorumOperation):
             is_local = owner == state.node_id
             if why_not := why_not_here(state, keys) if is_local else state.why_not(owner):
                 quorum.leave_out(owner, why_not)
-            elif is_local:
-                self.reads.read_local(state)
-            else:
+            elif not is_local:
                 peers.append(owner)
+            elif self._is_cold(state, self.reads.read_local):
+                self.stage, self.turn = GRACE, now + RETRY_SECONDS
+                return []
         if quorum.result is LOST:
             return self._lose(state, *quorum.why_not(state))
         return self._ask_first(state, peers, now) + self._advance(state)
+
+    def _is_cold(self, state: NodeState, read: Callable[[NodeState], object]) -> bool:
+        """Read the local copy. Only the first step of a get is repeated by the runtime, so a later
+        one learns from the result that its rows are being fetched."""
+        try:
+            state.reader.working_set.attempt(read, state)
+        except WouldBlock:
+            if state.reader.working_set.may_retry:
+                raise
+            self.quorum.fail(state.node_id, "waits for its disk")
+            return True
+        return False
 
     def _ask_first(self, state: NodeState, peers: list[NodeId], now: float) -> list[Effect]:
         """Ask as many of these owners as R needs, and set the timer for a hedge."""

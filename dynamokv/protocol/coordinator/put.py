@@ -105,6 +105,8 @@ class PutOp(QuorumOperation):
         peers = self._choose_replicas(state, keys[0], self.request.level)
         if self.quorum.result is LOST:
             return self._end(*self.quorum.why_not(state))
+        if self.fallbacks.unreachable and state.reader.working_set.may_retry:
+            state.hints.require(self.fallbacks.unreachable, keys)
         self.writes = writes = self._create_versions(state, keys)
         if not writes.keys:
             return self._refuse(state)

@@ -55,7 +55,7 @@ def _repair_here(state: NodeState, stale: list[tuple[bytes, bytes]]) -> list[Eff
     rows = []
     for key, whole in stale:
         try:
-            merged = state.store.merge(key, whole)
+            merged = state.store.merge(key, whole) if state.store.can_merge(key, whole) else None
         except ClockDrift:
             continue  # The record's time is too far ahead of this node's clock.
         if merged is not None:

@@ -31,6 +31,7 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle.messages import SameRoots
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, answer
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.process_state import NotAsked
@@ -79,6 +80,7 @@ class _Page:
         content: what a ``ReadPage`` asks for; None for a ``Scan``.
         may_compare: no attempt has been made yet.
         has_waited: it has paused for missing owners, so it keeps trying until its deadline.
+        is_cold: all others have answered, and this node's own rows are being fetched.
         comparison: the Merkle roots that this attempt compares; None if it asks for rows.
         id: the request id in the messages of this attempt; 0 before the first attempt.
         version: the version of the ring under which this attempt chose its owners.
@@ -95,7 +97,7 @@ class _Page:
         self.scan = scan
         self.content = content
         self.may_compare = True
-        self.has_waited = False
+        self.has_waited = self.is_cold = False
         self.comparison: Comparison | None = None
         self.deadline = deadline
         self.id = self.version = 0
@@ -169,6 +171,9 @@ class Scans(Mechanism):
     def _ask(self, page: _Page, now: float) -> list[Effect]:
         """Begin an attempt, if the background rate allows it."""
         state, scan = self._state, page.scan
+        was_cold, page.is_cold = page.is_cold, False
+        if was_cold and now < page.deadline and not state.health.stalled:
+            return self._finish(page)
         self._cancel_attempt(page)
         if now >= page.deadline:
             text = "a page of the key listing was not complete before the timeout"
@@ -293,7 +298,11 @@ class Scans(Mechanism):
             found = page.comparison.fingerprints() if page.comparison else unknown
             nothing = Scanned(0, following=partition_range(page.scan.until)[0], keys=[], records=[])
             return self._reply(page, nothing, found, cost=0)
-        return self._read_local(page, page.comparison) if page.comparison else self._merge(page)
+        try:
+            return self._read_local(page, page.comparison) if page.comparison else self._merge(page)
+        except WouldBlock:
+            page.is_cold, page.due = True, state.clock.monotonic() + limits.COLD_PAUSE_SECONDS
+            return []
 
     def _read_local(self, page: _Page, comparison: Comparison) -> list[Effect]:
         """Reply with this node's rows of the first partitions, in which the quorum agrees."""
@@ -305,7 +314,9 @@ class Scans(Mechanism):
             return self._ask(page, state.clock.monotonic())
         has_values = page.content == Content.RECORDS
         try:
-            own, skipped = agreed_pages.read(state, scan, page.content)
+            own, skipped = state.reader.working_set.attempt(
+                agreed_pages.read, state, scan, page.content
+            )
         except StorageError:
             self._retry(page, state.node_id)
             return []
@@ -333,7 +344,7 @@ class Scans(Mechanism):
         # other answers the versions that were deleted here, and whose tombstones are collected.
         if here:
             try:
-                own = read_rows(state, page.scan)
+                own = state.reader.working_set.attempt(read_rows, state, page.scan)
             except StorageError:
                 self._retry(page, me)
                 return []

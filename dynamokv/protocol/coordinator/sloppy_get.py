@@ -91,7 +91,7 @@ class SloppyGet(GetOp):
         self.waiting = [it for it in quorum.owners if it != state.node_id]
         self.turn = self.impatient_at = silent_at(state, self.deadline, self.waiting)
         if state.node_id in quorum.owners:
-            self._read_here(state)
+            self._is_cold(state, self._read_here)  # If so, the other members answer.
         head, replicas = self._head(state), replicas_of(owners)
         fetch, fetch_hints = m.Fetch(*head, keys, []), m.FetchHints(*head, keys)
         asks = [Send(it, fetch if it in replicas else fetch_hints) for it in self.waiting]

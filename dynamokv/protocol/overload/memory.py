@@ -95,4 +95,5 @@ def any_grows(
     return any(
         len(record) - len(held(key) or b"") > limits.ROW_SLACK_BYTES and not is_lock_row(key)
         for key, record in zip(keys, records, strict=False)
+        if len(record) > limits.ROW_SLACK_BYTES  # a delete need not read the value
     )

@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dynamokv.errors import StorageError
-from dynamokv.ports import Reader
+from dynamokv.ports import Reader, WouldBlock
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.base.rpc import RpcResult
 from dynamokv.protocol.replica.hint_store import HintStore
@@ -118,7 +118,16 @@ class Custody:
         if (written := self._all_but(partition)) is None:
             return self._reader.scan_visible(start, end)
         keys = sorted(key for key in written if start <= key < end)
-        return ((key, record) for key in keys if (record := self._reader.visible(key)))
+        return self._rows_of(keys)
+
+    def _rows_of(self, keys: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
+        for at, key in enumerate(keys):
+            try:
+                if record := self._reader.visible(key):
+                    yield key, record
+            except WouldBlock:
+                self._reader.working_set.prefetch(keys[at:])
+                raise
 
     def on_receipt(self, partition: int, following: bytes) -> None:
         """An owner has the rows before the key ``following``, or all rows if that is empty."""
@@ -181,6 +190,6 @@ class Custody:
 
 def _may_have_rows(reader: Reader, start: bytes, end: bytes) -> bool:
     try:
-        return any(reader.scan(start, end))
-    except StorageError:
+        return reader.working_set.attempt(any, reader.scan(start, end))
+    except (StorageError, WouldBlock):
         return True

@@ -25,11 +25,12 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import suppress
 from enum import IntEnum
+from itertools import islice, takewhile
 from struct import Struct
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import Clock, Reader, Row
+from dynamokv.ports import Clock, Reader, Row, WouldBlock
 from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.types import Actor, NodeId
 from dynamokv.util.classes import NamedTuple
@@ -147,6 +148,7 @@ class HintStore:
     Attributes:
         by_target: totals, by target with at least one hint.
         size: bytes of all hints.
+        is_cold: the last step of the count has ended at a cold row.
         doubtful: partitions with hints that could not be read in the last count.
         unhinted: partitions in which an owner missed a write without a hint; anti-entropy has to
             compare them.
@@ -177,6 +179,7 @@ class HintStore:
         self.arriving_until = -math.inf
         self.actors: dict[int, Actor] = {}
         self._reader, self._budget = reader, budget
+        self._rows, self._had_none, self.is_cold = reader.working_set, False, False
         self._clock = clock
         self._counters = counters
         self._target_bytes = target_bytes
@@ -205,9 +208,30 @@ class HintStore:
     @property
     def is_empty(self) -> bool:
         """Whether the store is known to have no hint. It need not have been counted."""
-        with suppress(StorageError):
-            return not any(self._reader.scan(row_keys.HINTS, _END))
-        return False
+        try:
+            return not self._rows.attempt(any, self._reader.scan(row_keys.HINTS, _END))
+        except WouldBlock:
+            return self._has_none
+        except StorageError:
+            return False
+
+    @property
+    def _has_none(self) -> bool:
+        """Whether the totals prove that, or did when the present count began."""
+        return not (self.by_target or self.doubtful) and (self.counted or self._had_none)
+
+    def _is_absent(self, hint_key: bytes) -> bool:
+        """Whether the row of a hint is cold, but the totals prove that it does not exist."""
+        target, key = row_keys.split_hint_row(hint_key)
+        stats, partition = self.by_target.get(target), row_keys.partition_of(key)
+        is_exact = self.counted and not (self.doubtful or self._unreadable_targets)
+        is_proved = self._has_none or (is_exact and not (stats and stats.partitions[partition]))
+        return is_proved and not self._rows.has([hint_key])
+
+    def require(self, targets: Iterable[NodeId], keys: Sequence[bytes]) -> None:
+        """Read the hints that new ones would replace. Raises ``WouldBlock``."""
+        rows = [row_keys.hint_row(target, key) for target in targets for key in keys]
+        self._rows.require([it for it in rows if not self._is_absent(it)])
 
     def full_for(self) -> list[NodeId]:
         """The targets for which there is no room: for hints that were refused, or for a hundredth
@@ -257,7 +281,8 @@ class HintStore:
         joined = records.ABSENT
         # Until the count after a start has ended, ``by_target`` may lack some owners.
         for target in sorted({*owners, *self.by_target}):
-            value = read(row_keys.hint_row(target, key))
+            at = row_keys.hint_row(target, key)
+            value = None if self._is_absent(at) and at not in self._reader.staged else read(at)
             if value and value[0] == HintKind.DATA:
                 joined = records.join_records(joined, value[_HEAD.size :])
         return joined
@@ -310,14 +335,14 @@ class HintStore:
         *,
         bounded: bool = True,
     ) -> list[Row] | None:
-        changes: list[tuple[bytes, bytes | None, bytes]] = []
-        grown = 0
-        for key, record in zip(keys, new, strict=True):
-            hint_key = row_keys.hint_row(target, key)
-            before = self._read(hint_key)
-            value = self._merged(hint_key, before, kind, record)
-            changes.append((hint_key, before, value))
-            grown += len(value) - len(before) if before else len(hint_key) + len(value)
+        self._rows.may_retry = False  # the totals are about to change
+        try:
+            changes = self._rows.attempt(self._changes, target, keys, new, kind)
+        except WouldBlock:
+            if bounded:
+                return None  # An owner has failed in the middle of the request.
+            changes = self._changes(target, keys, new, kind)
+        grown = sum(len(it) - len(old) if old else len(at) + len(it) for at, old, it in changes)
         # At the limit, refuse the new hints. Old ones are never evicted to make room, because each
         # may be the last copy of an acknowledged write.
         if bounded and self._is_departing():
@@ -330,6 +355,17 @@ class HintStore:
                 self._update_totals(hint_key, before, -1)
             self._update_totals(hint_key, value, 1)
         return [(hint_key, value) for hint_key, _, value in changes]
+
+    def _changes(
+        self, target: NodeId, keys: Sequence[bytes], new: Sequence[bytes], kind: HintKind
+    ) -> list[tuple[bytes, bytes | None, bytes]]:
+        """The row of each hint, with its old and its new value."""
+        changes = []
+        for key, record in zip(keys, new, strict=True):
+            at = row_keys.hint_row(target, key)
+            before = None if self._is_absent(at) else self._read(at)
+            changes.append((at, before, self._merged(at, before, kind, record)))
+        return changes
 
     def _merged(
         self, hint_key: bytes, before: bytes | None, kind: HintKind, record: bytes
@@ -402,8 +438,23 @@ class HintStore:
 
     def _fill(self, page: HintPage, found: Iterable[tuple[bytes, bytes]], items: int) -> None:
         """Add hints to a page, one by one, so that it keeps those before an unreadable row."""
-        added = (self._add_to(page, *row) for row in found)
-        self._budget.page(HINT_READS, added, items, limits.HINT_PAGE_BYTES)
+
+        def added() -> Iterator[tuple[bytes, bytes]]:
+            for row in (rest := iter(found)):
+                try:
+                    yield self._add_to(page, *row)
+                except WouldBlock:
+                    self._prefetch_records(islice(rest, items))
+                    raise
+
+        self._budget.page(HINT_READS, added(), items, limits.HINT_PAGE_BYTES)
+
+    def _prefetch_records(self, hints: Iterable[tuple[bytes, bytes]]) -> None:
+        keys: list[bytes] = []
+        with suppress(StorageError, WouldBlock):
+            references = takewhile(lambda row: row[1][0] == HintKind.REFERENCE, hints)
+            keys.extend(row_keys.split_hint_row(at)[1] for at, _ in references)
+        self._rows.prefetch(keys)
 
     def _add_to(self, page: HintPage, hint_key: bytes, value: bytes) -> tuple[bytes, bytes]:
         """Add a hint to a page. Returns the row that was read for it."""
@@ -423,10 +474,11 @@ class HintStore:
             return hint.content
         return self._read(hint.key)
 
-    def forget(self, rows: Sequence[tuple[bytes, bytes]]) -> list[Row]:
+    def forget(self, rows: Sequence[tuple[bytes, bytes]], *, are_new: bool = False) -> list[Row]:
         """Rows that delete these hints, which their target has acknowledged. A hint that has
-        changed since it was sent stays, or the newer write would be lost."""
-        same = [hint_key for hint_key, value in rows if self._read(hint_key) == value]
+        changed since it was sent stays, or the newer write would be lost. ``are_new``: they were
+        read in this step."""
+        same = [at for at, value in rows if are_new or self._read(at) == value]
         values = dict(rows)
         for hint_key in same:
             self._update_totals(hint_key, values[hint_key], -1)
@@ -435,9 +487,10 @@ class HintStore:
 
     # --- counting ---------------------------------------------------------------------------------
 
-    def recount(self) -> None:
+    def recount(self, *, was_exact: bool = False) -> None:
         """Start a new count, because totals are wrong or owners have changed. Targets stay listed
         meanwhile."""
+        self._had_none = was_exact and self._has_none
         self.by_target = {
             target: HintStats(stats.oldest_ms) for target, stats in self.by_target.items()
         }
@@ -454,12 +507,15 @@ class HintStore:
         hints whose target does not own the row, or that refer to a row which has moved away. The
         caller reassigns them. ``owners`` has the owners of each partition."""
         strays: list[tuple[bytes, bytes]] = []
+        end, self.is_cold = after_window(self._cursor, len(owners)), False
         try:
-            end = after_window(self._cursor, len(owners))
-            if self._count(self._reader.scan(self._cursor, end), owners, strays, items):
-                self._cursor = end
-        except StorageError:
-            self._skip_unreadable(owners, strays)
+            try:
+                if self._count(self._reader.scan(self._cursor, end), owners, strays, items):
+                    self._cursor = end
+            except StorageError:
+                self._skip_unreadable(owners, strays)
+        except WouldBlock:
+            self.is_cold = True
         if self.counted:
             self.by_target = {
                 target: stats
@@ -483,11 +539,16 @@ class HintStore:
 
         def counted() -> Iterator[tuple[bytes, bytes]]:
             for hint_key, value in found:
-                self._cursor = hint_key + b"\x00"
-                self._update_totals(hint_key, value, 1)
                 hint = StoredHint.read(hint_key, value)
                 has_moved = hint.kind is HintKind.REFERENCE and not self._owns(hint.partition)
-                if has_moved or hint.target not in owners[hint.partition]:
+                is_stray = has_moved or hint.target not in owners[hint.partition]
+                if is_stray and hint.kind is HintKind.DATA:
+                    # Its reassignment merges it with these rows.
+                    others = [row_keys.hint_row(it, hint.key) for it in owners[hint.partition]]
+                    self._rows.require([hint.key, *others])
+                self._cursor = hint_key + b"\x00"
+                self._update_totals(hint_key, value, 1)
+                if is_stray:
                     strays.append((hint_key, value))
                     # Reassigning it costs as much as several rows.
                     yield hint_key, value

@@ -12,6 +12,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect, Send, refuse
 from dynamokv.protocol.base.read_budget import STEP_BYTES
 from dynamokv.protocol.node_state import NodeState
@@ -38,7 +39,7 @@ def serve_range(state: NodeState, peer: bytes, message: FetchRange) -> list[Effe
 
 
 def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) -> RangeFetched:
-    """One answer, from the rows with this prefix. Raises ``StorageError``."""
+    """One answer, from the rows with this prefix. Raises ``StorageError`` or ``WouldBlock``."""
     # No item has an empty sort key, and as a cursor that would end the range.
     start = prefix + (wanted.start or b"\0")
     end = prefix + wanted.stop if wanted.stop else end_of_prefix(prefix)
@@ -61,6 +62,10 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
             is_full = len(found) == wanted.limit or not rows_left or bytes_left <= 0
             if is_full or monotonic() >= ends_at:
                 return RangeFetched(wanted.id, found, cursor=key[skipped:], doubtful=doubtful)
+    except WouldBlock:
+        if ends_at == inf:
+            raise
+        return RangeFetched(wanted.id, found, cursor=key[skipped:], doubtful=doubtful)
     except StorageError:
         state.health.on_failed_read([partition_of(prefix)])
         raise

@@ -14,8 +14,9 @@ for good (``OUTDATED``), or while a tombstone collection is in progress (``FENCE
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from itertools import repeat
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from itertools import islice, repeat
 from math import inf
 from operator import attrgetter
 from typing import Any, Final
@@ -24,6 +25,7 @@ from dynamokv import limits
 from dynamokv.causality.hlc import COUNTER_BITS, wall_ms_of
 from dynamokv.causality.vector_clock import FLOOR, Context, KeyState, Version, dominates
 from dynamokv.errors import StorageError
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.cleared import as_listed, is_marked
 from dynamokv.protocol.base.effects import Effect, Send, Write, Written, refuse
 from dynamokv.protocol.base.nearby import pass_on
@@ -63,6 +65,9 @@ DISK_REFUSED = "the disk refused the write"
 
 LISTINGS: Final = "listings"
 """The name, in the read budget, of the listings that this member coordinates."""
+
+PARTITIONS_AHEAD: Final = 8
+"""Cold partitions that a listing fetches at once."""
 
 SKIPPED_PER_ROW: Final = 4
 """To leave out this many dead rows of a listing takes about as long as to send one row."""
@@ -250,7 +255,7 @@ def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
     try:
-        page = read_rows(state, message, "listings of peers")
+        page = state.reader.working_set.attempt(read_rows, state, message, "listings of peers")
         return state.read_budget.paced("listings of peers", [Send(peer, page)])
     except StorageError as error:
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
@@ -294,14 +299,15 @@ def read_partitions(
     # ``ReadBudget.page``, inlined: this loop sets the speed of listings and backups.
     began, ends_at, all_rows, all_bytes = state.read_budget.begin(), inf, left, room
     skipped, following, seconds = 0, b"", STEP_SECONDS * max(1, pages / 2)
-    for partition in partitions:
+    for partition in (rest := iter(partitions)):
         if following or left <= 0 or room < 0 or monotonic() >= ends_at:
             following = following or partition_range(partition)[0]
             break
         left -= limits.TREE_BEGIN_ROWS  # the cost of beginning a scan, in rows
         first, end = prefix_range(partition, message.prefix)
+        key = first = max(first, message.start)
         try:
-            for key, record in scan(max(first, message.start), end):
+            for key, record in scan(first, end):
                 if not (keys or skipped):
                     ends_at = monotonic() + seconds
                 elif left <= 0 or room < 0 or monotonic() >= ends_at:
@@ -322,6 +328,11 @@ def read_partitions(
                 left -= 1
                 keys.append(key)
                 found.append(shown(as_listed(ring.clears, key, record) if ring.clears else record))
+        except WouldBlock:
+            _read_ahead(scan, rest if key == first else (), message.prefix)
+            if not (keys or skipped) and (ends_at == inf or key == message.start):
+                raise
+            following = key + b"\0" if key in (*keys[-1:], message.start) else key
         except StorageError:
             state.health.on_failed_read([partition])
             raise
@@ -338,6 +349,15 @@ def _enough_of(state: NodeState, key: bytes, head: bytes) -> bytes:
     ):
         return state.reader.visible(key) or records.without_values(head)
     return head
+
+
+def _read_ahead(
+    scan: Callable[[bytes, bytes], Iterable[object]], partitions: Iterable[int], prefix: bytes
+) -> None:
+    """Have the first rows of the next partitions fetched. Otherwise each would end a page."""
+    for partition in islice(partitions, PARTITIONS_AHEAD):
+        with suppress(StorageError, WouldBlock):
+            any(scan(*prefix_range(partition, prefix)))
 
 
 def _with_tombstone(key: bytes, record: bytes) -> bytes:

@@ -35,7 +35,7 @@ from typing import Final
 from dynamokv.errors import StorageError
 from dynamokv.limits import MiB
 from dynamokv.merkle.tree import decode
-from dynamokv.ports import Bounded, Changes, Range, Reader, Rng, Row
+from dynamokv.ports import Bounded, Changes, Range, Reader, Rng, Row, WouldBlock
 from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS, ExpiryIndex
 from dynamokv.protocol.replica.tree_journal import CHANGE_HEADER, POSITION_BYTES, TreeJournal
 from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
@@ -264,9 +264,11 @@ class SavedTrees:
 
     def _keys_in_store(self) -> list[bytes]:
         """The rows of earlier generations, which only take space."""
-        with suppress(StorageError):
-            return [key for key, _ in self._reader.scan_readable(TREE_ROWS, END_OF_TREES)]
-        return []
+        keys: list[bytes] = []
+        with suppress(StorageError, WouldBlock):
+            rows = self._reader.scan_readable(TREE_ROWS, END_OF_TREES)
+            self._reader.working_set.attempt(keys.extend, (key for key, _ in rows))
+        return keys
 
     def _seal(self, journal: TreeJournal, identity: bytes | None) -> list[Row]:
         """Delete the part of the journal that no tree needs, and write the seal."""

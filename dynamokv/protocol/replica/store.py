@@ -12,13 +12,14 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Context, dominates, known_until
 from dynamokv.errors import StorageError
 from dynamokv.limits import ROW_HEAD_BYTES
-from dynamokv.ports import Bounded, Reader
+from dynamokv.ports import Bounded, Reader, WouldBlock
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.replica.dots import DotSource
 from dynamokv.protocol.replica.health import ReplicaHealth
@@ -96,9 +97,31 @@ class ReplicaStore:
         """
         held = self._reader.staged.get(key)
         try:
-            return held and (None if self._reader.visible(key) == held else held)
-        except StorageError:
+            durable = held and self._reader.working_set.attempt(self._reader.visible, key)
+            return None if durable == held else held
+        except (StorageError, WouldBlock):
             return held
+
+    def peek_for_merge(self, key: bytes, incoming: bytes) -> bytes | None:
+        """As much of the own record as its merge with a peer's will read."""
+        held = self.peek(key, head=True)
+        with suppress(ValueError):  # the merge refuses that record
+            is_cut = incoming and held and len(held) == ROW_HEAD_BYTES
+            if held and is_cut and not records.replaces(incoming, records.check(incoming), held):
+                return self.peek(key)
+        return held
+
+    def has_head(self, key: bytes) -> bool:
+        """Whether the head of a record can be read without the disk."""
+        return self._reader.working_set.has([key], heads=True)
+
+    def can_merge(self, key: bytes, incoming: bytes) -> bool:
+        """Whether a merge would meet no cold row."""
+        try:
+            self._reader.working_set.attempt(self.peek_for_merge, key, incoming)
+        except WouldBlock:
+            return False
+        return True
 
     def merge(self, key: bytes, incoming: bytes) -> bytes | None:
         """Validate and merge a peer's record. Returns the record to write, if anything changes."""

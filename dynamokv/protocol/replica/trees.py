@@ -430,8 +430,7 @@ class MerkleTrees:
 
         # To check a partition for damage, its values have to be read too.
         is_check = partition in self.by_partition or partition in self.unreadable
-        reader = self._reader
-        scan = reader.scan_visible if is_check else partial(reader.scan_heads, snapshot=True)
+        scan = partial(self._reader.snapshot, heads=not is_check)
 
         def take() -> None:
             try:

@@ -26,7 +26,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from itertools import chain, count, repeat
 from typing import Any, Final
 
@@ -96,8 +96,8 @@ class Batcher:
 
     Attributes:
         kind_of: by ticket, the kind of each unanswered request that was sent from here.
-        is_cold: if set, whether a name has to be read from this member's disk. Such calls have
-            batches of their own, so that they keep no others waiting.
+        is_cold: whether a read or a write of a name needs this member's disk. While messages are
+            ``held`` for that, such calls have batches of their own, to keep no others waiting.
     """
 
     def __init__(
@@ -111,7 +111,8 @@ class Batcher:
         self._begin = begin
         self._answer = answer
         self._flush_within = flush_within
-        self.is_cold: Callable[[bytes], bool] | None = None
+        self.held: Sized = ()
+        self.is_cold: Callable[[bytes, bool], bool]
         self._open: dict[Any, _Batch] = {}
         # Keys written in this round, or by puts that wait.
         self._written: set[bytes] = set()
@@ -154,7 +155,7 @@ class Batcher:
         batch_key = options
         if not self._state.ring.owns_all:
             batch_key = common_owners(self._state, name, writes=writes), options
-        if self.is_cold and self.is_cold(name):
+        if self.held and self.is_cold(name, writes):
             batch_key, size = (batch_key, "cold"), max(size, BYTES_MAX / COLD_CALLS_MAX)
         batch = self._open.get(batch_key)
         if batch is not None and batch.bytes + size > BYTES_MAX:

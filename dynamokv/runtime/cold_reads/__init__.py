@@ -1,6 +1,7 @@
-"""Cold reads: rows that are not in memory are fetched before the core gets their request.
+"""Cold reads: the event loop reads only what is in memory, and threads read the rest.
 
-The core reads its store synchronously, on the event loop. Without this, a member would read one
-block at a time, and answer nothing meanwhile. ``needs`` says which rows a message will read,
-``gate`` holds the message back, and ``fetcher`` reads many rows at once.
+The core reads its store synchronously. So there is one rule: **a step meets its cold rows before it
+changes anything**. The read then raises ``WouldBlock``, a thread fetches the rows, and the step is
+repeated. ``gate`` holds messages meanwhile, ``needs`` says which rows they name, and ``read_pool``
+has the threads. ``runtime/working_set`` keeps what was read.
 """

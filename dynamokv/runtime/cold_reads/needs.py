@@ -1,7 +1,4 @@
-"""The read set of a message: which rows the core will read for it, and what it may not overtake.
-
-A row that is missing here costs only time: the core then reads it from the disk itself.
-"""
+"""The read set of a message: which rows the core will read for it, and what it may not overtake."""
 
 from __future__ import annotations
 
@@ -10,19 +7,21 @@ from typing import Any, Final
 
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages import blocks, marks, read_leases, rounds
-from dynamokv.wire.messages.polls import Feed
-from dynamokv.wire.schema import Trait, having, is_sloppy, is_write
+from dynamokv.wire.messages import blocks, marks, read_leases, regions, rounds
+from dynamokv.wire.schema import Trait, having, is_write
 from dynamokv.wire.stored.keys import hint_row
 
-_BY_NAMES: Final = having(Trait.BY_NAMES)
-_BY_KEYS: Final = having(Trait.BY_KEYS) | {blocks.ChangesFetched}
-_READS: Final = frozenset(
-    {m.GetRequest, m.ListRange, m.Fetch, m.FetchRange, m.FetchHints, m.AtomicRequest, m.AtomicBatch}
-)
+_BY_NAMES: Final = having(Trait.BY_NAMES) - {m.Publish}
+_BY_KEYS: Final = having(Trait.BY_KEYS)
+_READS: Final = frozenset({m.GetRequest, m.ListRange, m.Fetch, m.FetchRange, m.FetchHints})
+_NAMING: Final = _BY_NAMES | _BY_KEYS | {m.Touch}
 
-READING: Final = _BY_NAMES | _BY_KEYS | {m.Touch, m.Poll, m.Fetched}
-"""The messages for which the core reads rows."""
+RETRIED: Final = _READS | {m.PutRequest, m.Replicate, regions.Relay, m.Hint, m.Renewal}
+"""Their handlers read all that they need before they change anything. So they just run, and are
+repeated after a miss."""
+
+CHECKED: Final = _NAMING - RETRIED - {read_leases.Invalidate, blocks.ChangesFetched}
+"""Their handlers read in the middle of their work, as Paxos does. So their rows are read first."""
 
 ABOUT_KEYS: Final = frozenset({read_leases.WritesSettled, read_leases.DropCopies})
 """They refer to earlier writes of their keys, and stay behind these."""
@@ -32,45 +31,31 @@ ABOUT_WRITES: Final = frozenset(
 )
 """They refer to all earlier writes of their sender, and stay behind these."""
 
-
-def only_reads(message: Any) -> bool:
-    """Whether this message may change places with other reads of its keys."""
-    return type(message) in _READS and not is_write(message)
+ORDERED: Final = _NAMING | ABOUT_KEYS | ABOUT_WRITES
+"""The messages that may have to stay behind others."""
 
 
-def subjects(state: NodeState, peer: bytes, message: Any) -> Sequence[bytes]:
-    """The names or the row keys that a message is about."""
-    kind = type(message)
-    found: Sequence[bytes] = ()
-    if kind in _BY_NAMES or (kind is m.Poll and message.feed in (Feed.KEYS, Feed.REPLICAS)):
-        found = message.names
-    elif kind in _BY_KEYS or kind in ABOUT_KEYS:
-        found = message.keys
-    elif kind is m.Touch:
-        found = (message.name,)
-    elif kind is m.Fetched and (repair := state.calls.open.get((message.id, peer))):
-        found = getattr(repair.request, "keys", ())
-    return found
+def writes(message: Any) -> bool:
+    """Whether later messages about its keys have to stay behind this one, even reads."""
+    if (kind := type(message)) in (m.AtomicRequest, m.AtomicBatch):
+        return is_write(message)
+    return kind is m.Fetched or (kind in ORDERED and kind not in _READS)
 
 
-def keys_and_rows(
-    state: NodeState, message: Any, about: Sequence[bytes]
-) -> tuple[Sequence[bytes], Sequence[bytes]]:
-    """For these ``subjects`` of a message: the keys whose order it keeps, and the rows to fetch."""
-    kind, ring, hinted = type(message), state.ring, state.hints.by_target
-    if kind in (m.Hint, m.Renewal) and message.target != state.node_id:
-        return about, [hint_row(message.target, key) for key in about]
-    if kind is m.FetchHints:
-        return about, [hint_row(target, key) for target in hinted for key in about]
-    if kind not in _BY_NAMES and kind is not m.Touch and kind is not m.Poll:
-        return about, about if kind in READING else ()
-    located = [*map(ring.locate, about)]
-    keys = rows = [key for key, _ in located]
-    if not ring.owns_all:
-        rows = [key for key, owners in located if state.node_id in owners]
-    if hinted and (kind is m.PutRequest or is_sloppy(message)):
-        rows = rows + [
-            hint_row(it, key) for key, owners in located for it in owners if it in hinted
-        ]
-    # The polls of one session are numbered, so they keep their order whatever they name.
-    return [b"session %d" % message.session] if kind is m.Poll else keys, rows
+def keys_of(state: NodeState, message: Any, *, owned: bool = False) -> Sequence[bytes]:
+    """The row keys that a message names. ``owned``: without those of names that it forwards."""
+    kind, ring = type(message), state.ring
+    if kind in _BY_KEYS or kind in ABOUT_KEYS:
+        keys: Sequence[bytes] = message.keys
+        return keys
+    if kind not in _NAMING or ring.topology is None:
+        return ()
+    located = map(ring.locate, (message.name,) if kind is m.Touch else message.names)
+    return [key for key, owners in located if not owned or state.node_id in owners]
+
+
+def with_hints(state: NodeState, keys: Sequence[bytes]) -> list[bytes]:
+    """These rows, and those of the hints that this member may have of them."""
+    hints = state.hints
+    targets = hints.by_target if hints.counted else [*hints.by_target, *state.ring.member_ids]
+    return [*keys, *[hint_row(target, key) for target in targets for key in keys]]

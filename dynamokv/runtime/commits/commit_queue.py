@@ -26,6 +26,7 @@ Rules:
       their callers wait. The listener gets it at the next ``commit``, once these are sent.
     - A row that a write builds on is read once, and kept for the change listener until its batch
       begins. A second read would also put it into the engine's cache, just before it is replaced.
+      If a row that no write has read is cold, its batch begins with a job that reads it.
 """
 
 from __future__ import annotations
@@ -49,11 +50,15 @@ from dynamokv.ports import (
     Row,
     Staged,
     StorageEngine,
+    WholeStore,
+    WorkingSet,
+    WouldBlock,
 )
 from dynamokv.protocol.base.effects import After, Changed, Send, Write, WriteFailed, Written
 from dynamokv.runtime.commits.heads import heads_of
 from dynamokv.runtime.commits.stream_jobs import StreamJobs
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
+from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import Durability
 from dynamokv.util.logs import get_logger
@@ -114,7 +119,6 @@ class CommitQueue:
         watched: the rows whose changes are released as ``Changed``.
         stream_jobs: carries out the effects of streams; ``None`` if the engine has none.
         guard: refuses all batches once the store has lost its directory.
-        read_waits: the reads among ``disk_waits``.
         last_error: the error of the last batch; empty if it succeeded.
         may_hang: the store is on a disk, so even a write without an fsync may block.
         answers_first: the owner sends what a job releases, and calls ``commit``, before it handles
@@ -127,7 +131,9 @@ class CommitQueue:
     def __init__(self, engine: StorageEngine, durability: Durability) -> None:
         self.engine = engine
         # The engine's own method: every read at every replica calls it.
-        self.visible = engine.get
+        self.visible = self.cached = engine.get
+        self.working_set: WorkingSet = WholeStore()
+        self._cold: DiskWorkingSet | None = None
         self._heads = heads_of(engine)
         self.visible_head, self.walk_heads = self._heads.get, self._heads.walk
         self.synced_always = durability is Durability.FSYNC
@@ -138,7 +144,6 @@ class CommitQueue:
         # How many rows a batch of one small write has, with that of the extender.
         self._lone_rows = 1
         self.guard: DirectoryGuard | None = None
-        self.read_waits: Callable[[], list[Hashable]] = list
         self.commits = self._probes = 0
         self.failures = self._refusals = 0
         self.last_error = ""
@@ -169,6 +174,14 @@ class CommitQueue:
         self._closed = False
         self._flush_wanted = self._has_unsynced = False
 
+    def read_through(self, rows: DiskWorkingSet | None) -> None:
+        """Let all reads use this working set, if there is one. Call it before the first."""
+        if rows is not None:
+            self.working_set = self._cold = rows
+            self.visible, self.cached, self.walk_heads = rows.get, rows.cached, rows.walk_heads
+            self.visible_head = partial(rows.get, head=True)
+            self._stored = _StoredRows(partial(rows.attempt, self.visible_head))
+
     def _start(self, job: Job) -> None:
         """Run the first half of the job, which may block. Then run the second half on the thread
         that owns this object."""
@@ -193,7 +206,7 @@ class CommitQueue:
         """The record that writes build on."""
         if key in self.staged:
             return self.staged[key]
-        row = self.engine.get(key)
+        row = (self._cold or self.engine).get(key)
         if key < END_OF_DATA:
             self._stored[key] = head_of(row) if row and len(row) > KEPT_ROW_BYTES else row
         return row
@@ -209,6 +222,7 @@ class CommitQueue:
     def stage(self, rows: Iterable[Row]) -> Staged:
         """Add rows to the next batch, and let the rest of this step build on them."""
         staged = Staged(rows)
+        self.working_set.may_retry = False
         self._rows += staged
         self.staged.update(staged)
         if self.on_stage is not None:
@@ -218,7 +232,9 @@ class CommitQueue:
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The newest rows of a range, in key order."""
         pending = sorted((key, row) for key, row in self.staged.items() if start <= key < end)
-        merged = heapq.merge(pending, self.engine.scan(start, end), key=itemgetter(0))
+        merged = heapq.merge(
+            pending, (self._cold or self.engine).scan(start, end), key=itemgetter(0)
+        )
         last = None
         for key, row in merged:
             # Of two rows of one key, the queued one comes first and wins.
@@ -228,25 +244,33 @@ class CommitQueue:
 
     def scan_visible(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The rows of a range that reads may show."""
-        return self.engine.scan(start, end)
+        return (self._cold or self.engine).scan(start, end)
 
     def scan_readable(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """``scan_visible`` without the ranges that the engine has quarantined."""
         scans = []
         for bad, following in sorted(self.quarantined()):
             if start < bad < end:
-                scans.append(self.engine.scan(start, bad))
+                scans.append((self._cold or self.engine).scan(start, bad))
             if bad < end:
                 start = max(start, following)
         if start < end:
-            scans.append(self.engine.scan(start, end))
+            scans.append((self._cold or self.engine).scan(start, end))
         return chain.from_iterable(scans)
 
-    def scan_heads(
-        self, start: bytes, end: bytes, *, snapshot: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
+    def scan_heads(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The heads of ``scan_visible``."""
-        return self._heads.scan(start, end, snapshot=snapshot)
+        if self._cold is not None:
+            return self._cold.scan_heads(start, end)
+        return self._heads.scan(start, end, snapshot=False)
+
+    def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[tuple[bytes, bytes]]:
+        """The visible rows of a range, or their heads, without any later write."""
+        if self._cold is not None:
+            return self._cold.snapshot(start, end, heads=heads)
+        return (
+            self._heads.scan(start, end, snapshot=True) if heads else self.scan_visible(start, end)
+        )
 
     def stored_bytes(self) -> int:
         """About the size of the store; 0 if the engine cannot tell."""
@@ -274,12 +298,13 @@ class CommitQueue:
 
     def disk_waits(self) -> list[Hashable]:
         """A token for each job that the disk has yet to finish."""
-        return self.read_waits() + ([(self.commits, self._probes)] if self._busy else [])
+        reads = [] if self._cold is None else self._cold.disk_waits()
+        return reads + ([(self.commits, self._probes)] if self._busy else [])
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last visible key of a range."""
         assert self.stream_jobs is not None
-        return self.stream_jobs.last_key(start, end)
+        return self.working_set.off_loop(self.stream_jobs.last_key, start, end)
 
     def at_rest(self, action: Callable[[], object]) -> None:
         """Run the action while no batch is in progress and all earlier batches are accounted
@@ -303,6 +328,8 @@ class CommitQueue:
         """Write the queued batch, unless a job is running. When that ends, it commits again."""
         if self._applied is not None:
             self._tell_listener()
+        if self._cold is not None:
+            self._cold.trim()
         if not self._queue:
             if self._stored:
                 self._stored.clear()
@@ -313,7 +340,11 @@ class CommitQueue:
         rows, self._rows = self._rows, []
         synced, self._sync_wanted = self._sync_wanted, self.synced_always
         self._has_unsynced |= not synced
-        self._note_changes(rows)
+        try:
+            self._note_changes(rows, self._stored.__getitem__)
+        except WouldBlock:
+            self._read_then_apply(batch, rows, synced)
+            return
         self._stored.clear()
         if (is_congested := self.engine.congested) or synced or self.may_hang:
             self._busy = True
@@ -336,6 +367,29 @@ class CommitQueue:
         if self._queue:
             # A released effect has queued further writes.
             self.commit()
+
+    def _read_then_apply(self, batch: list[Write], rows: list[Row], synced: bool) -> None:
+        """Write a batch in two jobs, of which the first reads the rows that it replaces."""
+        before = dict(self._stored)
+
+        def read() -> None:
+            for key, _ in rows:
+                if key < END_OF_DATA and key not in before:
+                    with suppress(StorageError):  # the listener loses track of that row
+                        before[key] = (row := self._heads.get(key)) and head_of(row)
+
+        def row_before(key: bytes) -> bytes | None:
+            if key not in before:
+                raise StorageError("the row cannot be read")
+            return before[key]
+
+        def apply(_: str) -> None:
+            self._note_changes(rows, row_before)
+            self._start((partial(self._apply, rows, synced), partial(self._committed, batch)))
+
+        self._stored.clear()
+        self._busy = True
+        self._start((partial(_failure, read), apply))
 
     def _apply(self, rows: list[Row], synced: bool) -> str:
         """Write a batch, which may block, as may the guard. Returns the error text."""
@@ -432,7 +486,21 @@ class CommitQueue:
         if self._tasks and not self._busy and not self._closed:
             self._busy = True
             (work, finish), ranges = self._tasks.pop(0)
+            if ranges and self._cold is not None:
+                reads = self._cold.after_bypass(ranges, lambda: self.staged)
+                finish = partial(self._read_before, reads, finish)
             self._start((self._bypass(work, ranges) if ranges else work, finish))
+
+    def _read_before(
+        self, reads: Iterator[Callable[[], None]], finish: Callable[[str], None], error: str
+    ) -> None:
+        """Run each of these reads as a job, and then finish a task with its error text."""
+        if (read := next(reads, None)) is None:
+            finish(error)
+        else:
+            self._start(
+                (partial(_failure, read), lambda _: self._read_before(reads, finish, error))
+            )
 
     def _bypass(self, work: Callable[[], str], ranges: Sequence[Range]) -> Callable[[], str]:
         """Precede work that changes these ranges with the write or the sync that it needs."""
@@ -447,22 +515,27 @@ class CommitQueue:
         """Whether no job runs and no write is queued."""
         return not self._busy and not self._queue
 
-    def _note_changes(self, batch: list[Row]) -> None:
+    def _note_changes(self, batch: list[Row], before: Callable[[bytes], bytes | None]) -> None:
         """Note the rows that a batch is about to replace, and add the extender's rows to it."""
-        if self.change_listener is None:
-            return
-        try:
-            self._changes = self.change_listener.about_to_change(batch, self._stored.__getitem__)
-        except Exception:  # some row cannot be read: find out which, one by one
-            self._changes = self.change_listener.about_to_change(batch, self._row_before)
-        if self.extender is not None:
-            added = self.extender.rows_for(self._changes, self._lost_track)
-            self._lone_rows = 2 if len(added) == 1 else 1
-            batch += added
+        if (listener := self.change_listener) is not None:
+            try:
+                self._changes = listener.about_to_change(batch, before)
+            except WouldBlock:
+                raise
+            except Exception:  # some row cannot be read: find out which, one by one
+                self._changes = listener.about_to_change(batch, partial(self._row_before, before))
+            if self.extender is not None:
+                added = self.extender.rows_for(self._changes, self._lost_track)
+                self._lone_rows = 2 if len(added) == 1 else 1
+                batch += added
+        if self._cold is not None:
+            self._cold.writing = dict(batch)
 
-    def _row_before(self, key: bytes) -> bytes | None:
+    def _row_before(self, before: Callable[[bytes], bytes | None], key: bytes) -> bytes | None:
         try:
-            return self.visible_head(key)
+            return before(key)
+        except WouldBlock:
+            raise
         except Exception as error:  # a foreign engine may raise anything; the node lives
             log.debug("cannot read the row that a write replaces: %s", text_of(error))
             self._lost_track.append(key)
@@ -502,6 +575,8 @@ class CommitQueue:
     def _done(self, batch: list[Write], error: str) -> list[After]:
         """Account for a batch that was applied or refused. Returns the effects that wait for it."""
         self.commits += 1
+        if self._cold is not None:
+            self._cold.on_batch(is_applied=not error)
         changes, self._changes = self._changes, None
         if not error:
             self.last_error = ""

@@ -26,6 +26,7 @@ from dynamokv.ports import StorageEngine
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job, text_of
 from dynamokv.runtime.commits.inline import InlineCommits
 from dynamokv.runtime.threads.event_loop import MayBlock
+from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.types import Durability
 from dynamokv.util import gil
 from dynamokv.util.logs import get_logger
@@ -65,9 +66,14 @@ class Committer(CommitQueue):
     on_job_done: Callable[[], None]
 
     def __init__(
-        self, engine: StorageEngine, durability: Durability, loop: asyncio.AbstractEventLoop
+        self,
+        engine: StorageEngine,
+        durability: Durability,
+        loop: asyncio.AbstractEventLoop,
+        rows: DiskWorkingSet | None = None,
     ) -> None:
         super().__init__(engine, durability)
+        self.read_through(rows)
         self.loop = loop
         self._settled: asyncio.Event | None = None
         # Not a pool's thread: pools refuse work while the interpreter shuts down. The thread does

@@ -11,6 +11,7 @@ from typing import cast
 
 from dynamokv.limits import ROW_HEAD_BYTES
 from dynamokv.ports import ReadsHeads, Row, StorageEngine
+from dynamokv.runtime.working_set.rows import StoreReads
 from dynamokv.storage.walks import has_own, walk
 from dynamokv.wire.stored.record import head_bytes
 
@@ -56,6 +57,11 @@ class CutRows:
 def heads_of(engine: StorageEngine) -> WholeRows | CutRows:
     has_heads = has_own(engine, "head", "get") and has_own(engine, "scan_heads", "scan")
     return CutRows(engine) if has_heads else WholeRows(engine)
+
+
+def reads_of(engine: StorageEngine) -> StoreReads:
+    heads = heads_of(engine)
+    return StoreReads(engine.get, heads.get, engine.scan, heads.scan, heads.walk)
 
 
 def _completed(rows: Iterator[Row], whole: Callable[[bytes], bytes | None]) -> Iterator[Row]:

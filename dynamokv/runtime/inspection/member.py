@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from dynamokv.protocol.base.effects import Observe, Send, answer
+from dynamokv.protocol.base.effects import Observe, Send
 from dynamokv.runtime.calls.observer import (
     SLOW_CALLS_MAX,
     CallObserver,
@@ -101,8 +101,7 @@ class MemberObserver(CallObserver):
         origin, message = effect
         if type(message) is wire.Inspect:
             state = self._runtime.member.state
-            reply = answer(origin, stored.reply_to(state, self._topics, origin.id, message))
-            self._runtime.executor.perform(state.read_budget.paced(message.topic, [reply]))
+            stored.serve(state, self._topics, effect, self._runtime.executor.perform)
         else:
             self.on_report(origin.peer, message, self._send, of_client=True)
 

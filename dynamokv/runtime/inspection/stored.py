@@ -16,7 +16,9 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import FLOOR, Version
 from dynamokv.errors import StorageError
 from dynamokv.limits import TEXT_BYTES_MAX, MiB
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.cleared import has_cleared_value
+from dynamokv.protocol.base.effects import Effect, Observe, answer
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
@@ -55,6 +57,21 @@ def topics(core: MemberNode) -> Topics:
         InspectTopic.ITEM_SIZES: partial(_sizes, core.state),
         InspectTopic.ROW_COUNTS: partial(_row_counts, core.state),
     }
+
+
+def serve(
+    state: NodeState, known: Topics, asked: Observe, perform: Callable[[list[Effect]], None]
+) -> None:
+    """Answer a question, now or when its rows have been fetched."""
+    origin, request = asked
+    try:
+        reply = state.reader.working_set.attempt(reply_to, state, known, origin.id, request)
+    except WouldBlock as miss:
+        if (fetch := miss.args[0]) is not None and state.node_id not in state.peers.stalled:
+            fetch.waiters.append(partial(serve, state, known, asked, perform))
+            return
+        reply = m.Failed.because(origin.id, m.FailedCode.READ_FAILED, "has a stalled disk")
+    perform(state.read_budget.paced(request.topic, [answer(origin, reply)]))
 
 
 def reply_to(state: NodeState, known: Topics, id: int, request: Inspect) -> m.Message:

@@ -32,7 +32,7 @@ from dynamokv.wire.messages import JoinReason
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
-    from dynamokv.runtime.cold_reads.fetcher import RowFetcher
+    from dynamokv.runtime.cold_reads.read_pool import ReadPool
     from dynamokv.runtime.commits.committer import Committer
     from dynamokv.runtime.read_table.files import MemberCopyTable
 
@@ -51,13 +51,6 @@ class BeforeClose(Protocol):
 
     async def run(self) -> None:
         """Hand over if the application ends."""
-
-
-class OwnReplica(Protocol):
-    """Answers reads at ``ONE`` on the caller's thread."""
-
-    def read_here(self, name: bytes) -> bytes | None:
-        """The record, ``b""`` for none; ``None`` if the caller has to make a request."""
 
 
 class Runtime:
@@ -89,8 +82,7 @@ class Runtime:
         self.core = core
         self.state: ProcessState = core.state
         self.committer = committer
-        self.replica: OwnReplica = core.state
-        self.fetcher: RowFetcher | None = None
+        self.read_pool: ReadPool | None = None
         self.background = Background(loop)
         self.closed = False
         self.table: CopyReader | None = None
@@ -248,8 +240,8 @@ class Runtime:
             self.member_table.close()
 
     def _end(self) -> None:
-        if self.fetcher is not None:
-            self.fetcher.close()
+        if self.read_pool is not None:
+            self.read_pool.close()
         self.transport.end()
         if self.committer is not None:
             self.committer.close()

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
 
 WATCHED = (
+    "blocking_reads",
     "read_repairs", "damaged_reads", "partitions_mended", "amnesia", "doubts", "abstentions",
     "clock_drift_refused", "wrong_cluster", "disk_stalls",
     "rate_limited",

@@ -44,10 +44,10 @@ from dynamokv.runtime.startup import (
     seedless,
 )
 from dynamokv.runtime.startup.client import core_settings
+from dynamokv.runtime.startup.cold_reads import ColdReadSetup
 from dynamokv.runtime.startup.forwarding import forward_after_leaving
 from dynamokv.runtime.startup.memory_bounds import memory_budget, store_bound
 from dynamokv.runtime.startup.opening import open_engine
-from dynamokv.runtime.startup.prefetching import overlap_cold_reads
 from dynamokv.runtime.startup.set_aside import (
     REMOVED,
     claim_former_ring,
@@ -163,10 +163,10 @@ async def _member(
         lambda it: it.close(),
         cleanup_seconds=limits.CLOSE_SECONDS_MAX / 2,
     )
-    copies = MemberCopyTable()
+    copies, cold_reads = MemberCopyTable(), ColdReadSetup(engine)
     try:
         clock, rng = SystemClock(), SystemRng()
-        known = boot.remembered(engine, rng)
+        known = await in_thread("dynamokv-open", partial(cold_reads.load, rng))
         compare(config, known.topology)
         await copies.open(config, budget.read_table_bytes, follows_kill=follows_kill)
         transport = ZeroMQTransport(loop, keyring=keys.ring if keys else None)
@@ -176,7 +176,7 @@ async def _member(
             had_place = _had_place(config, known, own)
             async with other_site.check_member(config, own, had_place=had_place):
                 bound = await _listen(transport, config, own.bind, known, timeout)
-            committer = Committer(engine, config.durability, loop)
+            committer = Committer(engine, config.durability, loop, cold_reads.working_set)
         except BaseException:
             transport.close()
             raise
@@ -212,8 +212,7 @@ async def _member(
     )
     runtime.member_table, runtime.table = copies, copies.table and copies.table.reader()
     runtime.observer = MemberObserver(runtime)
-    copied = runtime.startup.progress
-    runtime.startup.progress = lambda: (copied(), node.life.transfers.steps)
+    cold_reads.attach(runtime)
     _follow_space(runtime, committer, is_new=known.topology is None)
     _apply_settings(runtime, committer, config)
     if keys is not None:
@@ -258,6 +257,8 @@ def _follow_space(runtime: Runtime, committer: Committer, *, is_new: bool) -> No
 
 
 def _apply_settings(runtime: Runtime, committer: Committer, config: NodeConfig) -> None:
+    copied, transfers = runtime.startup.progress, runtime.member.life.transfers
+    runtime.startup.progress = lambda: (copied(), transfers.steps)
     _start_disk_jobs(runtime, committer, config)
     apply_limits(runtime, config)
     forward_after_leaving(runtime, config)
@@ -265,8 +266,6 @@ def _apply_settings(runtime: Runtime, committer: Committer, config: NodeConfig) 
 
 
 def _start_disk_jobs(runtime: Runtime, committer: Committer, config: NodeConfig) -> None:
-    if isinstance(committer.engine, LSMEngine):
-        overlap_cold_reads(runtime, committer.engine.prefetcher)
     committer.may_hang = runtime.state.settings.durable
     if config.durability is Durability.INTERVAL:
         runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)

@@ -35,7 +35,6 @@ from dynamokv.storage.lsm.framing import RECORD_BYTES
 from dynamokv.storage.lsm.manifest.manifest import LENT_BYTES, MANIFEST_BYTES_MAX, Manifest
 from dynamokv.storage.lsm.opening import Opening
 from dynamokv.storage.lsm.options import LSMOptions, scaled
-from dynamokv.storage.lsm.prefetch import Prefetcher
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.space import Room, Space
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
@@ -128,7 +127,6 @@ class LSMEngine:
         self.manifest = Manifest(self._files, directory, salt, manifest_bytes)
         self.store = TableStore(self._files, directory, options, self.manifest, self.log.stop)
         self._get_cached = self.store.rows.get
-        self.prefetcher = Prefetcher(self.store, self._files)
         self._closed = self._fenced = False
         self._start_key, self._fitted_bytes = room.start_key, 0
         # Calls of ``get``, and those that read a block from a file. Exact while one thread reads.
@@ -268,8 +266,6 @@ class LSMEngine:
             raise _was_closed(self.directory)
         if view.lost:
             view.check_lost(key, key + b"\0")
-        if self.prefetcher.results and (value := self.prefetcher.result(view, key)) is not MISSING:
-            return value
         blocks = self.store.blocks
         hits, misses = blocks.hits, blocks.misses
         try:
@@ -617,7 +613,7 @@ def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
         "write_amplification": written / max(user_bytes, 1),
         "space_amplification": table_bytes / max(sum(meta.size_bytes for meta in deepest), 1),
         "reads": engine.reads,
-        "disk_reads": engine.disk_reads + engine.prefetcher.disk_reads,
+        "disk_reads": engine.disk_reads,
         # Of the reads that no memtable answered, the share that needed no disk.
         "cache_hit_rate": _rate(store.rows.hits + store.blocks.hits, store.blocks.misses),
         "row_cache_bytes": store.rows.size_bytes,

@@ -22,6 +22,7 @@ from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.disk_loss import Kill, Loss
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.clocks import NodeClock
+from dynamokv.testing.simulation.cold_disk import ColdDisk
 from dynamokv.testing.simulation.hang import Hang
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.table import DictTable
@@ -49,6 +50,7 @@ class Machine:
         disk: a ``SimulatedDisk`` or a ``MemoryDisk``. Set its attributes to make it fail. After a
             process that did not stop cleanly, it is a new object.
         commit_latency: duration of a job of the committer.
+        cold_disk: if set, the reads of its next member may be cold.
         write_hang, read_hang: hold back the jobs of the committer, and cold reads.
         loop_lag: by how much the rounds of its event loop are late; None if they are punctual.
         settings: the last settings of its processes (``process_state.Settings``).
@@ -61,6 +63,8 @@ class Machine:
         random: source of identities and salts.
         table: the copies of its last member, which workers go on reading when that has ended.
     """
+
+    cold_disk: ColdDisk | None = None
 
     def __init__(
         self,

@@ -35,15 +35,19 @@ from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.runtime.calls.pending import Calls
+from dynamokv.runtime.cold_reads.gate import ColdReadGate
 from dynamokv.runtime.commits.commit_queue import text_of
+from dynamokv.runtime.commits.heads import reads_of
 from dynamokv.runtime.executor import Core, Executor
 from dynamokv.runtime.inspection import stored
+from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.testing.disk_faults import Crash
+from dynamokv.testing.simulation.cold_disk import ColdDisk, refuse_to_wait
 from dynamokv.testing.simulation.committer import SimulatedCommitter
 from dynamokv.testing.simulation.hang import Hang
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.network import Endpoint, EndpointListener
-from dynamokv.testing.simulation.schedule import Action, Schedule
+from dynamokv.testing.simulation.schedule import Action, Schedule, nanoseconds
 from dynamokv.types import Durability
 from dynamokv.wire import codec
 from dynamokv.wire.messages import ManageRequest, Message, Poll
@@ -121,6 +125,10 @@ class Process:
             self.committer = SimulatedCommitter(
                 durable, machine.durability, machine.commit_latency, later
             )
+            if (disk := machine.cold_disk) is not None:
+                rows = DiskWorkingSet(disk.reads(reads_of(durable)), partial(self._fetch, disk))
+                rows.load()
+                self.committer.read_through(rows)
             self.committer.release = self._release
             self.committer.run_background_jobs(BACKGROUND_JOBS_SECONDS)
             if machine.durability is Durability.INTERVAL:
@@ -166,6 +174,10 @@ class Process:
         self.latencies = self.executor.latencies
         self.executor.handle(e.Observe, self._inspect)
         self.calls = SimulatedCalls(self, listener.answer)
+        if self.committer and isinstance(rows := self.committer.working_set, DiskWorkingSet):
+            gate = ColdReadGate(self.member_state, self.executor, rows, self._after_seconds)
+            self.calls.batch_apart(self.executor.held, gate.is_cold)
+            rows.on_wait = refuse_to_wait
         self.do(lambda: self.executor.perform(self.executor.core.start()))
 
     @property
@@ -186,7 +198,7 @@ class Process:
         if reply is not None:
             self.executor.listener.on_reply(self._tickets, reply)
         elif self.direct is None or not self.direct.call(self._tickets, message):
-            self.do(partial(self._ask_core, self._tickets, message))
+            self.do(partial(self.executor.step, e.Request(self._tickets, message)))
         return self._tickets
 
     def read_table(self, request: Message) -> Message | None:
@@ -288,16 +300,19 @@ class Process:
 
     # --- inside -----------------------------------------------------------------------------------
 
-    def _ask_core(self, ticket: int, message: Message) -> None:
-        if self.executor.gated:  # it may have to wait for a cold read
-            self.executor.request(ticket, message)
-        else:
-            self.executor.step(e.Request(ticket, message))
+    def _after_seconds(self, seconds: float, action: Action) -> None:
+        self.later(nanoseconds(seconds), action)
+
+    def _fetch(self, disk: ColdDisk, work: Action, then: Action) -> None:
+        def read() -> None:
+            work()
+            self.later(disk.latency.sample(), then)
+
+        self.after_disk(self.machine.read_hang, disk.latency.sample(), read)
 
     def _inspect(self, asked: e.Observe) -> None:
         topics = stored.topics(cast("MemberNode", self.core))
-        reply = stored.reply_to(self.member_state, topics, asked.origin.id, asked.message)
-        self.executor.perform([e.answer(asked.origin, reply)])
+        stored.serve(self.member_state, topics, asked, self.executor.perform)
 
     def _on_full(self, bound: Bound | None) -> None:
         cast("NodeState", self.state).health.on_bound(bound and memory_full(self.address, bound))

@@ -123,7 +123,7 @@ def test_a_long_head_is_read_whole_and_from_the_snapshot(lone):
     lone.hold(LONG_HEAD)
     assert lone.store.visible_head(lone.row) == LONG_HEAD
     assert listed(lone) == [records.without_values(LONG_HEAD)]
-    snapshot = lone.store.scan_heads(b"", END_OF_DATA, snapshot=True)
+    snapshot = lone.store.snapshot(b"", END_OF_DATA, heads=True)
     lone.hold(LARGE)
     assert [*snapshot] == [(lone.row, LONG_HEAD)]
 

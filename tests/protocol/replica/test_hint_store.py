@@ -10,7 +10,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
 from dynamokv.limits import HINT_COUNT_ITEMS
-from dynamokv.ports import Range, Row
+from dynamokv.ports import Range, Row, WholeStore
 from dynamokv.protocol.base.deadlines import Deadlines
 from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.protocol.overload.background_rate import BackgroundRate
@@ -49,7 +49,7 @@ class Rows:
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
         self.damaged: set[bytes] = set()
-        self.unreadable = False
+        self.unreadable, self.working_set = False, WholeStore()
 
     def visible(self, key: bytes) -> bytes | None:
         raise AssertionError("hints build on what is newest")

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 import dynamokv
-from dynamokv.runtime.cold_reads import fetcher
+from dynamokv.runtime.cold_reads import read_pool
 from tests.support.handles import runtime_of
 from tests.waiting import SECONDS, until
 
@@ -17,6 +17,11 @@ pytestmark = pytest.mark.slow
 
 KEYS = [f"key {it}" for it in range(8)]
 VALUE = os.urandom(5000)
+
+
+@pytest.fixture(autouse=True)
+def on_a_disk(monkeypatch):
+    monkeypatch.setattr("dynamokv.storage.files._is_in_memory", lambda _: False)
 
 
 @asynccontextmanager
@@ -29,8 +34,8 @@ async def member_with_table(path):
         await asyncio.to_thread(until, lambda: engine.store.view.tables, "a table")
         await asyncio.to_thread(until, lambda: not runtime.state.trees.unknown, "all trees")
         await kv.put("cached", 1)
-        runtime.executor.cold_reads.arm()
-        yield kv, engine.prefetcher.page_cache
+        runtime.committer.working_set.expire()
+        yield kv
 
 
 CALLS = {
@@ -56,8 +61,7 @@ def test_cold_reads_overlap_while_cached_keys_are_served(tmp_path, monkeypatch, 
         raise OSError(errno.EAGAIN if has_flag else errno.EOPNOTSUPP, "no")
 
     async def main():
-        async with member_with_table(tmp_path) as (kv, page_cache):
-            page_cache.assumed_cold = 0 if has_flag and hasattr(os, "RWF_NOWAIT") else 1000
+        async with member_with_table(tmp_path) as kv:
             with monkeypatch.context() as patch:
                 patch.setattr(os, "pread", slow_read)
                 patch.setattr(os, "preadv", no_wait)
@@ -72,29 +76,24 @@ def test_cold_reads_overlap_while_cached_keys_are_served(tmp_path, monkeypatch, 
     until(lambda: all(it.name != "dynamokv-read" for it in threading.enumerate()), "no threads")
 
 
-@pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="needs RWF_NOWAIT")
-@pytest.mark.parametrize(("level", "misses"), [("ONE", 2), ("QUORUM", 1)])
-def test_a_quick_disk_needs_no_thread(tmp_path, monkeypatch, level, misses):
-    attempts, caches, preadv = [], [], os.preadv
+def test_listings_and_inspection_open_and_read_no_table_on_the_loop(tmp_path, monkeypatch):
+    threads = set()
 
-    def no_wait(descriptor, buffers, offset, flags):
-        if not caches[0].thread.may_wait:
-            attempts.append(offset)
-            if len(attempts) <= misses:
-                raise BlockingIOError
-        return preadv(descriptor, buffers, offset)
+    def noted(real):
+        return lambda *given: threads.add(threading.current_thread().name) or real(*given)
 
     async def main():
-        async with member_with_table(tmp_path) as (kv, page_cache):
-            caches.append(page_cache)
-            monkeypatch.setattr(os, "preadv", no_wait)
-            page_cache._no_wait = os.RWF_NOWAIT
-            assert await kv.get(KEYS[0], consistency=level) == VALUE
-            assert len(attempts) > misses
+        async with member_with_table(tmp_path) as kv:
+            runtime_of(kv).committer.engine.store.open_files.cached.clear()
+            with monkeypatch.context() as patch:
+                patch.delattr(os, "RWF_NOWAIT", raising=False)
+                patch.setattr(os, "pread", noted(os.pread))
+                patch.setattr(os, "open", noted(os.open))
+                assert {key async for key in kv.keys("key")} == {*KEYS}
+                assert "value" in repr(await kv.explain(KEYS[0]))
 
-    monkeypatch.setattr("dynamokv.storage.page_cache.PAUSES", ())
-    monkeypatch.delattr(fetcher, "OwnThread")
     asyncio.run(main())
+    assert threads & {"dynamokv-read", "MainThread"} == {"dynamokv-read"}
 
 
 def test_a_process_without_spare_threads_still_reads(tmp_path, monkeypatch):
@@ -102,9 +101,9 @@ def test_a_process_without_spare_threads_still_reads(tmp_path, monkeypatch):
         raise RuntimeError("can't start new thread")
 
     async def main():
-        async with member_with_table(tmp_path) as (kv, page_cache):
-            page_cache.assumed_cold = 1000
+        async with member_with_table(tmp_path) as kv:
+            monkeypatch.delattr(os, "RWF_NOWAIT", raising=False)
             assert await kv.get(KEYS[0]) == VALUE
 
-    monkeypatch.setattr(fetcher, "OwnThread", refuse)
+    monkeypatch.setattr(read_pool, "OwnThread", refuse)
     asyncio.run(main())

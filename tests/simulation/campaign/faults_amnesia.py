@@ -184,7 +184,7 @@ class OlderCopy(_Amnesia):
 
 def _row(process: Process, key: bytes) -> bytes:
     try:
-        return process.state.reader.visible(key) or bytes(17)
+        return process.engine.get(key) or bytes(17)
     except StorageError:
         return bytes(17)
 

@@ -39,36 +39,25 @@ class Noted:
         self.notes: dict[bytes, bytes | None] = {}
         self.stagings: list[tuple[Staged, dict[bytes, bytes | None]]] = []
         self._process = process
-        self._reader = reader = process.state.reader
-        self.visible = reader.visible
-        self.visible_head, self.stored_bytes = reader.visible_head, reader.stored_bytes
-        self.scan_heads, self.walk_heads = reader.scan_heads, reader.walk_heads
-        self.scan = reader.scan
-        self.scan_visible = reader.scan_visible
-        self.scan_readable = reader.scan_readable
-        self.is_changing = reader.is_changing
-        self.quarantined = reader.quarantined
-        self.at_rest = reader.at_rest
-        self.disk_waits, self.backlog_bytes = reader.disk_waits, reader.backlog_bytes
-        self.can_stream, self.last_key = reader.can_stream, reader.last_key
+        self._reader = process.state.reader
 
-    @property
-    def staged(self):
-        return self._reader.staged
-
-    @property
-    def queued_bytes(self) -> int:
-        return self._reader.queued_bytes
+    def __getattr__(self, name: str):
+        return getattr(self._reader, name)
 
     def newest(self, key: bytes) -> bytes | None:
         """What writes build on."""
-        self.notes[key] = None
-        self.notes[key] = found = self._reader.newest(key)
+        self.notes[key] = found = self._read(self._reader.newest, key)
         return found
 
+    def _read(self, read: Callable[[bytes], bytes | None], key: bytes) -> bytes | None:
+        try:
+            return read(key)
+        except StorageError:
+            self.notes[key] = None
+            raise
+
     def newest_head(self, key: bytes) -> bytes | None:
-        self.notes[key] = None
-        head = self._reader.newest_head(key)
+        head = self._read(self._reader.newest_head, key)
         is_cut = head and len(head) < size_of(head)
         self.notes[key] = without_values(head) if is_cut else head
         return head
@@ -113,14 +102,14 @@ def held(process: Process, key: bytes) -> bytes | None:
     reader = process.state.reader
     if isinstance(reader, Noted) and key in reader.notes:
         return reader.notes[key]
-    return looked(process, lambda: reader.newest(key))
+    return newest(process, key)
 
 
 def newest(process: Process, key: bytes) -> bytes | None:
     """What was written last, applied or not; ``None`` where it is damaged."""
     assert process.committer is not None
-    committer = process.committer
-    return looked(process, lambda: committer.newest(key))
+    staged = process.committer.staged
+    return staged[key] if key in staged else stored(process, key)
 
 
 def stored(process: Process, key: bytes) -> bytes | None:

@@ -26,7 +26,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 from tests.simulation.campaign.atomic_keys import AtomicUsers
 from tests.simulation.campaign.borrowers import make_eager
-from tests.simulation.campaign.cold_reads import RandomPageCache
+from tests.simulation.campaign.cold_reads import cold_disk
 from tests.simulation.campaign.earlier_releases import make_earlier
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import disk_of
@@ -80,6 +80,8 @@ class ProcessManager(Machines):
         """Boot what is on a machine; ``None`` when its store cannot be opened."""
         self.happened["starts"] += 1
         machine.settings["seeds"] = self.seeds()
+        if self.plan.cold_share:
+            machine.cold_disk = cold_disk(self, machine)
         if self.chaos and self._upgrades.random() < UPGRADE_SHARE:
             self.not_upgraded.discard(machine.name)
         level = self.plan.earlier_level if machine.name in self.not_upgraded else FEATURE_LEVEL
@@ -100,8 +102,6 @@ class ProcessManager(Machines):
         self.process_manager.append(process)
         self.workload.meet(process)
         process.committer.may_hang = self.plan.has_stalls
-        if self.plan.cold_share:
-            RandomPageCache(self, process)
         if self.plan.tree_journal_bytes and process.alive:
             self._check_loaded_trees(process)
         if machine not in self.lent and self._is_somebody_else(machine, process):

@@ -36,7 +36,6 @@ RARE_STATES: Final = (
     "power cuts during a stall",
     "power cuts of a withdrawn member",
     "cold reads",
-    "cold reads that overtook another",
     "cold reads that hung",
     "trees replayed from their journal",
     "reads with an owner away",

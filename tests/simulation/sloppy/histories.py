@@ -118,7 +118,7 @@ class SloppyHistories(Histories):
                     self._on_row(process, key, value)
 
     def _on_row(self, process, key, value):
-        name, held = copy_in(key, process.state.reader.visible(key))
+        name, held = copy_in(key, process.engine.get(key))
         is_hint = not row_keys.is_data_row(key)
         if is_hint and key in self._hints[process]:
             # A delivered hint stays visible until its deletion is durable.

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import Range
+from dynamokv.ports import Range, WouldBlock
 from dynamokv.protocol.base.cleared import has_cleared_value
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
@@ -99,15 +99,20 @@ class ClearSweep:
             return []
         if now >= self._watch_at and not self._deletes:
             self._watch_at = now + WATCH_SECONDS
-            keys = self._victims([*self._state.store.watched])
+            keys = [*filter(self._is_marked, self._state.store.watched)]
             starts = range(0, len(keys), ROWS_AT_ONCE)
             self._deletes = [(keys[at : at + ROWS_AT_ONCE], False) for at in starts]
+        has = self._state.reader.working_set.has
         while self._deletes:
+            if not has(self._deletes[-1][0]):
+                return []
             keys, is_batch = self._deletes.pop()
             if keys := self._victims(keys):
                 return self._delete(keys, is_batch=is_batch)
-        if parts := self._next_orphans():
+        if has([*self._heads]) and (parts := self._next_orphans()):
             return self._send([self._request(it, atomic.ANY_VERSION) for it in parts])
+        if self._heads or self._orphans:
+            return []  # their rows are being fetched
         if self._ranges:
             return self._scan(now)
         if now >= self._pass_at:
@@ -130,6 +135,9 @@ class ClearSweep:
         start, end = self._ranges.pop()
         try:
             keys = self._read(start, end)
+        except WouldBlock:
+            self._ranges.append((start, end))
+            return []
         except StorageError:
             state.health.on_failed_read([partition_of(start)])
             keys, self._is_clean = [], False
@@ -160,10 +168,15 @@ class ClearSweep:
         return [
             key
             for key in keys
-            if any(mark.covers(key[ROW_PREFIX_BYTES:]) for mark in state.ring.clears)
-            and state.proposer.coordinator_of(key[ROW_PREFIX_BYTES:]) == state.node_id
+            if self._is_marked(key)
             and has_cleared_value(state.ring.clears, key, state.store.peek(key) or b"")
         ]
+
+    def _is_marked(self, key: bytes) -> bool:
+        """Whether a clear covers this row, and this member coordinates it."""
+        state, name = self._state, key[ROW_PREFIX_BYTES:]
+        is_covered = any(mark.covers(name) for mark in state.ring.clears)
+        return is_covered and state.proposer.coordinator_of(name) == state.node_id
 
     def _parts_of(self, key: bytes) -> list[bytes]:
         return parts_of(self._state.store.peek(key) or b"")
@@ -174,6 +187,9 @@ class ClearSweep:
             key, parts = self._heads.popitem()
             if self._parts_of(key) != parts:
                 self._orphans += parts
+        rows = [self._state.ring.locate(name)[0] for name in self._orphans[:PARTS_AT_ONCE]]
+        if not self._state.reader.working_set.has(rows):
+            return []
         taken, self._orphans = self._orphans[:PARTS_AT_ONCE], self._orphans[PARTS_AT_ONCE:]
         return taken
 

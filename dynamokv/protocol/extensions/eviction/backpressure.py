@@ -114,8 +114,9 @@ class WaitingWrites:
             self._admitted_bytes += size_bytes
             evictor.has_hope = True
             return None
+        is_growing = grows(state, message)  # first, because it may meet a cold row
         evictor.wake(now)
-        if not grows(state, message):
+        if not is_growing:
             if not (self.writes and _is_barrier(message)):
                 return None
             size_bytes = 0

@@ -62,7 +62,8 @@ class EvictionBudget:
         return 0.0 if self._abstains(bound) else self._volume.data_bytes / bound.bytes
 
     def measure(self) -> None:
-        self._store.measure()
+        """Raises ``WouldBlock``, because an estimate reads samples of the tables."""
+        self._state.reader.working_set.off_loop(self._store.measure)
 
     @property
     def is_passed_over(self) -> bool:

@@ -23,6 +23,7 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.extensions.eviction.budget import EvictionBudget
 from dynamokv.protocol.extensions.eviction.candidates import SMALL_BYTES, Candidate
@@ -134,7 +135,11 @@ class Evictor:
 
     def _next_round(self, now: float, waiting_bytes: float) -> list[Effect]:
         store, sample = self._store, self._sample
-        store.measure()
+        try:
+            store.measure()
+        except WouldBlock:
+            self.due = now + POLL_SECONDS
+            return []
         excess = store.used_share + waiting_bytes / store.limit_bytes - TARGET
         if excess < CLOSE_ENOUGH:
             self.due, self.start_share, self.has_hope = inf, self._draw_start(), True

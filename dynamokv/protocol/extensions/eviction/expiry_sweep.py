@@ -14,22 +14,21 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import deque
 from math import inf
-from typing import TypeAlias
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import StorageError
+from dynamokv.ports import Range, WouldBlock
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.read_budget import RowPage
 from dynamokv.protocol.extensions.eviction.candidates import Candidate, candidate_of
 from dynamokv.protocol.extensions.eviction.evictor import REST_SCANS
 from dynamokv.protocol.extensions.eviction.removal import VICTIMS_MAX, Remover
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
-
-Rows: TypeAlias = Iterator[tuple[bytes, bytes]]
 
 
 class ExpirySweep:
@@ -42,8 +41,12 @@ class ExpirySweep:
     def __init__(self, state: NodeState, remover: Remover) -> None:
         self.due = inf
         self._state, self._remover = state, remover
-        # The rows that this sweep has yet to read, and the time by which they have expired.
-        self._rows: Rows | None = None
+        # What this sweep has yet to read: partitions, and the rows and ranges of the present one.
+        self._partitions: deque[int] = deque()
+        self._keys: list[bytes] = []
+        self._ranges: list[Range] = []
+        self._partition = 0
+        # The time by which these rows have expired.
         self._before_ms = 0
         # By partition, the horizon up to which its listed rows have been read.
         self._read_up_to: dict[int, int] = {}
@@ -58,7 +61,7 @@ class ExpirySweep:
             self._read_up_to.clear()
         if self.due == inf and now >= self._next_at:
             self._before_ms = state.clock.wall_ms() - round(state.settings.tombstone_grace * 1000)
-            self._rows = self._dead_rows(time_at(max(0, self._before_ms)))
+            self._partitions = deque(state.trees.by_partition)
             self._began = self.due = now
 
     def tick(self, now: float) -> list[Effect]:
@@ -72,11 +75,11 @@ class ExpirySweep:
             victims, self._expired = self._expired[:VICTIMS_MAX], self._expired[VICTIMS_MAX:]
             return self._remover.begin(victims, now)
         background_rate = self._state.load.background_rate
-        if self._rows is None:
+        if not self._finds_rows():
             self.due = inf
             self._next_at = now + max(limits.COLLECT_SECONDS, REST_SCANS * (now - self._began))
         elif background_rate.turn(now, "freeing"):
-            self._read(self._rows)
+            self._read()
         else:
             self.due = now + background_rate.pause(now)
         return []
@@ -89,30 +92,44 @@ class ExpirySweep:
                 self._read_up_to.pop(partition_of(victim.key), None)
         return effects
 
-    def _read(self, rows: Rows) -> None:
+    def _read(self) -> None:
         """Find the values to free among the next rows."""
-        page = self._state.read_budget.page("freeing", rows, limits.COLLECT_STEP_ROWS)
-        for key, record in page.rows:
-            it = candidate_of(key, record) if records.is_passing(record) else None
-            if it is not None and it.has_expired(self._before_ms) and not it.is_small:
-                self._expired.append(it)
-        if page.is_last:
-            self._rows = None
-
-    def _dead_rows(self, horizon: int) -> Rows:
-        """The rows that this member frees, as far as they may have died below this horizon."""
-        state = self._state
-        for partition in list(state.trees.by_partition):
-            index = state.trees.expiry_index(partition)
-            if index is None or state.proposer.coordinator(partition) != state.node_id:
-                continue
-            keys = index.dead(horizon, self._read_up_to.get(partition, -1))
-            self._read_up_to[partition] = horizon
-            spans = [span for span in index.spans() if span.at <= horizon]
+        left = limits.COLLECT_STEP_ROWS
+        while left > 0 and self._finds_rows():
             try:
-                yield from ((key, row) for key in keys if (row := state.reader.newest(key)))
-                for span in spans:
-                    yield from state.reader.scan(*span.within(partition))
+                page = self._page(left)
+            except WouldBlock:
+                return
             except StorageError:
-                state.health.on_failed_read([partition])
-                self._read_up_to.pop(partition, None)
+                self._state.health.on_failed_read([self._partition])
+                self._read_up_to.pop(self._partition, None)
+                self._keys, self._ranges = [], []
+                continue
+            left -= page.cost
+            for key, record in page.rows:
+                it = candidate_of(key, record) if record and records.is_passing(record) else None
+                if it is not None and it.has_expired(self._before_ms) and not it.is_small:
+                    self._expired.append(it)
+
+    def _page(self, count: int) -> RowPage:
+        reader, budget = self._state.reader, self._state.read_budget
+        if self._keys:
+            page = budget.look_up("freeing", reader.newest, self._keys[:count])
+            self._keys = self._keys[len(page.rows) :]
+            return page
+        start, end = self._ranges[0]
+        page = budget.page("freeing", reader.scan(start, end), count)
+        self._ranges[:1] = [] if page.is_last else [(page.following, end)]
+        return page
+
+    def _finds_rows(self) -> bool:
+        """Go on to the next partition in which this member may have dead rows to free, if any."""
+        state, horizon = self._state, time_at(max(0, self._before_ms))
+        while self._partitions and not (self._keys or self._ranges):
+            self._partition = partition = self._partitions.popleft()
+            index = state.trees.expiry_index(partition)
+            if index is not None and state.proposer.coordinator(partition) == state.node_id:
+                self._keys = index.dead(horizon, self._read_up_to.get(partition, -1))
+                self._read_up_to[partition] = horizon
+                self._ranges = [it.within(partition) for it in index.spans() if it.at <= horizon]
+        return bool(self._keys or self._ranges)

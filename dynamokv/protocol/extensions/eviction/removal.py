@@ -73,12 +73,13 @@ class Remover:
         self._coordinate, self._may_write = coordinate, may_write
         self._tickets: list[int] = []
         self._deadline = 0.0
-        self._may_retry = False
+        self._may_retry = self._is_cold = False
 
     def begin(self, victims: Sequence[Candidate], now: float) -> list[Effect]:
         """Send the requests, in batches."""
         self.victims, self._may_retry = victims, self._may_write()
-        if not self._may_retry:
+        self._is_cold = not self._has_rows()
+        if not self._may_retry or self._is_cold:
             return []
         effects: list[Effect] = []
         for part in self._groups([it for it in victims if it.version]):
@@ -92,10 +93,13 @@ class Remover:
     def poll(self, now: float) -> list[Effect]:
         """End the removal if its requests have ended, and the store has their writes."""
         state = self._state
-        if now < self._deadline and (
+        if self._is_cold:
+            return self.begin(self.victims, now)
+        is_running = now < self._deadline and (
             any(ticket in self._pending.by_ticket for ticket in self._tickets)
             or any(state.reader.is_changing(it.key, it.key + b"\0") for it in self.victims)
-        ):
+        )
+        if is_running or not self._has_rows():
             return []
         self._tickets = []
         left = [it for it in self.victims if is_unchanged(state.store, it)]
@@ -110,6 +114,9 @@ class Remover:
                 state.counters["expired_freed" if victim.has_expired(wall_ms) else "evicted"] += 1
         self.changed, self.victims = len(self.victims) - len(left), ()
         return []
+
+    def _has_rows(self) -> bool:
+        return self._state.reader.working_set.has([it.key for it in self.victims])
 
     def _groups(self, victims: list[Candidate]) -> list[list[Candidate]]:
         """By their owners. A batch of atomic keys also needs one coordinator."""

@@ -18,7 +18,7 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import MiB
-from dynamokv.ports import Clock, Reader
+from dynamokv.ports import Clock, Reader, WouldBlock
 from dynamokv.protocol.base.cleared import has_cleared_value
 from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.protocol.base.ring_map import RingMap
@@ -76,6 +76,8 @@ class RowScanner:
         try:
             scan = self._reader.scan(self._cursor, partition_range(last)[1])
             page = self._budget.page("sampling", scan, STEP_ROWS)
+        except WouldBlock:
+            return []
         except StorageError:
             # Reads and repair deal with the damage.
             self._span = 1
@@ -210,7 +212,10 @@ class Sample:
                     continue
             else:
                 return
-            if self._found.pop(it.key, None) and is_unchanged(self._store, it):
+            # The removal checks a cold one, when it has been fetched.
+            if self._found.pop(it.key, None) and (
+                not self._store.has_head(it.key) or is_unchanged(self._store, it)
+            ):
                 yield it
 
 

@@ -20,6 +20,7 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import KiB
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.extensions.eviction.candidates import Candidate, candidate_of
 from dynamokv.protocol.extensions.eviction.removal import POLL_SECONDS, VICTIMS_MAX, Remover
@@ -104,6 +105,9 @@ class Shedding:
         try:
             rows = self._state.reader.scan(start, partition_range(partition_of(start))[1])
             page = self._state.read_budget.page("shedding", rows, STEP_ROWS)
+        except WouldBlock:
+            self._cursor = start
+            return []
         except StorageError:
             self._state.health.on_failed_read([partition_of(start)])
             return []

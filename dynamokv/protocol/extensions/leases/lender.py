@@ -119,7 +119,7 @@ class Lender:
             record = copies.durable(key)
             if record and (len(record) > COPY_BYTES_MAX or _written_ms(record) > wall_ms - span_ms):
                 continue
-            if (copy := copies.get(name)) is not None:
+            if (copy := copies.get(name)) is not None and (record or len(copy) <= COPY_BYTES_MAX):
                 self._loans.lend(loan, key)
                 lent[name], size = copy, size + len(copy)
         return lent

@@ -18,7 +18,7 @@ from typing import Final
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
-from dynamokv.ports import Clock
+from dynamokv.ports import Clock, WouldBlock
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Action, AtomicRequest
@@ -116,6 +116,6 @@ class LockTimers:
         """Drop the two oldest timers, if they have run out and their records have been collected.
         While the record exists, its timer has to stay, or ``localize`` would start it anew."""
         for key, timer in list(islice(self._timers.items(), 2)):
-            with suppress(StorageError):
+            with suppress(StorageError, WouldBlock):
                 if timer.deadline < now and self._read(key) is None:
                     del self._timers[key]

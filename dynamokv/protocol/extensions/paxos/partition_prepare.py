@@ -100,7 +100,7 @@ class PartitionPrepares:
         self._latest: dict[int, _PrepareProgress] = {}
         # Those whose next page waits for the background rate, by partition, oldest first.
         self._queued: dict[int, _PrepareProgress] = {}
-        self._calls = RpcCaller(state.calls, self._on_outcome)
+        self._calls = RpcCaller(state.calls, self._on_outcome, require=self._require)
 
     def is_prepared(self, key: bytes, ballot: bytes, record: bytes, held: Register | None) -> bool:
         """Whether a write of a key may skip its Prepare. ``record`` is this member's copy, and
@@ -154,6 +154,10 @@ class PartitionPrepares:
         progress.retry_at = self._state.clock.monotonic() + RETRY_SECONDS
         sends = self._calls.send(progress.partition, progress.owners[0], request)
         return self._state.read_budget.paced("prepares", sends)
+
+    def _require(self, _: Rpc[int], answer: RpcResult) -> None:
+        if type(answer) is Scanned:
+            self._state.reader.working_set.require(answer.keys, heads=True)
 
     def _on_outcome(self, call: Rpc[int], answer: RpcResult) -> list[Effect]:
         progress = self._latest[call.subject]

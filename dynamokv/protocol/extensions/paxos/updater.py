@@ -8,6 +8,7 @@ the ballot, the new version, the timers of locks, and the time at which the reco
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from dynamokv.causality.hlc import wall_ms_of
@@ -42,7 +43,8 @@ class RegisterUpdater:
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self.partitions = PartitionPrepares(state)
-        self.lock_timers = lock_timers.LockTimers(state.clock, state.reader.newest)
+        read = partial(state.reader.working_set.attempt, state.reader.newest)
+        self.lock_timers = lock_timers.LockTimers(state.clock, read)
         self.late_attempts = LateAttempts(state.clock)
         self._lookahead = Lookahead(state, self.partitions)
 

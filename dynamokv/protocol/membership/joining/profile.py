@@ -10,6 +10,7 @@ from xxhash import xxh3_64_intdigest
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.limits import CLOCK_CEILING_STEP_MS
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.membership.replies import as_newcomer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord, addresses_of
@@ -22,7 +23,6 @@ from dynamokv.wire.stored import keys as row_keys
 
 _TRACES: Final = (
     (b"", row_keys.END_OF_DATA),
-    (row_keys.HINTS, row_keys.END_OF_HINTS),
     (row_keys.HORIZONS, row_keys.WATERMARK_ROW),
 )
 """What a write leaves: a row, a hint, or the horizon of a row that was collected."""
@@ -82,9 +82,11 @@ class Profile:
         self._stake = max(self._stake, fellow.stake)
 
     def _has_traces(self) -> bool:
+        reader = self.state.reader
         try:
-            return any(any(self.state.reader.scan(*rows)) for rows in _TRACES)
-        except StorageError:
+            found = (reader.working_set.attempt(any, reader.scan(*rows)) for rows in _TRACES)
+            return any(found) or not self.state.hints.is_empty
+        except (StorageError, WouldBlock):  # only writes put these ranges into a table
             return True
 
     def of_earlier(self, address: str, it: Identified) -> Introduction:

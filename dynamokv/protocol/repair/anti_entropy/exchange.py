@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from functools import partial
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
@@ -32,6 +31,7 @@ from dynamokv.merkle.messages import (
     Question,
 )
 from dynamokv.merkle.tree import Sums
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect, ExchangeStored, Write
 from dynamokv.protocol.base.nearby import pass_on
 from dynamokv.protocol.base.rpc import RpcCaller, RpcResult
@@ -77,7 +77,7 @@ class PartitionReader:
         self._scan = reader.scan_readable if damaged else reader.scan_heads
         self.partition = partition
         self._first, self._end = row_keys.partition_range(partition)
-        self._rows: Iterator[tuple[bytes, bytes]] = iter(())
+        self._rows: Iterator[tuple[bytes, bytes]] | None = None
         self._ahead: tuple[bytes, bytes] | None = None
 
     def piece(self, start: bytes, count: int) -> tuple[list[tuple[bytes, bytes]], bytes]:
@@ -86,12 +86,15 @@ class PartitionReader:
 
         Raises:
             StorageError: the rows cannot be read.
+            WouldBlock: the first of them are cold.
         """
         ahead = [self._ahead] if self._ahead is not None and self._ahead[0] == start else []
-        if not ahead:
-            self._rows = self._scan(start or self._first, self._end)
+        scan, self._rows = self._rows, None
+        if not ahead or scan is None:
+            scan = self._scan(start + b"\0" if ahead else start or self._first, self._end)
         # One row more is read, whose key is the one that follows.
-        page = self._budget.page(self._task, self._rows, count + 1 - len(ahead))
+        page = self._budget.page(self._task, scan, count + 1 - len(ahead))
+        self._rows = None if page.is_cold else scan
         rows, self.cost = ahead + page.rows, page.cost
         self._ahead = None if page.is_last else rows.pop()
         following = EDGE if self._ahead is None else self._ahead[0]
@@ -158,6 +161,7 @@ class ExchangeSession:
         self._equal: set[bytes] = set()
         # How many keys the page under way covers, and how many of them changed the store.
         self._taken = self._new = 0
+        self._mergeable = limits.EXCHANGE_KEYS  # of the records that have just arrived
 
     @property
     def at_the_root(self) -> bool:
@@ -182,10 +186,13 @@ class ExchangeSession:
         if type(waits) in (Read, Repair) and not background_rate.turn(now, "exchanges"):
             self.due = now + background_rate.pause(now)
             return []
-        if type(waits) is Read:
-            return self._read(waits.start, now)
-        if type(waits) is Repair:
-            return self._repair(now)
+        try:
+            if type(waits) is Read:
+                return self._read(waits.start, now)
+            if type(waits) is Repair:
+                return self._repair(now)
+        except WouldBlock:
+            return []  # It stays due.
         if type(waits) is Settle:
             self._exchange.on_settled()
         return self._prepare_next(now)
@@ -197,6 +204,16 @@ class ExchangeSession:
         return []
 
     # --- what comes back --------------------------------------------------------------------------
+
+    def require(self, sent: m.Message, message: m.Message) -> None:
+        """Read the own records that an answer is merged with. Raises ``WouldBlock``."""
+        if type(sent) is m.Fetch and type(message) is m.Fetched:
+            state, found = self._state, dict(zip(sent.keys, message.records, strict=False))
+            state.reader.working_set.require([*found], heads=True)
+            own = state.read_budget.look_up(
+                "exchanges", lambda key: state.store.peek_for_merge(key, found[key]), [*found]
+            )
+            self._mergeable = len(own.rows)
 
     def on_outcome(self, sent: m.Message, message: RpcResult, now: float) -> list[Effect]:
         """Handle the peer's answer to the request ``sent``, or the lack of one."""
@@ -262,10 +279,8 @@ class ExchangeSession:
         if not 0 < len(found) <= len(sent.keys):
             return self.give_up()
         # Each merge reads the own record. Those that this step has no time for are fetched again.
-        head = partial(store.peek, head=True)
-        own = state.read_budget.look_up("exchanges", head, sent.keys[: len(found)]).rows
-        if len(own) < len(found):
-            found, self._chunk = found[: len(own)], len(own)
+        if self._mergeable < len(found):
+            found, self._chunk = found[: self._mergeable], self._mergeable
         rows: list[tuple[bytes, bytes]] = []
         self._taken, self._new = len(found), 0
         for key, record in zip(sent.keys, found, strict=False):
@@ -281,7 +296,8 @@ class ExchangeSession:
                 continue
             joined = taken if isinstance(taken, bytes) else None
             self._new += joined is not None
-            if record and (joined or store.read_for_write(key)) == record:
+            held = record and (joined or store.read_for_write(key, head=True))
+            if record and records.digest(held) == records.digest(record):
                 self._equal.add(key)
             # If the merge changed nothing, the record here may still be on its way to the disk.
             # That write may fail, so write it again before it counts as stored.

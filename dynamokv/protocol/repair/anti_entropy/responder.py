@@ -23,6 +23,7 @@ from dynamokv.errors import StorageError
 from dynamokv.merkle import messages as merkle
 from dynamokv.merkle.exchange import Listing, RangeListing, answer
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect, Send, refuse
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.exchange import PartitionReader
@@ -127,6 +128,8 @@ class ExchangeResponder:
             try:
                 rows, following = reading.piece(listing.start, max(1, left))
                 found = listing.on_rows(rows, following)
+            except WouldBlock:
+                break
             except StorageError as error:
                 self.state.health.on_failed_read([reading.partition])
                 del self._jobs[at]

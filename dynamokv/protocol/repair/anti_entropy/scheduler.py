@@ -143,7 +143,12 @@ class AntiEntropyScheduler(Mechanism):
         self.on_equal, self.on_step, self.is_held_back = on_equal, on_step, is_held_back
         self.responder = ExchangeResponder(state)
         self._abroad = ComparisonsAbroad(state)
-        self.calls = RpcCaller(state.calls, self._on_outcome, on_repeat=self._on_overdue)
+        self.calls = RpcCaller(
+            state.calls,
+            self._on_outcome,
+            on_repeat=self._on_overdue,
+            require=lambda call, answer: call.subject.require(call.request, answer),
+        )
         self.sessions: dict[tuple[NodeId, int], ExchangeSession] = {}
         self._scheduled: dict[NodeId, dict[int, None]] = {}
         self._startable = False

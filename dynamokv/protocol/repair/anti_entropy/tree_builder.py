@@ -12,6 +12,7 @@ import math
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import NO_ROWS, Effect, Report, Write
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
@@ -91,6 +92,8 @@ class TreeBuilder(Mechanism):
             if build.rows is None:
                 raise StorageError(build.error)
             page = self.state.read_budget.page("trees", build.rows, left)
+        except WouldBlock:
+            return 0
         except StorageError as error:
             # An unreadable partition has no tree, which would promise rows that cannot be served.
             # Anti-entropy restores them from the other owners.

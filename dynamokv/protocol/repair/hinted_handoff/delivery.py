@@ -26,7 +26,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import Row
+from dynamokv.ports import Row, WouldBlock
 from dynamokv.protocol.base.effects import Effect, HintsRefused, Send, Write, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
@@ -136,8 +136,12 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         return refuse(peer, message.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
     rows: list[Row] | None
     if is_handed_on:
+        replicas = (state.ring.replicas(row_keys.partition_of(key)) for key in message.keys)
+        state.hints.require(sorted({it for owners in replicas for it in owners}), message.keys)
+        state.reader.working_set.require(message.keys)
         rows = _keep_for_owners(state, dict(zip(message.keys, message.records, strict=True)))
     else:
+        state.hints.require([NodeId(message.target)], message.keys)
         rows = state.hints.add_data(NodeId(message.target), message.keys, message.records)
     if rows is None:
         return refuse(peer, message.id, m.RefusedReason.STORAGE, HINTS_FULL)
@@ -236,7 +240,7 @@ class HintDelivery(Mechanism):
     def __init__(self, state: NodeState) -> None:
         self.state = state
         self.progress: dict[NodeId, DeliveryProgress] = {}
-        self.calls = RpcCaller(state.calls, self._on_outcome, ignores=())
+        self.calls = RpcCaller(state.calls, self._on_outcome, ignores=(), require=self._require)
         self.due = 0.0
         self._look_again_at = math.inf
         self.gated = {m.Hint: serve_hint, m.Renewal: serve_hint, m.FetchHints: serve_fetch_hints}
@@ -258,6 +262,7 @@ class HintDelivery(Mechanism):
         if not hints.counted:
             rests = state.load.background_rate.is_resting(now, HINT_READS)
             effects += [] if rests else self._count_hints()
+            rests |= hints.is_cold
             if effects or not hints.counted:
                 # Continue in a later tick, so that requests are served in between, and no page has
                 # hints that this step reassigns.
@@ -294,6 +299,9 @@ class HintDelivery(Mechanism):
             return []
         try:
             page = hints.page(target, progress.cursor, progress.items)
+        except WouldBlock:
+            self.due = min(self.due, now + background_rate.pause(now))
+            return []
         except StorageError:
             state.counters["damaged_reads"] += 1
             progress.back_off(now)
@@ -326,6 +334,11 @@ class HintDelivery(Mechanism):
 
     # --- the outcome of a page --------------------------------------------------------------------
 
+    def _require(self, call: Rpc[NodeId], answer: RpcResult) -> None:
+        if is_receipt(answer, of_owner=call.peer == call.subject):
+            sent = self.progress[call.subject].page.rows
+            self.state.reader.working_set.require([hint_key for hint_key, _ in sent])
+
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
         """Only a receipt deletes hints. Any other page is sent again later."""
         progress = self.progress[call.subject]
@@ -357,7 +370,7 @@ class HintDelivery(Mechanism):
         outstanding pages: their targets may not be owners any more when they store the records."""
         if changed:
             self.calls.cancel_all()
-            self.recount()
+            self.recount(was_exact=True)
             self.due = self.state.clock.monotonic()  # leftovers and a leave wait for the count
 
     # --- counting and reassigning -----------------------------------------------------------------
@@ -380,11 +393,11 @@ class HintDelivery(Mechanism):
         self.recount()
         return self._count_hints() if had_none else []
 
-    def recount(self) -> None:
+    def recount(self, *, was_exact: bool = False) -> None:
         """Begin to count all hints again, because the totals may be wrong."""
         # A count takes several ticks. Clear the timer, or each of them would restart it.
         self._look_again_at = math.inf
-        self.state.hints.recount()
+        self.state.hints.recount(was_exact=was_exact)
 
     def _give_up(self, page: HintPage) -> list[Effect]:
         """Delete hints by reference whose records are not in the store any more. Anti-entropy has
@@ -392,7 +405,7 @@ class HintDelivery(Mechanism):
         state = self.state
         state.counters["hints_dropped"] += len(page.gone)
         state.hints.unhinted.update(StoredHint.read(at, value).partition for at, value in page.gone)
-        return self._store(state.hints.forget(page.gone))
+        return self._store(state.hints.forget(page.gone, are_new=True))
 
     def _count_hints(self) -> list[Effect]:
         ring = self.state.ring
@@ -412,7 +425,8 @@ class HintDelivery(Mechanism):
         added = _keep_for_owners(state, kept)
         # A hint with data may replace a stray by reference, in the same row.
         replaced = dict(added)
-        return self._store(hints.forget([it for it in strays if it[0] not in replaced]) + added)
+        gone = [it for it in strays if it[0] not in replaced]
+        return self._store(hints.forget(gone, are_new=True) + added)
 
     def _store(self, rows: list[Row]) -> list[Effect]:
         """The write of changed hint rows, if there are any."""

@@ -46,7 +46,7 @@ class CatchUp(Mechanism):
         self.due = math.inf
         self._on_ended = on_ended
         self._copies = copies
-        self._calls = RpcCaller(state.calls, self._on_outcome)
+        self._calls = RpcCaller(state.calls, self._on_outcome, require=self._require)
         # The page that is being fetched or stored. The next one waits until it is durable.
         self._page: FetchChanges | None = None
         # The key at which the next page begins, if the last one ended inside a partition.
@@ -81,6 +81,10 @@ class CatchUp(Mechanism):
         self._page = FetchChanges(state.new_id(), state.ring.version, partitions, start)
         return self._calls.send(source, source, self._page, limits.EXCHANGE_RETRY_SECONDS)
 
+    def _require(self, _: Rpc[NodeId], message: RpcResult) -> None:
+        if type(message) is ChangesFetched:
+            self.state.reader.working_set.require(message.keys, heads=True)
+
     def _on_outcome(self, _: Rpc[NodeId], message: RpcResult) -> list[Effect]:
         """Merge the fetched records, like any others from a peer."""
         state, now = self.state, self.state.clock.monotonic()
@@ -90,8 +94,9 @@ class CatchUp(Mechanism):
         state.load.background_rate.spend(now, message_bytes(message), len(message.keys))
         rows = []
         for key, record in zip(message.keys, message.records, strict=True):
+            is_wanted = partition_of(key) in self.behind and state.store.can_merge(key, record)
             with suppress(ValueError):  # anti-entropy meets a bad record again, and counts it
-                if partition_of(key) in self.behind and (joined := state.store.merge(key, record)):
+                if is_wanted and (joined := state.store.merge(key, record)):
                     rows.append((key, joined))
         state.counters["repaired_by_exchange_fetched"] += len(rows)
         stored = ChangesStored(message.id, message.following)

@@ -19,6 +19,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect, Report
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
@@ -128,6 +129,9 @@ class OwnershipHandoff(Mechanism):
             try:
                 rows = state.custody.unproved_rows(partition)
                 read = state.read_budget.page(TASK, rows, left, room)
+            except WouldBlock:
+                left -= limits.TREE_BEGIN_ROWS
+                continue
             except StorageError as error:
                 # ``own_rows.py`` gives up the damaged rows of partitions that have moved away.
                 state.counters["damaged_reads"] += 1

@@ -23,7 +23,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import Row
+from dynamokv.ports import Row, WouldBlock
 from dynamokv.protocol.base.effects import NO_ROWS, DropRange, Effect, Write
 from dynamokv.protocol.base.read_budget import RowPage
 from dynamokv.protocol.node_state import NodeState
@@ -126,6 +126,9 @@ class Leftovers:
             try:
                 # Before a drop, one key is enough to tell whether there is anything to delete.
                 page = self._page(partition, left if partition in self._dropped else 1)
+            except WouldBlock:
+                left -= limits.TREE_BEGIN_ROWS
+                continue
             except StorageError:
                 # Try again after the others. The store refuses reads of a damaged range, but
                 # ``own_rows.py`` ends that for partitions that this node does not hold.

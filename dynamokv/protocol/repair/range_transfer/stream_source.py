@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import islice
 from typing import Final
 
 from dynamokv import limits
@@ -100,11 +101,12 @@ class StreamSource(Mechanism):
     ) -> list[Effect]:
         """Send a page of the noted rows, with the key at which the next page begins, or ``b""``
         after the last one."""
-        written, budget = self._written(peer, ask), state.read_budget
-        rows = ((key, self._record_of(key)) for key in written)
-        page = budget.page("changes", rows, state.settings.scan_page_items, limits.SCAN_PAGE_BYTES)
+        budget, count = state.read_budget, state.settings.scan_page_items
+        keys = [*islice(self._written(peer, ask), count + 1)]
+        page = budget.look_up("changes", self._record_of, keys[:count], limits.SCAN_PAGE_BYTES)
         found = {key: record for key, record in page.rows if record}
-        answer = blocks.ChangesFetched(ask.id, next(written, b""), [*found], [*found.values()])
+        following = min(keys[len(page.rows) :], default=b"")
+        answer = blocks.ChangesFetched(ask.id, following, [*found], [*found.values()])
         return budget.paced("changes", [Send(peer, answer)])
 
     def _record_of(self, key: bytes) -> bytes:

@@ -28,7 +28,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import Range, Row
+from dynamokv.ports import Range, Row, WouldBlock
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, TableBuilt, TableInstalled
 from dynamokv.protocol.base.mechanism import Mechanism
@@ -300,6 +300,9 @@ class StreamReceiver(Mechanism):
             first, end = partition_range(stream.partition)
             try:
                 last = state.trees.rows(stream.partition) and state.reader.last_key(first, end)
+            except WouldBlock:
+                self._fetch_at = now + rate.pause(now)
+                return []
             except StorageError:
                 state.health.on_failed_read([stream.partition])
                 self._end(stream, None)

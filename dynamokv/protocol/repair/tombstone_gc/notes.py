@@ -72,6 +72,8 @@ class ChangeNotes:
         # The notes are lost if the tree was dropped or replaced, as after a damaged row.
         if tree is None or (noted := tree.notes()) is None:
             return None
+        if not self._state.reader.working_set.has([*noted, *sorted(busy)], heads=True):
+            return None  # They have just been written, so this is rare.
         for key, earlier in noted.items():
             # The root has the earlier record of a key that is not busy. So it proves nothing if
             # that key has since gained a version below C, or an expired one has been extended.

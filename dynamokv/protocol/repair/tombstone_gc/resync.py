@@ -19,7 +19,7 @@ import math
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import Row
+from dynamokv.ports import Row, WouldBlock
 from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
@@ -48,7 +48,7 @@ class Resync:
     def __init__(self, state: NodeState) -> None:
         self.state = state
         self.due = math.inf
-        self._calls = RpcCaller(state.calls, self._on_outcome)
+        self._calls = RpcCaller(state.calls, self._on_outcome, require=self._require)
         # The queue: by partition, the peer to ask and its horizon.
         self._waiting: dict[int, tuple[bytes, int]] = {}
         self._peer = b""
@@ -91,6 +91,8 @@ class Resync:
             return []
         try:
             page = self._page()
+        except WouldBlock:
+            page = []
         except StorageError:
             self.state.health.on_failed_read([self._partition])
             return self._end()
@@ -138,6 +140,10 @@ class Resync:
     def on_peer_down(self, peer: bytes) -> None:
         """Drop the queued partitions that this peer was to answer for."""
         self._waiting = {p: it for p, it in self._waiting.items() if it[0] != peer}
+
+    def _require(self, _: Rpc[int], message: RpcResult) -> None:
+        if type(message) is Agreed:
+            self.state.reader.working_set.require(self._keys)
 
     def _on_outcome(self, _: Rpc[int], message: RpcResult) -> list[Effect]:
         now = self.state.clock.monotonic()

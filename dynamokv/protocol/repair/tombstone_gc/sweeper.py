@@ -16,6 +16,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect, SweepRefused, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.expiry_index import ExpiryIndex, KeySpan
@@ -75,6 +76,8 @@ class TombstoneSweeper:
             try:
                 # Beginning with a partition costs as much as reading some rows.
                 left -= limits.TREE_BEGIN_ROWS + self._sweep(partition, left, effects)
+            except WouldBlock:
+                break
             except StorageError:
                 self.state.health.on_failed_read([partition])
                 del self._sweeps[partition]
@@ -112,7 +115,7 @@ class TombstoneSweeper:
             return page.cost
         if keys is None:
             keys = index.dead(horizon)
-        page = budget.look_up("sweeping", reader.newest_head, keys[:count])
+        page = budget.look_up("sweeping", reader.newest_head, keys[:count], heads=True)
         self._sweeps[partition] = keys[len(page.rows) :]
         if dead := [key for key, record in page.rows if self._is_dead(index, key, record, horizon)]:
             # A refusal needs no handling: a row stays listed until the store has deleted it.

@@ -13,13 +13,19 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from dynamokv import limits
 from dynamokv.errors import StorageError
+from dynamokv.ports import WouldBlock
+from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession, FeedSessions, is_full
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
+
+COLD_KEYS: Final = 256
+"""A session with cold rows is answered again once so many of them have been fetched."""
 
 MOVED: Final = "partitions have new owners since the session began"
 
@@ -31,6 +37,21 @@ class WatchedReplicas(FeedSessions[bytes]):
         super().__init__(state.clock)
         self.state, self._watchers = state, state.store.watched
         self._unread: dict[FeedSession[bytes], list[int]] = {}
+        self._cold: dict[FeedSession[bytes], list[int]] = {}
+
+    def flush(self, now: float) -> list[Effect]:
+        """Also answer the sessions whose cold rows have arrived."""
+        has = self.state.reader.working_set.has
+        for session, handles in [*self._cold.items()] if now >= self.due else ():
+            wanted = [it for it in handles if it in session.subjects]
+            if has([session.subjects[it] for it in wanted[:COLD_KEYS]]):
+                del self._cold[session]
+                for handle in wanted:
+                    self.mark(session, handle)
+        effects = super().flush(now)
+        if self._cold:
+            self.due = min(self.due, now + limits.BACKGROUND_PAUSE_SECONDS)
+        return effects
 
     def on_changed(self, keys: Iterable[bytes]) -> None:
         """A batch with these rows has been applied."""
@@ -60,28 +81,38 @@ class WatchedReplicas(FeedSessions[bytes]):
     def contents(self, session: FeedSession[bytes], now: float) -> Contents:
         again = [it for it in self._unread.pop(session, ()) if it in session.subjects]
         handles, found, unread, size = list[int](), list[bytes](), list[int](), 0
+        attempt, cold = self.state.reader.working_set.attempt, list[int]()
         for handle in dict.fromkeys([*again, *session.changed]):
             if is_full(size):
                 session.changed[handle] = None
                 continue
             session.changed.pop(handle, None)
-            record = self._read(session.subjects[handle])
+            try:
+                # After a miss, a session with many keys must not fetch them all at once.
+                record = attempt(self._read, session.subjects[handle], bool(cold))
+            except WouldBlock:
+                record = None
+                cold.append(handle)
             if record is None:
                 unread.append(handle)
             else:
                 handles.append(handle)
                 found.append(record)
                 size += len(record)
+        if cold:
+            self._cold[session] = cold
         if unread:
             self._unread[session] = unread
         return Contents(now, handles, found, [], [*unread, *session.changed])
 
-    def _read(self, key: bytes) -> bytes | None:
+    def _read(self, key: bytes, only_cached: bool) -> bytes | None:
         state, partition = self.state, partition_of(key)
         if state.health.why_not(eligibility.COUNT, (partition,)):
             return None
         try:
-            return state.reader.visible(key) or records.ABSENT
+            return (state.reader.cached if only_cached else state.reader.visible)(
+                key
+            ) or records.ABSENT
         except StorageError:
             state.health.on_failed_read([partition])
             return None

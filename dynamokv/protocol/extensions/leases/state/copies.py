@@ -23,7 +23,7 @@ from math import inf
 from typing import Final
 
 from dynamokv.errors import StorageError
-from dynamokv.ports import CopyTable, Reader, Row
+from dynamokv.ports import CopyTable, Reader, Row, WouldBlock
 from dynamokv.protocol.base.cleared import has_cleared_value
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.state.loans import Loans
@@ -93,7 +93,7 @@ class LeasedCopies:
             self.settle_ended()
         if key not in self.settled or self.seconds_left() <= 0:
             return None
-        record, clears = self.durable(key), self._state.ring.clears
+        record, clears = self.durable(key, waits=True), self._state.ring.clears
         if record is None or (clears and has_cleared_value(clears, key, record)):
             return None
         self.store_reads += 1
@@ -103,12 +103,22 @@ class LeasedCopies:
             self.table.put(name, copy)
         return copy
 
-    def durable(self, key: bytes) -> bytes | None:
-        """The own record; ``None`` if it is being written, or cannot be read."""
+    def durable(self, key: bytes, *, waits: bool = False, head: bool = False) -> bytes | None:
+        """The own record; ``None`` if it is being written, is cold, or cannot be read.
+        ``waits``: a request rather waits for a cold row, and is repeated."""
+        rows = self._reader.working_set
+        read = self._reader.visible_head if head else self._reader.visible
+        could_retry, rows.may_retry = rows.may_retry, True
         try:
-            return None if key in self._reader.staged else self._reader.visible(key) or b""
+            return None if key in self._reader.staged else read(key) or b""
+        except WouldBlock:
+            if could_retry and waits and self._state.can_store():
+                raise
+            return None
         except StorageError:
             return None
+        finally:
+            rows.may_retry = could_retry
 
     # --- what unsettles ---------------------------------------------------------------------------
 
@@ -152,7 +162,7 @@ class LeasedCopies:
             return
         assert self.table is not None
         for key, digest in zip(keys, digests, strict=True):
-            if self._record_with(key, digest) is None:
+            if (head := self.durable(key, head=True)) is None or records.digest(head) != digest:
                 self.table.drop(key[ROW_PREFIX_BYTES:])
                 self.dropped.discard(key)
                 self.loans.recall([key])

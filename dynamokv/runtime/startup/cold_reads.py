@@ -1,0 +1,48 @@
+"""Connects the parts of ``runtime/cold_reads`` to a member with an LSM store."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from dynamokv.ports import Rng, StorageEngine
+from dynamokv.runtime.cold_reads.gate import ColdReadGate
+from dynamokv.runtime.cold_reads.read_pool import ReadPool
+from dynamokv.runtime.commits.heads import reads_of
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.startup import boot
+from dynamokv.runtime.working_set.rows import DiskWorkingSet
+from dynamokv.storage.lsm.engine import LSMEngine
+
+
+class ColdReadSetup:
+    """``working_set`` is ``None`` for other engines, which cannot tell if a read would wait."""
+
+    def __init__(self, engine: StorageEngine) -> None:
+        self._pool = pool = ReadPool(asyncio.get_running_loop())
+        self._engine = engine
+        can_tell = isinstance(engine, LSMEngine)
+        self.working_set = DiskWorkingSet(reads_of(engine), pool.start) if can_tell else None
+
+    def load(self, rng: Rng) -> boot.Remembered:
+        """Read the rows that the start needs. It blocks."""
+        if self.working_set is not None:
+            self.working_set.load()
+        return boot.remembered(self._engine, rng)
+
+    def attach(self, runtime: Runtime) -> None:
+        if self.working_set is None:
+            return
+
+        def run(action: Callable[[], None]) -> None:
+            action()
+            runtime.flush()
+
+        runtime.read_pool, self._pool.end_round = self._pool, runtime.flush
+        gate = ColdReadGate(
+            runtime.member.state,
+            runtime.executor,
+            self.working_set,
+            lambda seconds, action: runtime.loop.call_later(seconds, run, action),
+        )
+        runtime.calls.batch_apart(runtime.executor.held, gate.is_cold)

@@ -1,0 +1,238 @@
+"""Read-ahead for scans: where a scan misses, a thread reads the next rows of its range.
+
+A miss ends the scan with ``WouldBlock``. Its task later begins another one at the same key, which
+finds the fetched rows. These follow all writes since their fetch began, so they equal the store.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import copy
+from dataclasses import dataclass, field
+from functools import partial
+from operator import itemgetter
+from typing import Any, Final, Literal, TypeAlias
+
+from dynamokv.limits import MiB
+from dynamokv.ports import Range, Row, WouldBlock
+from dynamokv.runtime.working_set.fetches import DiskFetch, Fetches
+from dynamokv.storage.page_cache import this_thread
+
+OpenScan: TypeAlias = Callable[[bytes, bytes], Iterator[Any]]
+ScanKind: TypeAlias = Literal["values", "heads", "walk", "reverse walk"]
+
+SCAN_ROWS: Final = 1024
+WALK_ROWS: Final = 128
+FETCH_BYTES: Final = MiB // 2
+"""The bounds of one fetch. Most walks end after a few rows."""
+
+RANGES_MAX: Final = 128
+RANGES_BYTES_MAX: Final = 16 * MiB
+ROW_BYTES: Final = 160
+"""The bounds of all fetched ranges, and the memory of a row without its value."""
+
+_KEY: Final = itemgetter(0)
+
+
+@dataclass(slots=True, eq=False)
+class _FetchedRange:
+    """The rows with start <= key < end. Until they have arrived, that is the whole wanted range."""
+
+    kind: ScanKind
+    start: bytes
+    end: bytes
+    fetch: DiskFetch | None = None
+    rows: list[Row] | None = None
+    error: Exception | None = None
+    written: dict[bytes, bytes | None] = field(default_factory=dict)
+    size_bytes: int = 0
+    is_old: bool = False
+
+    def serves(self, start: bytes, end: bytes) -> bool:
+        """Whether a scan of this range begins here."""
+        if self.rows is None:
+            return (start, end) == (self.start, self.end)
+        if self.kind == "reverse walk":
+            return self.start < end <= self.end
+        return self.start <= start < self.end
+
+    def between(self, start: bytes, end: bytes) -> list[Row]:
+        assert self.rows is not None
+        if self.written:
+            self.rows, self.written = sorted((dict(self.rows) | self.written).items()), {}
+        rows, start, end = self.rows, max(start, self.start), min(end, self.end)
+        rows = rows[bisect_left(rows, start, key=_KEY) : bisect_left(rows, end, key=_KEY)]
+        if self.kind == "reverse walk":
+            return rows[::-1]
+        return rows if self.kind == "walk" else [it for it in rows if it[1] is not None]
+
+
+class FetchedRanges:
+    """The fetched ranges of one member. ``may_wait`` is asked at each miss."""
+
+    def __init__(self, fetches: Fetches, may_wait: Callable[[], bool]) -> None:
+        self._fetches, self._may_wait = fetches, may_wait
+        self.fetched: list[_FetchedRange] = []
+
+    def read(self, kind: ScanKind, scan: OpenScan, start: bytes, end: bytes) -> Iterator[Row]:
+        """The rows of a range. It raises at once if the store has quarantined some of them."""
+        return self._rows(kind, scan, start, end, scan(start, end))
+
+    def _rows(
+        self, kind: ScanKind, scan: OpenScan, start: bytes, end: bytes, rows: Iterator[Row] | None
+    ) -> Iterator[Row]:
+        is_reverse = kind == "reverse walk"
+        while start < end:
+            if (known := self._find(kind, start, end)) is None:
+                row = None
+                try:
+                    for row in without_waiting(rows or scan(start, end)):
+                        yield row
+                except WouldBlock:
+                    if row is not None:
+                        start, end = (start, row[0]) if is_reverse else (row[0] + b"\0", end)
+                else:
+                    return
+                if start >= end:
+                    return
+                known = self._find(kind, start, end) or self._fetch(kind, scan, start, end)
+            if known.error is not None:
+                raise copy(known.error)
+            if known.rows is None:
+                if not self._may_wait():
+                    raise WouldBlock(known.fetch)
+                yield from scan(start, end)
+                return
+            yield from known.between(start, end)
+            (start, end), rows = (start, known.start) if is_reverse else (known.end, end), None
+
+    def _find(self, kind: ScanKind, start: bytes, end: bytes) -> _FetchedRange | None:
+        return next((it for it in self.fetched if it.kind == kind and it.serves(start, end)), None)
+
+    def _fetch(self, kind: ScanKind, scan: OpenScan, start: bytes, end: bytes) -> _FetchedRange:
+        new, rows = _FetchedRange(kind, start, end), list[Row]()
+        count = SCAN_ROWS if kind in ("values", "heads") else WALK_ROWS
+        if sum(it.fetch is not None for it in self.fetched) < RANGES_MAX // 2:
+            finish = partial(self._on_fetched, new, rows)
+            new.fetch = self._fetches.begin(lambda: _take(scan(start, end), rows, count), finish)
+        if new.fetch is not None:
+            self.fetched.append(new)
+        return new
+
+    def _on_fetched(self, it: _FetchedRange, rows: list[Row]) -> None:
+        assert it.fetch is not None
+        outcome, it.fetch, it.is_old = it.fetch.outcome, None, False
+        if isinstance(outcome, Exception) and not rows:
+            it.error = outcome
+            return
+        # After some rows, an error is left to the next fetch: the reader may not get that far.
+        if outcome is not True and it.kind == "reverse walk":
+            it.start = rows[-1][0]
+        elif outcome is not True:
+            it.end = rows[-1][0] + b"\0"
+        self._trim()
+        it.rows = rows[::-1] if it.kind == "reverse walk" else rows
+        it.size_bytes += sum(len(row or b"") + ROW_BYTES for _, row in rows)
+
+    def on_written(self, rows: Mapping[bytes, bytes | None]) -> None:
+        """The store has applied these rows."""
+        keys = sorted(rows)
+        for it in self.fetched:
+            for key in keys[bisect_left(keys, it.start) : bisect_left(keys, it.end)]:
+                it.written[key] = row = rows[key]
+                it.size_bytes += len(row or b"") + ROW_BYTES
+        self._trim()
+
+    def forget(self, changed: Sequence[Range]) -> None:
+        """These ranges have changed in an unknown way."""
+        for start, end in changed:
+            self.fetched = [it for it in self.fetched if it.end <= start or end <= it.start]
+
+    def expire(self) -> None:
+        """Drop the ranges that had arrived by the last call."""
+        self.fetched = [it for it in self.fetched if it.fetch or not it.is_old]
+        for it in self.fetched:
+            it.is_old = True
+
+    def _trim(self) -> None:
+        fetched, size_bytes = self.fetched, sum([it.size_bytes for it in self.fetched])
+        while len(fetched) > RANGES_MAX or (size_bytes > RANGES_BYTES_MAX and len(fetched) > 1):
+            size_bytes -= fetched.pop(0).size_bytes
+
+
+class SnapshotScan:
+    """A scan that goes on after ``WouldBlock``, because a new one would see later writes. It takes
+    two scans of one snapshot: the event loop reads the first until it misses, and threads read the
+    rest from the second."""
+
+    def __init__(self, fetches: Fetches, first: Iterator[Row], second: Iterator[Row]) -> None:
+        self._fetches, self._second = fetches, second
+        self._first: Iterator[Row] | None = without_waiting(first)
+        self._to_skip = 0
+        self._rows: deque[Row] = deque()
+        self._arriving: list[Row] = []
+        self._fetch: DiskFetch | None = None
+
+    def __iter__(self) -> SnapshotScan:
+        return self
+
+    def __next__(self) -> Row:
+        if self._first is not None:
+            try:
+                row = next(self._first)
+            except WouldBlock:
+                self._first = None
+            else:
+                self._to_skip += 1
+                return row
+        while not self._rows:
+            self._refill()
+        return self._rows.popleft()
+
+    def _refill(self) -> None:
+        fetch = self._fetch = self._fetch or self._fetches.begin(self._read, self._on_read)
+        if fetch is None or not fetch.is_done:
+            raise WouldBlock(fetch)
+        if isinstance(fetch.outcome, Exception):
+            raise fetch.outcome
+        self._rows, self._arriving = deque(self._arriving), []
+        if not fetch.outcome:
+            self._fetch = self._fetches.begin(self._read, self._on_read)
+        elif not self._rows:
+            raise StopIteration
+
+    def _read(self) -> bool:
+        return _take(self._second, self._arriving, SCAN_ROWS, 4 * FETCH_BYTES)
+
+    def _on_read(self) -> None:
+        """Pass over the rows that the first scan has given."""
+        skipped = min(self._to_skip, len(self._arriving))
+        self._to_skip -= skipped
+        del self._arriving[:skipped]
+
+
+def without_waiting(rows: Iterator[Row]) -> Iterator[Row]:
+    """These rows, until one is not in memory. That raises ``WouldBlock``."""
+    try:
+        this_thread.may_wait = False
+        for row in rows:
+            this_thread.may_wait = True
+            yield row
+            this_thread.may_wait = False
+    except GeneratorExit:
+        raise  # The garbage collector may do that in the middle of another read.
+    except BaseException:
+        this_thread.may_wait = True
+        raise
+    this_thread.may_wait = True
+
+
+def _take(rows: Iterator[Row], taken: list[Row], count: int, room: int = FETCH_BYTES) -> bool:
+    """Append the next rows to ``taken``. Returns whether they were the last."""
+    for row in rows:
+        taken.append(row)
+        if len(taken) >= count or (room := room - len(row[1] or b"")) <= 0:
+            return False
+    return True

@@ -1,0 +1,358 @@
+"""The working set: the rows that the core is using, which it can read without waiting for a disk.
+
+A row enters when it is read or written. It is *pinned* while a request that names it waits or is
+under way, so the later steps of that request find it. This module does no I/O itself, and the
+simulator runs it too.
+
+Rules:
+    - A read that misses starts a fetch, and raises ``WouldBlock`` if its step ``may_retry``. In any
+      other step it would leave work half done, so it waits for the disk. That is counted, and the
+      simulator fails it.
+    - An entry always equals the store. Each batch updates the entries, and voids the fetches of its
+      rows, which may have read them too early. So does a job that bypasses the batches.
+    - The error of a fetch is raised by the repeated read. A miss is no error, nor a missing row.
+    - The member's own few rows, such as its identity, are loaded at the start and stay.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from copy import copy
+from functools import partial
+from itertools import chain, islice
+from typing import Any, Final, TypeVar
+
+from dynamokv.errors import StorageError
+from dynamokv.limits import ROW_HEAD_BYTES, MiB
+from dynamokv.ports import Range, Row, WouldBlock
+from dynamokv.runtime.working_set.fetches import DiskFetch, Fetches, StartJob, outcome_of
+from dynamokv.runtime.working_set.ranges import FetchedRanges, OpenScan, SnapshotScan
+from dynamokv.storage.page_cache import this_thread
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.stored import keys as row_keys
+
+T = TypeVar("T")
+
+ENTRY_BYTES: Final = 256
+"""The memory of an entry without its value."""
+
+LOOSE_BYTES: Final = 2 * MiB
+"""Once so much was added, the entries that are not pinned are dropped."""
+
+PINNED_BYTES_MAX: Final = 32 * MiB
+SMALL_BYTES: Final = 2048
+"""Beyond this, the large rows of the latest requests are dropped too, and fetched again."""
+
+AHEAD_ROWS: Final = 256
+AHEAD_BYTES: Final = 2 * MiB
+AHEAD_THREADS: Final = 8
+"""The bounds of one fetch of several rows, so that a large batch leaves the disk to others too."""
+
+_TREES: Final = row_keys.TREE_ROWS, row_keys.END_OF_TREES
+_OWN: Final = (row_keys.BALLOTS, row_keys.TREE_ROWS), (row_keys.END_OF_HINTS, b"\xff\xff\xff")
+
+
+class StoreReads(NamedTuple):
+    """All reads of one store. Any thread may call them."""
+
+    get: Callable[[bytes], bytes | None]
+    head: Callable[[bytes], bytes | None]
+    scan: Callable[[bytes, bytes], Iterator[Any]]
+    scan_heads: Callable[..., Iterator[Any]]
+    walk_heads: Callable[..., Iterator[Row]]
+
+
+class DiskWorkingSet:
+    """``ports.WorkingSet`` of a store on a disk. Only the event loop calls it, unless noted.
+
+    Attributes:
+        pinned: the rows of all requests, those of the oldest first.
+        on_wait: called before the event loop waits for the disk after all.
+        writing: the rows of the batch under way, which the store may show at any moment.
+    """
+
+    def __init__(self, store: StoreReads, start: StartJob) -> None:
+        self.may_retry = False
+        self.pinned: Callable[[], Iterable[bytes]] = tuple
+        self.on_wait: Callable[[], object] = tuple
+        self.writing: dict[bytes, bytes | None] = {}
+        self.fetches = Fetches(start)
+        self.disk_waits = self.fetches.oldest
+        self._store, self._get, self._head = store, store.get, store.head
+        self._ranges = FetchedRanges(self.fetches, self._may_wait)
+        self._rows: dict[bytes, bytes | None] = {}
+        self._heads: dict[bytes, bytes] = {}  # those that may be cut off
+        self._errors: dict[bytes, Exception] = {}
+        self._fetching: dict[bytes, DiskFetch] = {}
+        self._own: dict[bytes, bytes | None] = {}
+        self._own_ranges: list[Range] = []
+        # What background tasks have asked for in vain: in this second, and in the last one.
+        self._wanted: tuple[dict[bytes, None], dict[bytes, None]] = {}, {}
+        self._calls: dict[Hashable, DiskFetch] = {}
+        self._added_bytes = 0
+
+    def load(self) -> None:
+        """Read what the member needs to start. Call it on another thread, before any write."""
+        for start, end in (*_OWN, _TREES):
+            with suppress(StorageError):  # the start meets the damage again, and handles it
+                self._own.update([*self._store.scan(start, end)])
+                self._own_ranges.append((start, end))
+
+    # --- rows -------------------------------------------------------------------------------------
+
+    def get(self, key: bytes, head: bool = False) -> bytes | None:
+        """The visible record, or perhaps only its head."""
+        if key not in self.writing:
+            if key in self._rows:
+                return self._rows[key]
+            if head and key in self._heads:
+                return self._heads[key]
+        if key not in self._fetching or key in self.writing:
+            try:
+                this_thread.may_wait = False
+                row = self._head(key) if head else self._get(key)
+            except WouldBlock:
+                pass
+            except StorageError as error:
+                self._errors[key] = copy(error)
+                raise
+            else:
+                # ``_keep``, inlined: nearly every read comes here.
+                size = len(row) if row else 0
+                if head and size == ROW_HEAD_BYTES:
+                    self._heads[key] = row  # type: ignore[assignment]
+                elif self._added_bytes < PINNED_BYTES_MAX or size < SMALL_BYTES:
+                    self._rows[key] = row
+                self._added_bytes += size + ENTRY_BYTES
+                return row
+            finally:
+                this_thread.may_wait = True
+        return self._on_miss(key, head)
+
+    def _on_miss(self, key: bytes, head: bool) -> bytes | None:
+        if key in self._rows:
+            return self._rows[key]
+        if head and key in self._heads:
+            return self._heads[key]
+        if key in self._errors:
+            raise copy(self._errors[key])
+        if key >= row_keys.BALLOTS and _within(self._own_ranges, key):
+            return self._own.get(key)
+        if self._may_wait():
+            return self._head(key) if head else self._get(key)
+        raise WouldBlock(self._fetching.get(key) or self._fetch([key], head), key, head)
+
+    def _may_wait(self) -> bool:
+        if not self.may_retry:
+            self.on_wait()
+        return not self.may_retry
+
+    def cached(self, key: bytes) -> bytes | None:
+        """The visible record, for any thread. A miss raises ``WouldBlock``, and starts nothing."""
+        could_wait = this_thread.may_wait  # a signal handler may interrupt another read
+        try:
+            this_thread.may_wait = False
+            return self._get(key)
+        finally:
+            this_thread.may_wait = could_wait
+
+    def require(self, keys: Sequence[bytes], *, heads: bool = False) -> None:
+        could_retry, self.may_retry, room = self.may_retry, True, PINNED_BYTES_MAX // 2
+        try:
+            for key in keys:
+                try:
+                    row = self.get(key, heads)
+                except StorageError:
+                    continue  # the read that needs the row reports it
+                if row and not heads and (room := room - len(row)) < 0:
+                    return  # further rows would displace the first ones
+        except WouldBlock:
+            self._wanted[0].update(dict.fromkeys(keys))
+            self.prefetch(keys, heads=heads)
+            raise
+        finally:
+            self.may_retry = could_retry
+
+    def has(self, keys: Sequence[bytes], *, heads: bool = False) -> bool:
+        try:
+            self.require(keys, heads=heads)
+        except WouldBlock:
+            return False
+        return True
+
+    def is_cold(self, key: bytes, *, head: bool) -> bool:
+        """Whether a read would miss. Unlike ``has``, it does not keep the row for a later tick."""
+        try:
+            self.attempt(self.get, key, head)
+        except (WouldBlock, StorageError):
+            return True
+        return False
+
+    def prefetch(self, keys: Iterable[bytes], *, heads: bool = False) -> None:
+        missing: dict[bytes, None] = {}
+        under_way: set[DiskFetch] = set()
+        for key in keys:
+            if key in self._fetching:
+                under_way.add(self._fetching[key])
+            elif not (key in self._rows or key in self._errors or (heads and key in self._heads)):
+                missing[key] = None
+        # A task that polls must not get further ahead with each attempt.
+        if missing and all(it.parts == 1 for it in under_way):
+            self._fetch([*islice(missing, AHEAD_ROWS)], heads)
+
+    def _fetch(self, keys: list[bytes], head: bool) -> DiskFetch | None:
+        read, unread, room = self._head if head else self._get, keys[::-1], AHEAD_BYTES
+        found: dict[bytes, Any] = {}
+
+        def work() -> None:
+            nonlocal room
+            while room > 0:
+                try:
+                    key = unread.pop()
+                except IndexError:
+                    return
+                found[key] = row = outcome_of(read, key)
+                room -= len(row) if type(row) is bytes else 0
+
+        def finish() -> None:
+            self.trim()
+            for key in keys:
+                if self._fetching.get(key) is fetch:
+                    del self._fetching[key]
+                    if key in found:
+                        self._keep(key, found[key], head)
+
+        if fetch := self.fetches.begin(work, finish, min(len(keys), AHEAD_THREADS)):
+            self._fetching.update(dict.fromkeys(keys, fetch))
+        return fetch
+
+    def _keep(self, key: bytes, row: bytes | Exception | None, head: bool) -> None:
+        if isinstance(row, Exception):
+            self._errors[key] = row
+            return
+        self._added_bytes += len(row or b"") + ENTRY_BYTES
+        if head and row and len(row) == ROW_HEAD_BYTES:
+            self._heads[key] = row
+        else:
+            self._rows[key] = row
+
+    # --- ranges, and other reads ------------------------------------------------------------------
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[Any]:
+        if any(first <= start and end <= last for first, last in self._own_ranges):
+            self._store.scan(start, end)  # raises if the range is quarantined
+            own = self._own.items()
+            return iter(sorted(it for it in own if start <= it[0] < end and it[1] is not None))
+        return self._ranges.read("values", self._store.scan, start, end)
+
+    def scan_heads(self, start: bytes, end: bytes) -> Iterator[Any]:
+        scan = partial(self._store.scan_heads, snapshot=False)
+        return self._ranges.read("heads", scan, start, end)
+
+    def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        walk = partial(self._store.walk_heads, reverse=reverse)
+        return self._ranges.read("reverse walk" if reverse else "walk", walk, start, end)
+
+    def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[Any]:
+        store = self._store
+        scan: OpenScan = partial(store.scan_heads, snapshot=True) if heads else store.scan
+        return SnapshotScan(self.fetches, scan(start, end), scan(start, end))
+
+    def attempt(self, step: Callable[..., T], *arguments: Any) -> T:
+        could_retry, self.may_retry = self.may_retry, True
+        try:
+            return step(*arguments)
+        finally:
+            self.may_retry &= could_retry
+
+    def off_loop(self, read: Callable[..., T], *arguments: Hashable) -> T:
+        call = read, arguments
+        fetch = self._calls.get(call) or self.fetches.begin(partial(read, *arguments), tuple)
+        if fetch is None or not fetch.is_done:
+            if fetch is not None:
+                self._calls[call] = fetch
+            raise WouldBlock(fetch)
+        outcome: T = self._calls.pop(call).outcome
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    # --- the store changes ------------------------------------------------------------------------
+
+    def on_batch(self, *, is_applied: bool) -> None:
+        """The batch in ``writing`` has ended."""
+        rows, self.writing = self.writing, {}
+        if not is_applied:
+            return
+        for key, row in rows.items():
+            if key >= row_keys.BALLOTS and not row_keys.HINTS <= key < row_keys.END_OF_HINTS:
+                self._own[key] = row
+            self._added_bytes += len(row) + ENTRY_BYTES if row else ENTRY_BYTES
+        for outdated in (self._heads, self._errors, self._fetching):
+            for key in outdated.keys() & rows.keys() if outdated else ():
+                del outdated[key]
+        self._rows |= rows
+        if self._ranges.fetched:
+            self._ranges.on_written(rows)
+
+    def after_bypass(
+        self, ranges: Sequence[Range], staged: Callable[[], Iterable[bytes]]
+    ) -> Iterator[Callable[[], None]]:
+        """A job has changed these ranges. Yields work for another thread, until their entries are
+        current again, and include the ``staged`` rows. No batch may begin meanwhile."""
+        self._drop_loose()
+        self._ranges.forget(ranges)
+        self._calls.clear()
+        is_changed = partial(_within, ranges)
+        self._fetching = {key: it for key, it in self._fetching.items() if not is_changed(key)}
+        keys = {*filter(is_changed, chain(self._rows, self._heads, self._errors, self._own))}
+        found: dict[bytes, Any] = {}
+
+        def read(keys: list[bytes]) -> None:
+            found.update({key: outcome_of(self._get, key) for key in keys})
+
+        while missing := keys.union(filter(is_changed, staged())).difference(found):
+            yield partial(read, sorted(missing))
+        for key, row in found.items():
+            for entries in (self._rows, self._heads, self._errors):
+                entries.pop(key, None)
+            self._keep(key, row, head=False)
+            if key in self._own and not isinstance(row, Exception):
+                self._own[key] = row
+
+    # --- bounds -----------------------------------------------------------------------------------
+
+    def trim(self) -> None:
+        """Keep the memory within its bound. Call it between two steps."""
+        if self._added_bytes > LOOSE_BYTES:
+            self._drop_loose()
+
+    def expire(self) -> None:
+        """Drop what nobody has come back for. Call it once a second, between two steps."""
+        self._wanted = {}, self._wanted[0]
+        self._calls = {call: it for call, it in self._calls.items() if not it.is_done}
+        self._ranges.expire()
+        self._drop_loose()
+
+    def _drop_loose(self) -> None:
+        rows, heads, errors, room = self._rows, self._heads, self._errors, PINNED_BYTES_MAX
+        self._rows, self._heads, self._errors, self._added_bytes = {}, {}, {}, 0
+        for key in chain(self.pinned(), *self._wanted):
+            if key in rows:
+                row = rows.pop(key)
+                if room > 0 or len(row or b"") < SMALL_BYTES:
+                    self._rows[key], room = row, room - len(row or b"")
+            if key in heads:
+                self._heads[key] = heads[key]
+            if key in errors:
+                self._errors[key] = errors[key]
+        # Saved trees are large, and only the start reads them.
+        if trees := [key for key in self._own if _TREES[0] <= key < _TREES[1]]:
+            self._own_ranges = [it for it in self._own_ranges if it != _TREES]
+            for key in trees:
+                del self._own[key]
+
+
+def _within(ranges: Iterable[Range], key: bytes) -> bool:
+    return any(start <= key < end for start, end in ranges)

@@ -1,0 +1,54 @@
+"""Simulated cold reads: any read may miss the page cache, and none may block the event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from dynamokv.ports import WouldBlock
+from dynamokv.runtime.working_set.rows import StoreReads
+from dynamokv.storage.page_cache import this_thread
+from dynamokv.testing.simulation.chance import Delay
+from dynamokv.util.classes import NamedTuple
+
+
+class ColdDisk(NamedTuple):
+    """The reads of a machine's disk.
+
+    Attributes:
+        is_cold: asked for each row that the event loop reads, and for the end of each range.
+        latency: the time before a fetch reads, and again until the event loop has its result.
+    """
+
+    is_cold: Callable[[bytes], bool]
+    latency: Delay
+
+    def reads(self, store: StoreReads) -> StoreReads:
+        """The reads of a store on this disk."""
+
+        def check(key: bytes) -> bytes:
+            if not this_thread.may_wait and self.is_cold(key):
+                raise WouldBlock
+            return key
+
+        def rows(found: Iterator[Any], end: bytes) -> Iterator[Any]:
+            for row in found:
+                check(row[0])
+                yield row
+            check(end)
+
+        def scan(read: Callable[..., Iterator[Any]]) -> Callable[..., Iterator[Any]]:
+            return lambda start, end, **options: rows(read(start, end, **options), end)
+
+        return StoreReads(
+            get=lambda key: store.get(check(key)),
+            head=lambda key: store.head(check(key)),
+            scan=scan(store.scan),
+            scan_heads=scan(store.scan_heads),
+            walk_heads=scan(store.walk_heads),
+        )
+
+
+def refuse_to_wait() -> None:
+    """``on_wait`` of a working set."""
+    raise AssertionError("this read could block the event loop: its step has not fetched the row")
