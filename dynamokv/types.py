@@ -57,13 +57,14 @@ class Consistency(IntEnum):
             return int(value)
         if isinstance(value, str) and value.upper() in cls.__members__:
             return int(cls[value.upper()])
-        if isinstance(value, int) and not isinstance(value, bool) and 1 <= value < cls.ALL:
-            return value
-        if isinstance(value, str) and value in map(str, range(1, cls.ALL)):
+        if isinstance(value, int) and not isinstance(value, bool) and 1 <= value < cls.ANY:
+            return int(value)
+        # Higher numbers are the codes of named levels: 251 replicas would mean just one.
+        if isinstance(value, str) and value in map(str, range(1, cls.ANY)):
             return int(value)
         raise UsageError(
             "consistency must be ONE, TWO, QUORUM, LOCAL_QUORUM, EACH_QUORUM, ALL, SLOPPY_QUORUM, "
-            f"ANY or a number of owners, not {value!r}"
+            f"ANY or a number of owners up to {cls.ANY - 1}, not {value!r}"
         )
 
 

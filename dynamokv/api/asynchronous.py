@@ -294,7 +294,7 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         warns, once for each bucket.
 
         Args:
-            fn: takes the current value, or ``default`` if the key is missing, and returns the new
+            fn: takes the current value, or a copy of ``default``, and returns the new
                 value. It must not be a coroutine function. If the key is missing, and ``default``
                 and the result are both None, nothing is written. If the key has too many siblings
                 for the write, it is read again, and ``fn`` is called again.

@@ -21,6 +21,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
+from dynamokv.api.arguments import pairs_of, unshared
 from dynamokv.api.calls import (
     Call,
     CallingProcess,
@@ -82,6 +83,8 @@ def batch_get(
         yield from _read(
             session, scope, names, missed, level, timeout, value, result, sealed=sealed
         )
+    if type(default).__hash__ is None:
+        result.update({key: unshared(default) for key, it in result.items() if it is default})
     return watched("batch_get", result)
 
 
@@ -96,7 +99,7 @@ def batch_read(
     """Read many keys, each with its siblings, context, time to live and receipt."""
 
     def entry(key: Key, reply: m.GetDone, at: int) -> Entry:
-        return calls.entry_in(scope, names[key], reply, at, default, started)[0]
+        return calls.entry_in(scope, names[key], reply, at, unshared(default), started)[0]
 
     level, started = scope.level_of(consistency), scope.clock.monotonic()
     result: BatchResult[Entry] = BatchResult()
@@ -428,17 +431,6 @@ def fail_unsent(names: Iterable[Key], result: BatchResult[Any]) -> None:
             result.errors[key] = errors.Overloaded(
                 "the batch timed out before this key was sent: pass a longer timeout"
             )
-
-
-def pairs_of(items: Items) -> dict[Key, Any]:
-    """The items of a ``batch_put`` as a dict. Raises ``UsageError`` if they are no pairs."""
-    try:
-        return dict(items)  # type: ignore[arg-type]
-    except (TypeError, ValueError) as error:
-        raise_interrupt(error)
-        raise errors.UsageError(
-            f"batch_put takes a mapping, or pairs of a key and a value: {error}"
-        ) from error
 
 
 def names_of(scope: Scope, keys: Iterable[Key], result: BatchResult[Any]) -> dict[Key, bytes]:

@@ -31,6 +31,7 @@ from typing import Any, Final
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
+from dynamokv.api.arguments import changeable
 from dynamokv.api.calls import Call, Key, Level, Scope, Writing
 from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.replies import error_of, is_shed, key_and_bucket
@@ -103,7 +104,7 @@ def _attempt(
         if is_shed(error):
             return error
         raise
-    found = entry.value
+    found = entry.value if entry.exists else changeable(default)
     # Before the function runs, which may change the value in place.
     discards = (entry.hidden or entry.values[1:]) and _default_discards(scope, entry)
     before = None if type(found) in PLAIN else encoded(found, scope.serializer)

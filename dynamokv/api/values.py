@@ -377,7 +377,7 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
 
 
 @cache
-def _atoms() -> tuple[type, ...]:
+def _atoms() -> tuple[Any, ...]:
     """Types that contain no other values. They are imported for the first value that may need them.
     By then the application has imported their modules, and most values never need any."""
     from datetime import date, datetime
@@ -443,7 +443,8 @@ def _check_keys(value: dict[Any, Any]) -> int:
                 raise TypeError(f"a dict key of type {_type_name(key)} is not supported")
             size += _check_atom(key)
             has_subclasses |= type(key) not in _atoms()
-    if has_subclasses and len(set(_loads(_dumps([*dict.keys(value)])))) < dict.__len__(value):
+    keys = [*dict.keys(value)] if has_subclasses else ()
+    if keys and len(set(_loads(_dumps(keys, encoders=_ENCODERS)))) < len(keys):
         raise ValueError("two keys of a dict would be equal once stored as their base type")
     return size
 
@@ -468,8 +469,32 @@ def _check_atom(value: object) -> int:
         raise ValueTooLarge(value.reason)
     if not isinstance(value, _atoms()):
         raise TypeError(f"the default serializer has no encoding for {_type_name(value)}")
+    if type(value) not in _atoms() and not isinstance(value, (int, float)):
+        _ENCODERS[type(value)] = _encode_as_base
+        value = _as_base(value)
     _check_round_trip(value)
     return 0
+
+
+def _as_base(value: Any) -> Any:
+    """An instance of a subclass, such as a time of pandas or pendulum, as its storable base."""
+    datetime, date, decimal, uuid = _atoms()[-4:]
+    if isinstance(value, decimal):
+        return decimal(value)
+    if isinstance(value, uuid):
+        return uuid(int=value.int)
+    if not isinstance(value.year, int):
+        raise ValueError("NaT is no time: store None")
+    if not isinstance(value, datetime):
+        return date(value.year, value.month, value.day)
+    if getattr(value, "nanosecond", 0):
+        raise ValueError("a datetime has no nanoseconds: store value.floor('us')")
+    clock = value.hour, value.minute, value.second, value.microsecond, value.tzinfo
+    return datetime(value.year, value.month, value.day, *clock, fold=value.fold)
+
+
+def _encode_as_base(encoder: cbor2.CBOREncoder, value: object) -> None:
+    encoder.encode(_as_base(value))
 
 
 def _check_round_trip(value: object) -> None:

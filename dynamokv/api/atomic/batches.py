@@ -17,6 +17,7 @@ from typing import Any, Final, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api import batches
+from dynamokv.api.arguments import pairs_of, unshared
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
@@ -50,7 +51,7 @@ def batch_get(
             missed.append(key)
             continue
         try:
-            result[key] = decode(scope, content) if content else default
+            result[key] = decode(scope, content) if content else unshared(default)
         except errors.DynamoKVError as error:
             result.errors[key] = error
     if missed:
@@ -77,7 +78,7 @@ def _read(
             scope, key, None if timeout is None else seconds, Action.READ
         )
         sizes.append(len(done.content))
-        return decode(scope, done.content) if done.applied else default
+        return decode(scope, done.content) if done.applied else unshared(default)
 
     while keys and (left := deadline - now()) > 0:
         part = [keys.popleft() for _ in range(min(at_once, len(keys)))]
@@ -103,7 +104,7 @@ def batch_put(
 ) -> Call[BatchResult[int]]:
     """Write many keys; their new versions. If a key is given twice, its last value is written."""
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
-    values = batches.pairs_of(items)
+    values = pairs_of(items)
 
     def put(key: Key, content: bytes, seconds: float) -> Call[int]:
         options = (Action.WRITE, content, ANY_VERSION, ttl_ms)

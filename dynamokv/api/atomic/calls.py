@@ -11,7 +11,7 @@ from dynamokv import errors
 from dynamokv.api.calls import Call, CallingProcess, Key, Scope, milliseconds
 from dynamokv.api.generics import V
 from dynamokv.api.replies import error_of
-from dynamokv.api.values import TypedSerializer, decode_value, encode_value
+from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value
 from dynamokv.util import gil
 from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
@@ -162,7 +162,7 @@ def increment(
             "use update(), or a bucket with type=int"
         )
     for name, number in (("delta", delta), ("default", default)):
-        if type(number) is not int or abs(number) > INTEGER_MAX:
+        if type(number) is bool or not isinstance(number, int) or abs(number) > INTEGER_MAX:
             raise errors.UsageError(f"{name} must be a 64-bit integer, not {number!r}")
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     options = (atomic.increment(delta, default), ANY_VERSION, ttl_ms, True)
@@ -264,7 +264,9 @@ def encode(scope: Scope, value: Any) -> bytes:
     serializer = scope.serializer
     if type(serializer) is TypedSerializer:
         value, serializer = serializer.to_plain(value), serializer.inner
-    if type(value) is int and abs(value) <= INTEGER_MAX:
+    # A custom serializer may bring a subclass back as it was. The default one returns an ``int``.
+    is_subclass = serializer is CBOR and isinstance(value, int) and type(value) is not bool
+    if (type(value) is int or is_subclass) and abs(value) <= INTEGER_MAX:
         return atomic.integer(value)
     return (evictable.VALUE if scope.evict else VALUE) + encode_value(value, serializer)
 

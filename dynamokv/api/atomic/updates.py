@@ -16,20 +16,19 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from copy import deepcopy
 from inspect import iscoroutine
 from random import Random
 from typing import Any, Final, TypeAlias
 
 from dynamokv import errors
 from dynamokv.api import updates
+from dynamokv.api.arguments import changeable
 from dynamokv.api.atomic import calls
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.replies import is_shed
 from dynamokv.api.turns import TURN_SECONDS, Seen, Turn, next_number
 from dynamokv.api.values import PLAIN
 from dynamokv.util.durations import Duration
-from dynamokv.util.interrupts import ignoring
 from dynamokv.wire.messages.atomic import Action, AtomicDone
 
 STREAK_MAX: Final = 32
@@ -69,7 +68,7 @@ def update(
         raise errors.UsageError(f"fn of update() must be a function, not {fn!r}")
 
     def value_of(content: bytes) -> Any:
-        return calls.decode(scope, content) if content else _copy_of(default)
+        return calls.decode(scope, content) if content else changeable(default)
 
     def change(content: bytes) -> tuple[bytes, Any]:
         found = value_of(content)
@@ -202,14 +201,3 @@ class Attempts:
         self._lost += 1
         # Seeded by the clock, so that a run in virtual time can be repeated.
         return self._capped(Random(self._now()).random() * min(longest, BACKOFF_SECONDS_MAX))
-
-
-def _copy_of(default: Any) -> Any:
-    """A copy that the function may change. A marker such as ``object()`` has no state, and is
-    recognised by its identity, so it stays the same object."""
-    kind: Any = type(default)
-    if kind not in PLAIN:
-        with ignoring(Exception):  # an object of the application that cannot be copied
-            if kind.__eq__ is not object.__eq__ or default.__getstate__() is not None:
-                return deepcopy(default)
-    return default

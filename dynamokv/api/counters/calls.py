@@ -77,7 +77,7 @@ def _count_in(scope: Scope, record: bytes, default: int | None, _: bytes, key: K
 
 def add(session: Access, options: Writing, key: Key, delta: int, sign: int) -> Call[None]:
     """Add ``sign * delta``."""
-    if type(delta) is not int or abs(delta) > INTEGER_MAX:
+    if type(delta) is bool or not isinstance(delta, int) or abs(delta) > INTEGER_MAX:
         given = "a larger one" if type(delta) is int else type(delta).__name__
         raise errors.UsageError(
             f"delta must be an int of 64 bits, not {given}: count in whole units, such as cents"

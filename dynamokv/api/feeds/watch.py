@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Generic, TypeVar, overload
 
+from dynamokv.api.arguments import unshared
 from dynamokv.api.calls import Call, Key, nothing
 from dynamokv.api.feeds.base import AsyncFeed, BaseFeed, BlockingFeed
 from dynamokv.api.feeds.watcher import StateMark, WatchedState, Watcher
@@ -50,7 +51,7 @@ class BaseWatch(BaseFeed, Generic[E]):
         if result is None:
             return None
         try:
-            entry: E = result.entry(self._default)
+            entry: E = result.entry(unshared(self._default))
         except Exception as error:
             raise_interrupt(error)
             self._seen = result.mark  # a value that cannot be decoded raises once

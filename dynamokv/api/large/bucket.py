@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
 from typing import Any, Final
 
+from dynamokv.api.arguments import pairs_of
 from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 from dynamokv.api.atomic.batches import batch_get
 from dynamokv.api.atomic.blocking import AtomicBucket
-from dynamokv.api.batches import pairs_of
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.failed_batches import watched
 from dynamokv.api.large import heads

@@ -64,7 +64,7 @@ def _encoded(part: object) -> str:
         case date():
             return "t" + date.isoformat(part)
         case timedelta():
-            return "d" + _number(Decimal(part // timedelta(microseconds=1)))
+            return "d" + _number(Decimal(timedelta.__floordiv__(part, timedelta.resolution)))
         case UUID():
             return f"u{part}"
     raise InvalidKey(
