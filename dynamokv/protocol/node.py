@@ -63,6 +63,7 @@ from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
 from dynamokv.protocol.repair.recovery.stale_disk import StaleDiskDetection
 from dynamokv.protocol.repair.tombstone_gc.collector import TombstoneCollector
 from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.requests import on_part_merged
 from dynamokv.protocol.router import RequestRouter
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
@@ -192,6 +193,7 @@ class MemberNode:
             e.Undelivered: lambda it: self.router.on_undelivered(NodeId(it.peer), it.message),
             e.WriteFailed: self._on_write_failed,
             e.PromiseStored: lambda event: on_promise_stored(state, event, self.router.on_answer),
+            e.PartMerged: partial(on_part_merged, state),
             e.Tick: self._on_tick,
             e.Stop: lambda _: shutdown.begin(state, parts),
         }

@@ -7,8 +7,9 @@ import pytest
 
 from dynamokv import REPLACE_NOTHING, backup, limits
 from dynamokv.backup import ring_writes
-from dynamokv.protocol.base.effects import Send
+from dynamokv.protocol.base.effects import PartMerged, Send
 from dynamokv.protocol.overload import large_records
+from dynamokv.protocol.replica import requests
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 
@@ -94,3 +95,17 @@ def test_an_import_reads_few_of_the_values_that_it_replaces_at_once(ring, monkey
     backup.import_from(kv, io.BytesIO("\n".join(lines).encode()), overwrite=True)
     assert dict(bucket.items()) == dict.fromkeys(KEYS, 1)
     assert 1 <= max(unreplaced) <= ring_writes.FIRST_ATOMIC_KEYS
+
+
+def test_a_stale_coordinator_deletes_the_large_values_that_it_has_missed(monkeypatch):
+    monkeypatch.setattr(requests, "MERGE_STEP_BYTES", len(VALUE))
+    with Ring(3, partitions=8) as ring:
+        stale, *others = ring
+        ring.partition([stale], others)
+        others[0].batch_put(dict.fromkeys(KEYS, VALUE)).raise_for_errors()
+        events = set()
+        ring.cluster.watchers.append(lambda _process, event, _effects: events.add(type(event)))
+        ring.heal()
+        stale.batch_delete(KEYS).raise_for_errors()
+        assert PartMerged in events
+        assert [it.values for it in stale.batch_read(KEYS, consistency="ALL").values()] == [[]] * 60

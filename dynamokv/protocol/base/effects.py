@@ -255,6 +255,14 @@ class HintsRefused(NamedTuple):
     id: int = 0
 
 
+class PartMerged(NamedTuple):
+    """The first records of a peer's ``Replicate`` are durable, or the disk has refused them."""
+
+    peer: bytes
+    message: Any
+    stored: bool
+
+
 class PromiseStored(NamedTuple):
     """A Paxos Prepare can be answered: its promise and the reported record are durable.
     ``ballots`` has the promise by partition, and is empty if the disk refused it."""
@@ -364,6 +372,7 @@ Completion: TypeAlias = (
     | TableInstalled
     | ChangesStored
     | HintsRefused
+    | PartMerged
     | PromiseStored
     | PromisesStored
     | Confirm

@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from itertools import zip_longest
 
 from dynamokv import limits
-from dynamokv.causality.vector_clock import covers
+from dynamokv.causality.vector_clock import Dot, covers
 from dynamokv.ports import Bound
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.wire.messages import PutRequest
@@ -29,6 +29,7 @@ from dynamokv.wire.stored import counters
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import open_token, own_dot
 from dynamokv.wire.stored.keys import is_lock_row
+from dynamokv.wire.stored.record import size_of
 from dynamokv.wire.stored.registers import latest
 from dynamokv.wire.stored.set_values import is_removal
 
@@ -44,7 +45,7 @@ def put_grows(
     held: Callable[[bytes], bytes | None],
     context_key: bytes,
 ) -> bool:
-    """Whether a full coordinator refuses this put of these rows."""
+    """Whether a full coordinator refuses this put of these rows. Their heads are enough."""
     return not request.delete and any(
         _value_grows(key, value, token, held(key), context_key)
         for key, value, token in zip_longest(keys, request.values, request.contexts, fillvalue=b"")
@@ -56,16 +57,17 @@ def _value_grows(
 ) -> bool:
     if token[:1] in counters.CHANGES:
         return not record and token[:1] != counters.DELETE
-    replaced = records.decode(record).versions if record else ()
+    versions = records.version_heads(record)[1] if record else ()
+    replaced = {Dot(actor, time): size for actor, time, _, _, size in versions}
     if token:
         try:
             seen, own = open_token(token, key, context_key), own_dot(token)
         except ValueError:
             return False  # the put refuses this context, and says why
-        replaced = tuple(it for it in replaced if covers(seen, it.dot) or it.dot == own)
+        replaced = {dot: size for dot, size in replaced.items() if covers(seen, dot) or dot == own}
     # A set also notes which adds its writer has seen, which may be longer than the removed item.
     slack_bytes = limits.ROW_SLACK_BYTES if is_removal(value) else 0
-    return not replaced or len(value) > sum(len(it.value) for it in replaced) + slack_bytes
+    return not replaced or len(value) > sum(replaced.values()) + slack_bytes
 
 
 def atomic_grows(
@@ -91,9 +93,9 @@ def _content_grows(request: AtomicRequest, record: bytes | None) -> bool:
 def any_grows(
     keys: Sequence[bytes], records: Sequence[bytes], held: Callable[[bytes], bytes | None]
 ) -> bool:
-    """Whether a full replica refuses these records."""
+    """Whether a full replica refuses these records. The heads of those held are enough."""
     return any(
-        len(record) - len(held(key) or b"") > limits.ROW_SLACK_BYTES and not is_lock_row(key)
+        len(record) - size_of(held(key) or b"") > limits.ROW_SLACK_BYTES and not is_lock_row(key)
         for key, record in zip(keys, records, strict=False)
         if len(record) > limits.ROW_SLACK_BYTES  # a delete need not read the value
     )

@@ -1,5 +1,5 @@
 """The replica's side of writes, reads and listings: answers a coordinator's ``Replicate``,
-``Fetch`` or ``Scan``, each in one step.
+``Fetch`` or ``Scan``.
 
 A *record* holds the concurrent versions of one key, and their vector clock, its *context*. Only
 durable writes are acknowledged, and only durable (*visible*) records are returned. Otherwise a
@@ -10,12 +10,16 @@ expects no answer. One whose purpose is ``REPAIR`` carries old writes, and count
 
 A record is ``KeptOut`` if it is so old that it could bring back a value whose tombstone is gone:
 for good (``OUTDATED``), or while a tombstone collection is in progress (``FENCED``).
+
+Small records may meet large stored values. Such a merge goes in steps: a part is written, and then
+the message is received again, with all checks. The last step answers for all records.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from itertools import islice, repeat
 from math import inf
 from operator import attrgetter
@@ -27,7 +31,16 @@ from dynamokv.causality.vector_clock import FLOOR, Context, KeyState, Version, d
 from dynamokv.errors import StorageError
 from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.cleared import as_listed, is_marked
-from dynamokv.protocol.base.effects import Effect, Send, Write, Written, refuse
+from dynamokv.protocol.base.effects import (
+    Effect,
+    PartMerged,
+    Received,
+    Requeue,
+    Send,
+    Write,
+    Written,
+    refuse,
+)
 from dynamokv.protocol.base.nearby import pass_on
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.base.read_budget import STEP_SECONDS
@@ -63,6 +76,9 @@ _STORAGE: Final = RefusedReason.STORAGE
 
 DISK_REFUSED = "the disk refused the write"
 
+MERGE_STEP_BYTES: Final = 2 * limits.MiB
+"""How much of its own values an owner writes or sends in one step of a merge."""
+
 LISTINGS: Final = "listings"
 """The name, in the read budget, of the listings that this member coordinates."""
 
@@ -71,6 +87,12 @@ PARTITIONS_AHEAD: Final = 8
 
 SKIPPED_PER_ROW: Final = 4
 """To leave out this many dead rows of a listing takes about as long as to send one row."""
+
+
+class _ResumedKeys(list[bytes]):
+    """The keys of a message whose first ``merged`` records were served in earlier steps."""
+
+    merged = 0
 
 
 def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
@@ -87,14 +109,15 @@ def grows(state: NodeState, message: Any) -> bool:
     """Whether a message is a new write that would make this member's store larger. It may be a
     replica's write, or a client's request that this member would coordinate. Repair never counts,
     because it may use the reserve of a full store."""
+    head = partial(state.store.peek, head=True)
     if isinstance(message, (Replicate, Accept, AcceptAll)):
         is_new = not isinstance(message, Replicate) or message.purpose is not REPAIR
-        return is_new and any_grows(message.keys, message.records, state.store.peek)
+        return is_new and any_grows(message.keys, message.records, head)
     if state.ring.topology is None or not state.ring.owns(message.names[0]):
         return False
     keys = state.ring.locate_all(message.names)[0]
     if type(message) is PutRequest:
-        return put_grows(message, keys, state.store.peek, state.ring.topology.context_key)
+        return put_grows(message, keys, head, state.ring.topology.context_key)
     return atomic_grows(message, keys, state.store.peek)
 
 
@@ -130,14 +153,20 @@ def supersede(
 
 
 def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
-    """Merge any records by their vector clocks. One invalid record refuses the whole message."""
+    """Merge any records by their vector clocks. One invalid record refuses the message."""
     ring, store, is_new = state.ring, state.store, message.purpose is not REPAIR
     rows: list[tuple[bytes, bytes]] = []
     kept_out: set[KeptOut] = set()  # why records are too old to be stored
     siblings: dict[int, bytes] = {}
     repairs: list[Effect] = []
+    first = message.keys.merged if type(message.keys) is _ResumedKeys else 0
+    room, rest = MERGE_STEP_BYTES, 0
     try:
         for at, (key, incoming) in enumerate(zip(message.keys, message.records, strict=True)):
+            # A Paxos Accept is one step, because a higher ballot may be promised between two.
+            if room < 0 and at > first and not (is_new and is_atomic_row(key)):
+                rest = at
+                break
             theirs = store.validate(incoming)
             merged = store.merge_valid(key, incoming, theirs)  # ``None``: nothing is new
             if isinstance(merged, KeptOut):
@@ -147,7 +176,7 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                 _note_lag(state, key, theirs)
             # The result is not simply the sender's record, and the sender awaits an answer.
             must_report = merged is not incoming and message.id
-            if must_report and (held := merged or store.read_for_write(key)):
+            if must_report and (held := merged or store.read_for_write(key, head=True)):
                 if is_new and _is_below_floor(held, incoming):
                     kept_out.add(KeptOut.OUTDATED)
                 elif context := records.beside(incoming, held):
@@ -158,12 +187,17 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                     # The coordinator gets the later write ahead of the acknowledgement. Otherwise
                     # it might reissue its put, and erase a write that had seen it.
                     # Its id and its time budget are 0, because it expects no answer.
-                    repairs.append(Send(peer, Replicate(0, ring.version, 0, [key], [held], REPAIR)))
+                    later = at >= first and (merged or store.read_for_write(key))
+                    if later:
+                        repair = Replicate(0, ring.version, 0, [key], [later], REPAIR)
+                        repairs.append(Send(peer, repair))
+                        room -= len(later)
             if merged is None and message.id:
                 # The same record may still await an fsync, which may fail. Then write it again.
                 merged = store.unsynced(key)
             if merged is not None:
                 rows.append((key, merged))
+                room -= len(merged) - len(incoming)
     except ClockDrift as error:
         return refuse(peer, message.id, RefusedReason.CLOCK_DRIFT, str(error))
     except ValueError as error:
@@ -172,26 +206,53 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     if not is_new and peer in ring.abroad:
         # Repair crosses between regions once, and is passed on to the other owners in this one.
         repairs += pass_on(state.ring, state.peers, message.keys, message.records, rows)
+    if rest:
+        return [*repairs, _write_part(state, peer, message, rows, rest)]
     if message.id == 0:
         return [*repairs, Write(state.reader.stage(rows))] if rows else []
     if KeptOut.FENCED in kept_out:
         # A tombstone collection in progress may show the record to be deleted. It is not stored,
         # so the coordinator must not count this replica.
         return refuse(peer, message.id, RefusedReason.NOT_READY, KeptOut.FENCED.value)
-    if is_new and state.health.why_not(eligibility.COUNT, map(partition_of, message.keys)):
-        # The merge has overwritten a damaged record, which takes the partition out of quorums:
-        # this replica cannot report the siblings that the record had.
-        done = Send(peer, Refused(message.id, RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value))
-    elif kept_out:
-        done = Send(peer, Refused(message.id, RefusedReason.OUTDATED, KeptOut.OUTDATED.value))
-    elif siblings:
-        contexts = [siblings.get(at, b"") for at in range(len(message.keys))]
-        done = Send(peer, Siblings(message.id, contexts))
-    else:
-        done = Send(peer, Replicated(message.id))
-    # Each of these answers waits until the rows, and all earlier writes, are durable.
+    # The answer waits until the rows, and all earlier writes, are durable.
+    done = Send(peer, _answer(state, message, siblings, is_outdated=bool(kept_out)))
     failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
     return [*repairs, Write(state.reader.stage(rows), done, failed)]
+
+
+def _write_part(
+    state: NodeState, peer: bytes, message: Replicate, rows: list[tuple[bytes, bytes]], merged: int
+) -> Write:
+    """Write what the first ``merged`` records of a message have changed."""
+    keys = _ResumedKeys(message.keys)
+    keys.merged, stored = merged, PartMerged(peer, message._replace(keys=keys), stored=True)
+    state.load.large_records.add_merges(1)
+    return Write(state.reader.stage(rows), stored, stored._replace(stored=False))
+
+
+def on_part_merged(state: NodeState, event: PartMerged) -> list[Effect]:
+    """Go on with a merge."""
+    peer, message, stored = event
+    state.load.large_records.add_merges(-1)
+    if stored:
+        return [Requeue(Received(peer, message))]
+    return refuse(peer, message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True)
+
+
+def _answer(
+    state: NodeState, message: Replicate, siblings: dict[int, bytes], *, is_outdated: bool
+) -> Refused | Siblings | Replicated:
+    """The answer to a message whose records are merged."""
+    partitions = map(partition_of, message.keys)
+    if message.purpose is not REPAIR and state.health.why_not(eligibility.COUNT, partitions):
+        # The merge has overwritten a damaged record, which takes the partition out of quorums:
+        # this replica cannot report the siblings that the record had.
+        return Refused(message.id, RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value)
+    if is_outdated:
+        return Refused(message.id, RefusedReason.OUTDATED, KeptOut.OUTDATED.value)
+    if siblings:
+        return Siblings(message.id, [siblings.get(at, b"") for at in range(len(message.keys))])
+    return Replicated(message.id)
 
 
 def _note_lag(state: NodeState, key: bytes, theirs: Context) -> None:

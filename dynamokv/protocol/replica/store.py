@@ -107,8 +107,10 @@ class ReplicaStore:
         held = self.peek(key, head=True)
         with suppress(ValueError):  # the merge refuses that record
             is_cut = incoming and held and len(held) == ROW_HEAD_BYTES
-            if held and is_cut and not records.replaces(incoming, records.check(incoming), held):
-                return self.peek(key)
+            if held and is_cut:
+                both = incoming, records.check(incoming), held
+                is_enough = records.replaces(*both) or records.adds_nothing(*both)
+                return held if is_enough else self.peek(key)
         return held
 
     def has_head(self, key: bytes) -> bool:
@@ -156,9 +158,10 @@ class ReplicaStore:
             is older than the partition's *horizon*, below which tombstones have been collected:
             it could bring a deleted value back.
         """
-        held = self.read_for_write(key, head=True)
+        held, is_known = self.read_for_write(key, head=True), False
         if held and len(held) == ROW_HEAD_BYTES and not records.replaces(incoming, theirs, held):
-            held = self.read_for_write(key)
+            is_known = records.adds_nothing(incoming, theirs, held)
+            held = held if is_known else self.read_for_write(key)
         horizons, actor = self._horizons, self._dots.actor
         ours = records.context_of(held) if held else {}
         admitted = horizons.admit(key, incoming, ours)
@@ -174,6 +177,8 @@ class ReplicaStore:
             # horizon, and a ring whose members all read pruned clocks.
             horizons.want(partition_of(key), theirs)
             self._ring.may_use(Feature.FLOORS)
+        if is_known:
+            return None
         joined = records.join_checked(held, ours, admitted, theirs)
         if joined is held:
             return None

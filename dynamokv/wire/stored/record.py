@@ -448,6 +448,17 @@ def replaces(incoming: bytes, theirs: Context, head: bytes) -> bool:
     return is_ahead and set(dots_of(head)).isdisjoint(dots_of(incoming))
 
 
+def adds_nothing(incoming: bytes, theirs: Context, head: bytes) -> bool:
+    """Whether the head of a record shows that a merge with ``incoming`` leaves it as it is."""
+    ours = context_of(head)
+    if dominates(theirs, ours):
+        return head_of(head) == head_of(incoming)
+    # A write that both have may differ in its expiry.
+    by_dot = {it[:2]: it for it in version_heads(head)[1]}
+    are_same = all(by_dot.get(it[:2], it) == it for it in version_heads(incoming)[1])
+    return are_same and dominates(ours, theirs)
+
+
 def without_values(record: bytes) -> bytes:
     """A record of the same versions with empty values. It merges with others of its kind as the
     whole record does. The head is enough."""

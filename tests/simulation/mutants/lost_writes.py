@@ -344,8 +344,8 @@ LOST_WRITES = (
     Mutant(
         "a replica acknowledges a write over damage",
         Edit(
-            "dynamokv.protocol.replica.requests:_merge",
-            "is_new and state.health",
+            "dynamokv.protocol.replica.requests:_answer",
+            "message.purpose is not REPAIR and state.health",
             "False and state.health",
         ),
         "protocol/repair/recovery/test_write_over_damage.py::"

@@ -406,3 +406,13 @@ def test_the_only_value_is_found_behind_any_number_of_actors(actors: int) -> Non
             record, number.to_bytes(8), 1, b"value", tombstone=False, expires_ms=0
         )
     assert records.only_value(record) == b"value"
+
+
+def test_a_head_shows_that_an_equal_or_earlier_record_adds_nothing() -> None:
+    first, second = Version(Dot(A, 1), b"a", False, 5), Version(Dot(B, 1), b"b", False, 0)
+    earlier = records.encode(KeyState((first,), {A: 1}))
+    held = records.encode(KeyState((first, second), {A: 1, B: 1}))
+    concurrent = records.encode(KeyState((second._replace(dot=Dot(C, 1)),), {C: 1}))
+    for it in (earlier, held, concurrent, *(records.extended(it, 0, 9) for it in (earlier, held))):
+        is_known = records.adds_nothing(it, records.context_of(it), records.head_of(held))
+        assert is_known == (it in (earlier, held))

@@ -22,6 +22,7 @@ from dynamokv.protocol.extensions.paxos.late_attempts import LateAttempts
 from dynamokv.protocol.extensions.paxos.lookahead import Lookahead
 from dynamokv.protocol.extensions.paxos.partition_prepare import PartitionPrepares
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.atomic import READ, AtomicRequest
 from dynamokv.wire.stored import record as records
@@ -117,6 +118,8 @@ class RegisterUpdater:
             for key, call in zip(keys, calls, strict=True):
                 ballots[key] = ballot = state.proposer.ballot(partition_of(key))
                 record = changed.get(key) or state.reader.newest(key) or records.ABSENT
+                if (size := len(record)) > LARGE_RECORDS_BYTES and size > 2 * len(call.content):
+                    break  # the sender's window does not pace such calls, so the full round does
                 held = latest(record)
                 if call.action == READ or not self.partitions.is_prepared(
                     key, ballot, record, held
