@@ -37,7 +37,7 @@ _TOO_LATE: Final = Refusal(
 def in_turn(
     state: NodeState, operation: PendingOperation[NodeState], on_turn: Callable[[], object] = tuple
 ) -> PendingOperation[NodeState]:
-    """What to start while ``LargeRecords.is_busy``: this put or round of Paxos, or its wait."""
+    """What to start while the member is busy: this put or round of Paxos, or its wait."""
     large, origin, request = state.load.large_records, operation.origin, operation.request
     if origin in large.turns or origin.id < BACKGROUND_TICKETS:
         operation.is_paced = True

@@ -105,6 +105,17 @@ def test_a_request_keeps_its_turn_if_its_read_is_interrupted(lone, monkeypatch):
     assert not lone.state.load.large_records.turns
 
 
+@pytest.mark.parametrize("value", [b"small", VALUE], ids=len)
+def test_a_member_that_is_behind_lets_rounds_for_large_values_wait(lone, value, monkeypatch):
+    lone.hold(record((ELSE, NOW, value)), name := atomic_name(b"a", b"k"))
+    lone.state.load.queue_delay.late_since = 0.0
+    monkeypatch.setattr(type(lone.state.load.queue_delay), "is_behind", lambda *_: True)
+    call = atomic.READ, b"", atomic.ANY_VERSION, 0, False, atomic.NO_TOKEN, False
+    read = m.AtomicRequest(7, lone.state.ring.version, 1000, [name], *call)
+    effects = lone.receive(lone.peers[0], read) + lone.after(POLL_SECONDS)
+    assert bool(sent(atomic.Prepare, effects)) == (value == VALUE) != bool(sent(m.Failed, effects))
+
+
 def test_a_barrier_overtakes_no_deferred_write(lone):
     """A worker would take its lost put for not applied, and repeat it."""
     large, ring = lone.state.load.large_records, lone.state.ring

@@ -99,7 +99,8 @@ class AtomicCoordinator:
                 return effects
         now = state.clock.monotonic()
         operation = kind(state.new_id(), origin, request, now, self.updater)
-        is_busy = state.load.large_records.is_busy
+        # A batch over large values delays the queue by itself. Its calls wait, and are not shed.
+        is_busy = state.load.large_records.is_busy or state.load.queue_delay.late_since is not None
         return pending.start(self._in_turn(operation) if is_busy else operation, now)
 
     def _in_turn(self, operation: PendingOperation[NodeState]) -> PendingOperation[NodeState]:
