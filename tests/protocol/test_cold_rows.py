@@ -8,6 +8,7 @@ import pytest
 from dynamokv.ports import WholeStore, WouldBlock
 from dynamokv.protocol.base.effects import InstallTable
 from dynamokv.protocol.base.read_budget import ReadBudget
+from dynamokv.protocol.extensions.paxos.partition_prepare import unused_key
 from dynamokv.runtime.working_set import ranges
 from dynamokv.testing import Ring
 from dynamokv.wire.stored.keys import name_of
@@ -141,6 +142,25 @@ def test_a_full_cache_evicts(monkeypatch):
         cache.put(key)
     assert cache.count("evicted")
     assert cache.share() < 1
+
+
+def test_partitions_are_prepared_ahead(ring):
+    core = ring.nodes[0].session.process.core
+    updater, process = core.atomic.updater, ring.nodes[0].session.process
+    process.do(lambda: process.executor.perform(updater._lookahead.begin()))
+    ring.advance(1)
+    led = next(p for p, it in enumerate(core.state.ring.owners) if it[0] == core.state.node_id)
+    assert updater.partitions.is_complete(unused_key(led), core.state.proposer.ballot(led))
+
+
+def test_a_sloppy_put_renews_cold_hints(ring):
+    for away in ring.nodes[1:]:
+        ring.crash(away)
+    for number in range(2):
+        ring.advance(4)
+        ring.nodes[0].put("key 01", number, consistency="ANY")
+    counters = ring.nodes[0].session.process.state.counters
+    assert (counters["hints_owed"], counters["hints_dropped"]) == (4, 0)
 
 
 def test_hints_and_repair_reach_a_member_that_was_away(ring):

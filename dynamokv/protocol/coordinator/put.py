@@ -105,8 +105,6 @@ class PutOp(QuorumOperation):
         peers = self._choose_replicas(state, keys[0], self.request.level)
         if self.quorum.result is LOST:
             return self._end(*self.quorum.why_not(state))
-        if self.fallbacks.unreachable and state.reader.working_set.may_retry:
-            state.hints.require(self.fallbacks.unreachable, keys)
         self.writes = writes = self._create_versions(state, keys)
         if not writes.keys:
             return self._refuse(state)
@@ -145,6 +143,10 @@ class PutOp(QuorumOperation):
         return Fallbacks(unreachable, owner_of, count=is_sloppy and not needs_owners)
 
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
+        if state.reader.working_set.may_retry:
+            # The hints are added when the step can no longer be repeated.
+            others = [it for it in self.owner_sets[0] if it != state.node_id]
+            state.hints.require(filter(state.why_not, others), keys)
         writes = WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)
         if writes.errors:
             count_refusals(state, writes.errors)

@@ -117,11 +117,13 @@ class ColdReadGate:
         return is_read_here and self._rows.is_cold(key, head=writes)
 
     def _pinned(self) -> Iterator[bytes]:
+        """Those of running operations come first, because their steps cannot be repeated."""
         state = self._state
+        for id, operation in state.requests.operations.items():
+            if id not in state.load.large_records.waiting:
+                yield from needs.with_hints(state, needs.keys_of(state, operation.request))
         for request in self._waiting.values():
             yield from needs.with_hints(state, request.keys) + request.missed
-        for operation in state.requests.operations.values():
-            yield from needs.with_hints(state, needs.keys_of(state, operation.request))
         yield from state.reader.staged
 
     # --- arrival ----------------------------------------------------------------------------------

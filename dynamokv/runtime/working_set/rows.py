@@ -67,7 +67,7 @@ class DiskWorkingSet:
     """``ports.WorkingSet`` of a store on a disk. Only the event loop calls it, unless noted.
 
     Attributes:
-        pinned: the rows of all requests, those of the oldest first.
+        pinned: the rows of all requests, the most needed first.
         on_wait: called before the event loop waits for the disk after all.
         writing: the rows of the batch under way, which the store may show at any moment.
     """

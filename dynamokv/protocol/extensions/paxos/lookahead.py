@@ -89,10 +89,11 @@ class Lookahead:
         # This member's acceptor is called directly, so the call is only registered, and its message
         # is dropped. The acceptor answers at once with a ``Send``, or returns a ``Write``, after
         # which its answer arrives through that call.
-        self._calls.send((prepare.id, state.node_id), state.node_id, prepare)
-        for effect in serve_prepare(state, state.node_id, prepare):
+        to_self = self._calls.send((prepare.id, state.node_id), state.node_id, prepare)
+        is_warm = state.reader.working_set.has([key])  # Only a message can wait for a cold row.
+        for effect in serve_prepare(state, state.node_id, prepare) if is_warm else ():
             effects += self._count(prepare, *effect) if type(effect) is Send else [effect]
-        return effects
+        return effects if is_warm else effects + to_self
 
     def _on_outcome(self, call: Rpc[tuple[int, NodeId]], answer: RpcResult) -> list[Effect]:
         return self._count(call.request, call.peer, answer) + self._go_on()
