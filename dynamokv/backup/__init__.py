@@ -16,6 +16,7 @@ from dynamokv.backup.exchange import (
     import_for,
     import_from,
     import_redis,
+    preview,
 )
 from dynamokv.backup.restoration import Found, Restored, find, restore, verify
 
@@ -36,6 +37,7 @@ __all__ = [
     "import_for",
     "import_from",
     "import_redis",
+    "preview",
     "restore",
     "verify",
 ]

@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import argparse
 import gzip
+import json
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
+from itertools import islice
 from os import fsencode
 from pathlib import Path
 from typing import Any, BinaryIO, Final
@@ -25,10 +27,22 @@ from dynamokv.cli.backups import add_overwrite, add_share, outcome, reporting
 from dynamokv.cli.demo.process import exit_on_sigterm
 from dynamokv.cli.export_files import STANDARD, written
 from dynamokv.cli.text import printable, show
-from dynamokv.errors import BackupError, UsageError
+from dynamokv.errors import UsageError
 
 GZIP_LEVEL: Final = 6
 """The default of the program gzip. That of the module, 9, is slower for little gain."""
+
+PREVIEW_ENTRIES: Final = 10
+"""What ``--dry-run`` shows: enough to judge the keys, on one screen."""
+
+_OF_TABLES: Final = (
+    "key_column",
+    "sort_column",
+    "expires_column",
+    "columns",
+    "delimiter",
+    "backslashes",
+)
 
 _FORMATS: Final = {
     ".jsonl": "jsonl",
@@ -125,8 +139,8 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
     _add_file(
         parser,
         "SOURCE",
-        "a file, which may be compressed with gzip, or a redis://, rediss:// or unix:// URL "
-        "(default: standard input)",
+        "a file, which may be compressed with gzip, the folder of a DynamoDB export, or a "
+        "redis://, rediss:// or unix:// URL (default: standard input)",
     )
     _add_format(parser, backup.IMPORT_FORMATS, "json, which includes JSON Lines")
     parser.add_argument(
@@ -159,10 +173,55 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_overwrite(parser)
     add_share(parser, 1.0)
+    parser.add_argument(
+        "--dry-run",
+        action="store_true",
+        help="show the first keys and values as they would be stored, and check the whole file; "
+        "RING may be left out",
+    )
+    _add_table(parser)
+
+
+def _add_table(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument_group("tables of other stores").add_argument
+    add(
+        "--key-column",
+        action="append",
+        metavar="NAME",
+        help="column of the partition key; may be repeated. Each row is stored as a dict",
+    )
+    add(
+        "--sort-column",
+        action="append",
+        metavar="NAME",
+        help="column of the sort key, which makes an ordered bucket; may be repeated",
+    )
+    add(
+        "--expires-column",
+        metavar="NAME",
+        help="column of expiry times, in Unix seconds or ISO 8601; '' for none",
+    )
+    add(
+        "--columns",
+        metavar="LIST",
+        help="CSV only: names and CQL types, as in 'id uuid, tags set<text>' (default: text). For "
+        "a COPY without a header, all columns in the file's order",
+    )
+    add("--delimiter", metavar="CHARACTER", help="CSV only (default: that of the first row)")
+    add(
+        "--backslashes",
+        type=int,
+        choices=(2, 4),
+        help="how many backslashes Cassandra's COPY has written for one",
+    )
 
 
 def import_(arguments: argparse.Namespace) -> int:
     _check_redis_arguments(arguments, "import")
+    table = {name: it for name in _OF_TABLES if (it := getattr(arguments, name)) is not None}
+    if is_redis_url(arguments.file) and (table or arguments.dry_run):
+        option = next(iter(table), "dry_run").replace("_", "-")
+        raise UsageError(f"--{option} applies to a file, not to a Redis server")
     if arguments.adapter:
         return _import_for(arguments)
     if not arguments.evict:
@@ -171,16 +230,39 @@ def import_(arguments: argparse.Namespace) -> int:
         return _import_redis(arguments)
     if arguments.match is not None or arguments.text:
         raise UsageError("--match and --text apply to a Redis server, not to a file")
+    if arguments.dry_run:
+        return _dry_run(arguments, table)
     with (
         connection.connected(arguments, [arguments.ring]) as client,
-        _read(arguments.file) as file,
         reporting(sys.stderr) as report,
     ):
-        format = _format_of(arguments, "json")
+        file, format = _source(arguments.file), _format_of(arguments, "json")
         done = backup.import_from(
-            client, file, format=format, progress=report, **_options(arguments, "atomic")
+            client, file, format=format, progress=report, **table, **_options(arguments, "atomic")
         )
     show(arguments, outcome(done[1:]), done._asdict())
+    return 0
+
+
+def _dry_run(arguments: argparse.Namespace, table: dict[str, Any]) -> int:
+    is_ring = "://" in arguments.ring or connection.addresses_in([arguments.ring])
+    if arguments.file == STANDARD and not is_ring:
+        arguments.file = arguments.ring
+    entries = backup.preview(
+        _source(arguments.file),
+        format=_format_of(arguments, "json"),
+        bucket=arguments.bucket,
+        atomic=arguments.atomic,
+        **table,
+    )
+    first = []
+    for entry in islice(entries, PREVIEW_ENTRIES):
+        first.append(entry)
+        if not arguments.json:
+            print(printable(json.dumps(entry, ensure_ascii=False)), flush=True)
+    count = len(first) + sum(1 for _ in entries)
+    text = f"{count:,} entries are valid and have not expired; nothing was written"
+    show(arguments, text, {"entries": count, "first": first})
     return 0
 
 
@@ -292,21 +374,14 @@ def _format_of(arguments: argparse.Namespace, default: str) -> str:
     return arguments.format or found
 
 
-@contextmanager
-def _read(name: str) -> Iterator[BinaryIO]:
+def _source(name: str) -> BinaryIO | Path:
     if name == STANDARD:
         if sys.stdin is None:
             raise UsageError("standard input is closed: give the file to import")
-        yield sys.stdin.buffer
-        return
+        return sys.stdin.buffer
     if "://" in name:
         raise UsageError(
             "only redis://, rediss:// and unix:// URLs can be imported: download the file, or pipe "
             "it to the command"
         )
-    try:
-        file = Path(name).open("rb")  # noqa: SIM115 (errors of the ring are not about this file)
-    except OSError as error:
-        raise BackupError(f"{name} cannot be read: {error.strerror}") from error
-    with file:
-        yield file
+    return Path(name)

@@ -290,7 +290,7 @@ def test_damage_is_not_taken_for_the_end(data: bytes, named: str) -> None:
         read("jsonl", data)
 
 
-@pytest.mark.parametrize("format", imports.IMPORT_FORMATS)
+@pytest.mark.parametrize("format", imports._READERS)
 @pytest.mark.parametrize(
     ("error", "raised"), [(OSError(5, "I/O error"), BackupError), (KeyboardInterrupt(), None)]
 )

@@ -11,6 +11,8 @@ Rules:
       delimiter. In other files they may be either, so they are refused. Only at the end of a value,
       where spreadsheets often have them, they are kept with a warning.
     - A number that a spreadsheet may have meant in another way is refused.
+    - So is a cell with a backslash before each quote, which is Cassandra's dialect.
+    - If the user names the key columns, a row is one of a table, and no other column is a field.
 """
 
 from __future__ import annotations
@@ -24,8 +26,10 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Any, Final
 
+from dynamokv.backup.exchange.cql_types import TEXT, cell_value
 from dynamokv.backup.exchange.entries import FIELDS, ITEM_FIELDS, Foreign
 from dynamokv.backup.exchange.file_input import Entries, PeekableFile, Text, located
+from dynamokv.backup.exchange.tables import TableSchema, check_header
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
 
@@ -49,6 +53,9 @@ _THOUSANDS: Final = re.compile(r"[1-9]\d{0,2}\.\d{3}")
 _ROUNDED: Final = re.compile(r"\d([.,]\d+)?[Ee]\+\d\d")
 """How a spreadsheet shows and saves a number of many digits."""
 
+_BARE_QUOTE: Final = re.compile(r'(?<!\\)"')
+_OF_ENTRIES: Final = TableSchema((), (), None, {})
+
 _log = get_logger("dynamokv.backup")
 
 
@@ -61,20 +68,27 @@ class _Cell(NamedTuple):
     is_quoted: bool
 
 
-def read_rows(content: PeekableFile) -> Entries:
-    """One entry from each row that is not blank."""
+def skip_preamble(text: Text) -> None:
+    """Use up what spreadsheets put before the first row."""
+    if _EXCEL_HINT.fullmatch(line := text.peek_line()):
+        text.take(len(line))
+    while text.peek_line() and (blank := _BLANK_ROWS.match(text.buffer, text.at)):
+        text.take(len(blank[0]))
+
+
+def read_rows(
+    content: PeekableFile, schema: TableSchema = _OF_ENTRIES, delimiter: str | None = None
+) -> Entries:
+    """One entry, or one row of a table, from each row that is not blank."""
     text, start = Text(content), 1
     with located(lambda: f"line {start}"):
-        if _EXCEL_HINT.fullmatch(line := text.peek_line()):
-            text.take(len(line))
-        while text.peek_line() and (blank := _BLANK_ROWS.match(text.buffer, text.at)):
-            text.take(len(blank[0]))
+        skip_preamble(text)
         if not text.peek_line().strip():
             return
         start = text.line
         try:
-            rows = _rows(text)
-            table = _Columns(next(rows))
+            rows = _rows(text, _delimiter(text, schema.keys, delimiter or DELIMITERS))
+            table = _Columns(next(rows), schema)
             start = text.line
             for row in rows:
                 if any(cell.text for cell in row):
@@ -84,14 +98,13 @@ def read_rows(content: PeekableFile) -> Entries:
         except csv.Error as error:
             raise ValueError(
                 f"the row is not valid CSV ({error}): check its quotes, and remove any space after "
-                "a closing one"
+                "a closing one; if backslashes escape them, pass --format cassandra"
             ) from None
 
 
-def _rows(text: Text) -> Iterator[list[_Cell]]:
+def _rows(text: Text, delimiter: str) -> Iterator[list[_Cell]]:
     """The rows. The csv module does not tell which cells had quotes, so their lines are kept."""
     lines: list[str] = []
-    delimiter = _delimiter(text)
     reader = csv.reader(
         _lines(text, lines), delimiter=delimiter, skipinitialspace=True, strict=True
     )
@@ -105,6 +118,11 @@ def _rows(text: Text) -> Iterator[list[_Cell]]:
                 cells.append(_Cell(spaces, found, "", True))
                 at += found.count('"') + len('""')
             else:
+                if '"' in found and not _BARE_QUOTE.search(found):
+                    raise ValueError(
+                        "a cell has a backslash before each quote, as Cassandra's COPY writes it: "
+                        "pass --format cassandra, or quote the cell to keep its backslashes"
+                    )
                 bare = found.strip()
                 before, _, after = found.partition(bare) if bare else (found, "", "")
                 cells.append(_Cell(spaces + before, bare, after, False))
@@ -125,22 +143,29 @@ def _lines(text: Text, taken: list[str]) -> Iterator[str]:
         yield line
 
 
-def _delimiter(text: Text) -> str:
+def _delimiter(text: Text, keys: tuple[str, ...], choices: str) -> str:
     """The delimiter of the row that begins here, whose quoted names may span several lines."""
     with suppress(ValueError):  # damage is reported when the reader reaches its line
         while len(text.buffer) - text.at < HEADER_CHARACTERS and text.read_more():
             pass
     size = max(HEADER_CHARACTERS, len(text.peek_line()))
     head = text.buffer[text.at : text.at + size]
-    for delimiter in DELIMITERS:
+    for delimiter in choices:
         with suppress(csv.Error):
             lines = io.StringIO(head, newline="")
             names = next(csv.reader(lines, delimiter=delimiter, skipinitialspace=True))
-            if "key" in (found := _lowered(names)) or found.issuperset(ITEM_FIELDS):
+            found, wanted = _lowered(names), [[keys[0].lower()]] if keys else [["key"], ITEM_FIELDS]
+            if any(map(found.issuperset, wanted)):
                 return delimiter
+    if keys:
+        raise ValueError(
+            f"the first row must name the columns, and one of them {keys[0]!r} (remove any title "
+            "above that row); for Cassandra's COPY, pass --format cassandra"
+        )
     raise ValueError(
         "the first row must name the columns, and one of them 'key', as in: key,value (remove any "
-        "title above that row); ordered items have 'partition_key' and 'sort_key' instead"
+        "title above that row); ordered items have 'partition_key' and 'sort_key' instead. "
+        "--key-column names another column, and --format cassandra reads a COPY without a header"
     )
 
 
@@ -176,10 +201,17 @@ def _columns(header: list[str], fields: tuple[str, ...]) -> list[str]:
 class _Columns:
     """Makes entries of the rows that follow this first row."""
 
-    def __init__(self, header: list[_Cell]) -> None:
-        names = [cell.text for cell in header]
-        self._fields = _fields(names)
-        self._columns = _columns(names, self._fields)
+    def __init__(self, header: list[_Cell], schema: TableSchema) -> None:
+        names, expires = [cell.text.strip() for cell in header], (schema.expires or "").lower()
+        self._schema = schema
+        if schema.keys:
+            self._fields = self._keys = (*schema.keys, *schema.sort_keys)
+            self._columns = names
+            check_header([name for name in names if name], schema)
+        else:
+            self._fields = (*_fields(names), expires) if expires else _fields(names)
+            self._keys, self._columns = _KEY_FIELDS, _columns(names, self._fields)
+            check_header([name for name in self._columns if name], schema._replace(expires=expires))
         self._is_spaced = all(left.after or right.before for left, right in pairwise(header))
         self._has_warned = False
 
@@ -193,7 +225,14 @@ class _Columns:
                 "the row has a cell in a column without a name: name or remove the column"
             )
         cells = {name: self._text(name, cell, line) for name, cell in pairs if name}
-        entry = {name: _field(name, cell) for name in self._fields if (cell := cells.get(name))}
+        if self._schema.keys:
+            if all(name == cell for name, cell in cells.items()):
+                raise ValueError("the header is repeated: remove this row")
+            types = self._schema.types
+            return {name: cell_value(name, types.get(name, TEXT), it) for name, it in cells.items()}
+        expires = self._schema.expires
+        entry: dict[str, Any] = {expires: cells.pop(expires.lower()).strip()} if expires else {}
+        entry |= {name: _field(name, cell) for name in self._fields if (cell := cells.get(name))}
         others = {name: cell for name, cell in cells.items() if name not in self._fields}
         if entry.get("counter") is True and _COUNT.fullmatch(count := cells["value"].strip()):
             return entry | {"value": int(count)}
@@ -201,15 +240,15 @@ class _Columns:
 
     def _text(self, name: str, cell: _Cell, line: int) -> str:
         field = name if name in self._fields else None
-        if field in ("ttl", "expires", *_FLAG_FIELDS):
-            return cell.text.strip()
-        if field in _KEY_FIELDS:
+        if field in self._keys:
             _check_key(name, cell)
+        elif field in ("ttl", "expires", *_FLAG_FIELDS):
+            return cell.text.strip()
         if cell.before and not cell.is_quoted and cell.text.startswith('"'):
             raise ValueError(f"a tab or a special space precedes the quote in the column {name!r}")
         if self._is_spaced or cell.is_quoted or not (cell.before or cell.after):
             return cell.text
-        if cell.before or field in ("bucket", *_KEY_FIELDS):
+        if cell.before or field in ("bucket", *self._keys):
             raise ValueError(
                 f"the cell in the column {name!r} {'begins' if cell.before else 'ends'} with a "
                 "space: remove the space, or put the cell in quotes to keep it"
@@ -228,9 +267,15 @@ class _Columns:
 def _check_key(column: str, cell: _Cell) -> None:
     if not cell.text:
         raise ValueError(f"the row's cell in the column {column!r} is empty")
-    if not cell.is_quoted and _ROUNDED.fullmatch(cell.text):
+    if not cell.is_quoted:
+        refuse_rounded(cell.text)
+
+
+def refuse_rounded(key: str) -> None:
+    """Raise ``ValueError`` for a key whose digits a spreadsheet has dropped."""
+    if _ROUNDED.fullmatch(key):
         raise ValueError(
-            f"the key {cell.text} looks like a number that a spreadsheet has rounded: format the "
+            f"the key {key} looks like a number that a spreadsheet has rounded: format the "
             "column as text, or put the key in quotes to keep it"
         )
 
@@ -251,6 +296,6 @@ def _seconds(cell: str) -> float:
     if not _NUMBER.fullmatch(cell):
         raise ValueError(
             "the field 'ttl' must be seconds in plain digits, such as 86400 or 1.5, not "
-            f"{reprlib.repr(cell)}"
+            f"{reprlib.repr(cell)} (--expires-column ttl reads dates)"
         )
     return float(cell)

@@ -17,13 +17,16 @@ Rules:
     - ``"deleted": true`` marks a delete. It is exported only as the newest sibling, where it hides
       the others from the resolver ``latest``. An older one changes no read.
     - An unknown field is refused, so that a misspelt ``ttl`` does not make a key permanent.
+    - So is a ``ttl`` that looks like a date, with which an expired key would live for decades.
 """
 
 from __future__ import annotations
 
+import re
 import reprlib
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from itertools import chain
 from typing import Any, Final
 
@@ -61,6 +64,14 @@ _NOT_OF_COUNTERS: Final = ("atomic", "set", "evict", "sibling", "deleted")
 
 NO_TTL: Final = -1
 """What Redis reports as the ``ttl`` of a key without an expiry."""
+
+UNIX_SECONDS_MIN: Final = 10**9
+"""The year 2001 as a Unix time, and 31 years as a duration."""
+
+DATE_YEARS_AHEAD: Final = 20
+"""A ``ttl`` beyond this as a date, such as 9999999999, means "for ever" in either reading."""
+
+_YEAR_SECONDS: Final = 365 * 86_400
 
 PARTS_MAX: Final = 2 * limits.VALUE_BYTES_MAX
 """Items in the lists and dicts of an entry. Each takes a stored byte, except for type tags."""
@@ -193,7 +204,7 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     expires_ms = _expires_ms(found.get("expires"), found.get("ttl"), wall_ms)
     if is_counter:
         return name, counters.imported(value, expires_ms)
-    _check_parts(value)
+    check_parts(value)
     data = sets.imported(value, scope.serializer) if is_set else stored_in(value)
     if data is None:
         value = value_of(value, lenient=is_foreign)
@@ -233,8 +244,12 @@ def _check_fields(found: Any) -> None:
     keys = ("key",) if found.keys().isdisjoint(ITEM_FIELDS) else ITEM_FIELDS
     if missing := [name for name in (*keys, "value") if name not in found]:
         form = ", ".join(f'"{name}": ...' for name in (*keys, "value"))
+        hint = "for the rows of a table, pass --key-column"
+        if "Item" in found or "Items" in found:
+            hint = "for DynamoDB's JSON, pass --format dynamodb and --key-column"
         raise ValueError(
-            f"the entry has no {missing[0]!r} field; each record must have the form {{{form}}}"
+            f"the entry has no {missing[0]!r} field; each record must have the form {{{form}}} "
+            f"({hint})"
         )
     if unknown := [name for name in found if name not in _ALL_FIELDS]:
         raise ValueError(
@@ -246,7 +261,7 @@ def _check_fields(found: Any) -> None:
         raise ValueError("a key or a bucket's name must be str or bytes, not list")
 
 
-def _check_parts(value: Any) -> None:
+def check_parts(value: Any) -> None:
     """Refuse a value of too many parts before it is converted, which would copy it."""
     level, parts = [value], 0
     while level := [it for it in level if type(it) in (list, dict)]:
@@ -270,10 +285,25 @@ def _encoded(scope: Scope, value: Any) -> bytes:
     return encode_value(value, scope.serializer)
 
 
+def is_date(ttl: Any, wall_ms: int) -> bool:
+    """Whether a ``ttl`` looks like a date: as text, or as a Unix time in seconds or milliseconds.
+    Whole years and the largest 32-bit integer are the usual ways to write a long duration."""
+    if type(ttl) not in (int, float, Decimal):
+        return type(ttl) is datetime or (type(ttl) is str and bool(re.match(r"\d{4}-\d\d-", ttl)))
+    last = wall_ms // 1000 + DATE_YEARS_AHEAD * _YEAR_SECONDS
+    is_near = any(UNIX_SECONDS_MIN * unit < ttl < last * unit for unit in (1, 1000))
+    return is_near and ttl % _YEAR_SECONDS != 0 and ttl != 2**31 - 1
+
+
 def _expires_ms(expires: Any, ttl: Any, wall_ms: int) -> int:
     if ttl is not None and ttl != NO_TTL:
         if expires is not None:
             raise ValueError("an entry may have 'ttl' or 'expires', but not both")
+        if is_date(ttl, wall_ms):
+            raise ValueError(
+                f"the ttl {str(ttl).removesuffix('.0'):.40} looks like a date, but a ttl counts "
+                "seconds from now: pass --expires-column ttl to read it as the time of expiry"
+            )
         return wall_ms + milliseconds("the field 'ttl'", ttl)
     if expires is None:
         return 0
@@ -283,6 +313,6 @@ def _expires_ms(expires: Any, ttl: Any, wall_ms: int) -> int:
     if type(moment) is not datetime or moment.tzinfo is None:
         raise ValueError(
             "the field 'expires' must be an ISO 8601 time with a time zone, such as "
-            f"2026-12-20T12:00:00Z, not {expires!r}"
+            f"2026-12-20T12:00:00Z, not {expires!r} (--expires-column expires reads Unix times)"
         )
     return max(1, (moment - _EPOCH) // _MILLISECOND)

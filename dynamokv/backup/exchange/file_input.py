@@ -19,7 +19,8 @@ import re
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeAlias
+from pathlib import Path
+from typing import Any, BinaryIO, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.errors import BackupError, UsageError
@@ -66,6 +67,10 @@ _OTHER_FILES: Final = {
 
 class InvalidEntry(Exception):
     """An entry that cannot be imported. The text begins with its position."""
+
+
+class IncompleteSource(InvalidEntry):
+    """The source shows that some of its entries are missing. The text has no position."""
 
 
 class TooLarge(ValueError):
@@ -123,6 +128,14 @@ class PeekableFile(io.RawIOBase):
         return data
 
 
+def opened(path: Path) -> BinaryIO:
+    """The file of this path. Raises ``BackupError``."""
+    try:
+        return path.open("rb")
+    except OSError as error:
+        raise BackupError(f"{path} cannot be read: {error.strerror}") from error
+
+
 def content_of(file: Any) -> PeekableFile:
     """The bytes of a file, decompressed.
 
@@ -132,8 +145,8 @@ def content_of(file: Any) -> PeekableFile:
     """
     if isinstance(file, io.TextIOBase) or not hasattr(file, "read"):
         raise UsageError(
-            "file must be a file in binary mode, such as open(path, 'rb'), or a redis:// URL, not "
-            f"this {type(file).__name__}"
+            "file must be a file in binary mode, such as open(path, 'rb'), a Path or a redis:// "
+            f"URL, not this {type(file).__name__}"
         )
     with located(lambda: "the start of the file"):
         content = PeekableFile(file)

@@ -5,44 +5,65 @@ Rules:
       can be repeated.
     - JSON Lines has one entry on each line, and nothing else. Documents have their own format,
       ``json``.
+    - A preview takes the same way up to the stored bytes, so it refuses what an import refuses.
 """
 
 from __future__ import annotations
 
 import os
 import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
 from functools import partial
-from typing import BinaryIO, Final, cast
+from pathlib import Path
+from typing import Any, BinaryIO, Final
 
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.calls import Key
+from dynamokv.api.calls import Key, Scope
 from dynamokv.api.internals import Internals
 from dynamokv.backup.creation import Progress, Report
-from dynamokv.backup.exchange import cbor_reader, csv_reader, json_reader
-from dynamokv.backup.exchange.entries import bucket_scope
-from dynamokv.backup.exchange.file_input import InvalidEntry, content_of
+from dynamokv.backup.exchange import (
+    cassandra_reader,
+    cbor_reader,
+    csv_reader,
+    dynamodb_reader,
+    json_reader,
+    tables,
+)
+from dynamokv.backup.exchange.entries import bucket_scope, entries_of
+from dynamokv.backup.exchange.file_input import (
+    Entries,
+    IncompleteSource,
+    InvalidEntry,
+    PeekableFile,
+    content_of,
+    opened,
+)
 from dynamokv.backup.exchange.redis_import import import_redis
 from dynamokv.backup.exchange.redis_server import is_redis_url
 from dynamokv.backup.exchange.siblings import rows_of
 from dynamokv.backup.pace import Pacer
+from dynamokv.backup.plain_values import JSON_TYPES
 from dynamokv.backup.restoration import KEYS_A_REPORT, Restored
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.errors import UsageError
 
-_READERS: Final = {
+_READERS: Final[dict[str, Callable[[PeekableFile], Entries]]] = {
     "jsonl": json_reader.read_lines,
     "json": json_reader.read_document,
     "csv": csv_reader.read_rows,
     "cbor": cbor_reader.read_items,
+    "map": json_reader.read_map,
+    "dynamodb": dynamodb_reader.read_scan,
 }
 
-IMPORT_FORMATS: Final = tuple(_READERS)
+IMPORT_FORMATS: Final = (*_READERS, "cassandra")
 
 _BEGINNINGS: Final = (
-    (rb"\[\s*(\{|\]|$)", "a JSON array", ("json",)),
-    (rb"\{ *[\r\n]", "JSON with objects of several lines", ("json",)),
-    (rb'\{\s*"', "JSON", ("json", "jsonl")),
-    (rb'(?i)([\w" ]*[,;\t|])*[" ]*(sort_)?key[" ]*[,;\t|]', "CSV", ("csv",)),
+    (rb"\[\s*(\{|\]|$)", "a JSON array", ("json", "dynamodb")),
+    (rb"\{ *[\r\n]", "JSON with objects of several lines", ("json", "map", "dynamodb")),
+    (rb'\{\s*"', "JSON", ("json", "jsonl", "map", "dynamodb")),
+    (rb'(?i)([\w" ]*[,;\t|])*[" ]*(sort_)?key[" ]*[,;\t|]', "CSV", ("csv", "cassandra")),
     (rb"(?s)[\x80-\xbf].{0,9}(ckey|fbucket|evalue)", "CBOR", ("cbor",)),
 )
 """How a file begins, what it is then, and the formats that read it. The first match counts."""
@@ -53,11 +74,17 @@ MESSAGE_CHARACTERS_MAX: Final = 400
 
 def import_from(
     store: BlockingStore,
-    file: BinaryIO | str,
+    file: BinaryIO | Path | str,
     *,
     format: str = "jsonl",
     bucket: Key = "",
     atomic: bool = False,
+    key_column: str | Sequence[str] = (),
+    sort_column: str | Sequence[str] = (),
+    expires_column: str | None = None,
+    columns: str = "",
+    delimiter: str | None = None,
+    backslashes: int | None = None,
     overwrite: bool = False,
     share: float = 1.0,
     progress: Report = lambda _: None,
@@ -69,13 +96,23 @@ def import_from(
 
     Args:
         store: a member or client of the ring.
-        file: a file opened for reading in binary mode, which may be compressed with gzip. Or the
-            URL of a Redis server, for which ``import_redis`` has more options.
+        file: a file opened for reading in binary mode, which may be compressed with gzip, or its
+            ``Path``. Or the ``Path`` of the folder of a DynamoDB export. Or the URL of a Redis
+            server, for which ``import_redis`` has more options.
         format: ``"jsonl"``, ``"json"`` (also an array of entries, or an object of keys and values),
-            ``"csv"`` or ``"cbor"``.
+            ``"map"`` (only such an object), ``"csv"``, ``"cbor"``, ``"dynamodb"`` (a scan or an
+            export to S3) or ``"cassandra"`` (the CSV of ``COPY TO``).
         bucket: the bucket for the entries that name none.
         atomic: make atomic keys of the entries that have no field ``atomic``. Sets, ordered items
             and counters stay what they are.
+        key_column: the column or columns of a table's partition key. Each row is then stored as a
+            dict, and a repeated key is refused.
+        sort_column: those of its sort key. The rows become the items of an ordered bucket.
+        expires_column: the column of expiry times, in Unix seconds or ISO 8601; ``""`` for none.
+        columns: names and CQL types for CSV, as in ``"id uuid, tags set<text>"``. Other columns are
+            text. For a ``COPY`` without a header, list all in the file's order.
+        delimiter: of CSV, if the first row does not show it.
+        backslashes: how many a ``COPY`` has written for one, 2 or 4. Needed only if it has any.
         overwrite: replace the values of keys that already exist in the ring. By default, existing
             keys are skipped.
         share: the fraction of time spent sending requests, above 0 and at most 1.
@@ -94,41 +131,140 @@ def import_from(
             without them. All earlier entries were imported.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
+    schema = tables.schema_of(key_column, sort_column, expires_column, columns)
+    source = _ImportSource(file, format, schema, delimiter, backslashes)
     if isinstance(file, str) and is_redis_url(file):
+        if any(schema):
+            raise UsageError("columns apply to a file, not to a Redis server")
         run = partial(import_redis, store, file, bucket=bucket, atomic=atomic)
         copied = run(overwrite=overwrite, share=share, progress=progress)
         return Restored("", copied.written, copied.kept, copied.expired)
-    if format not in _READERS:
-        raise UsageError(f"format must be one of {', '.join(IMPORT_FORMATS)}, not {format!r}")
-    scope, defaults, count = Internals(store).scope, {"bucket": bucket, "atomic": atomic}, 0
-    bucket_scope(scope, bucket, atomic)  # a wrong name is no fault of the first entry
-    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
-    head = b""
+    rows, count = source.rows(Internals(store).scope, bucket, atomic), 0
+    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=bool(schema.keys))
     try:
-        content = content_of(file)
-        head = content.head
-        for row in rows_of(scope, _READERS[format](content), defaults):
+        for count, row in enumerate(rows, 1):
             writes.add(*row)
-            count += 1
             if not count % KEYS_A_REPORT:
-                progress(Progress(_part_read(cast(BinaryIO, file)), count, 0))
+                progress(Progress(source.part_read(), count, 0))
     except InvalidEntry as error:
         writes.flush()
-        raise _refusal(error, count, format, head) from error.__cause__
+        raise _refusal(error, count, format, source.head) from error.__cause__
     writes.finish()
     return Restored("", writes.written, writes.kept, writes.expired)
 
 
-def _part_read(file: BinaryIO) -> float:
-    """The part of a file that was read; 0 for one without a size, such as a pipe."""
+def preview(
+    file: BinaryIO | Path,
+    *,
+    format: str = "jsonl",
+    bucket: Key = "",
+    atomic: bool = False,
+    key_column: str | Sequence[str] = (),
+    sort_column: str | Sequence[str] = (),
+    expires_column: str | None = None,
+    columns: str = "",
+    delimiter: str | None = None,
+    backslashes: int | None = None,
+) -> Iterator[dict[str, Any]]:
+    """Yield what ``import_from`` would store with these arguments, without a ring.
+
+    The entries are those of an export to JSON, with type tags. Expired ones are left out. The file
+    is read as far as the iterator is used, so run that to its end to check the whole file.
+
+    Raises:
+        UsageError: an argument or an entry of the file is invalid.
+        BackupError: the file cannot be read.
+    """
+    schema = tables.schema_of(key_column, sort_column, expires_column, columns)
+    source = _ImportSource(file, format, schema, delimiter, backslashes)
+    scope = Scope()
     try:
-        return min(1.0, file.tell() / os.fstat(file.fileno()).st_size)
-    except (OSError, AttributeError, ZeroDivisionError):
-        return 0.0
+        for name, record in source.rows(scope, bucket, atomic):
+            yield from entries_of(scope, name, record, JSON_TYPES)
+    except InvalidEntry as error:
+        raise _refusal(error, 0, format, source.head) from error.__cause__
+
+
+class _ImportSource:
+    """A file or a folder, and how to read it. Raises ``UsageError`` for options that conflict.
+
+    Attributes:
+        head: the first bytes of a file, once they are read.
+    """
+
+    def __init__(
+        self,
+        file: Any,
+        format: str,
+        schema: tables.TableSchema,
+        delimiter: str | None,
+        backslashes: int | None,
+    ) -> None:
+        if format not in IMPORT_FORMATS:
+            raise UsageError(f"format must be one of {', '.join(IMPORT_FORMATS)}, not {format!r}")
+        if (schema.types or delimiter) and format not in ("csv", "cassandra"):
+            raise UsageError("--columns and --delimiter need --format csv or --format cassandra")
+        if any(schema) and format == "map":
+            raise UsageError("--format map has no columns: omit the options that name them")
+        if backslashes is not None and (format != "cassandra" or backslashes not in (2, 4)):
+            raise UsageError("--backslashes must be 2 or 4, and needs --format cassandra")
+        if delimiter is not None and not re.fullmatch(r'[^\w "\\\r\n]', str(delimiter)):
+            raise UsageError(f"--delimiter must be one character, such as '|', not {delimiter!r}")
+        self.head = b""
+        self._file, self._format, self._schema = file, format, schema
+        self._delimiter, self._backslashes = delimiter, backslashes
+
+    def rows(self, scope: Scope, bucket: Key, atomic: bool) -> Iterator[tuple[bytes, bytes]]:
+        """The storage name and the record of each key. The iterator raises ``InvalidEntry``."""
+        bucket_scope(scope, bucket, atomic)  # a wrong name is no fault of the first entry
+        schema, found, defaults = self._schema, self._read(), {"bucket": bucket, "atomic": atomic}
+        if atomic and schema.sort_keys:
+            raise UsageError(
+                "ordered items cannot be atomic: omit --atomic, or pass the sort key as a second "
+                "--key-column"
+            )
+        if schema.expires:
+            found = tables.expecting(found, schema.expires)
+        if schema.keys or self._format == "dynamodb":
+            return tables.table_rows(scope, found, defaults, schema)
+        if schema.expires:
+            found = tables.with_expiry(found, schema.expires)
+        return rows_of(scope, found, defaults)
+
+    def part_read(self) -> float:
+        """The part of a file that was read; 0 for a source without a size, such as a pipe."""
+        try:
+            return float(min(1, self._file.tell() / os.fstat(self._file.fileno()).st_size))
+        except (OSError, AttributeError, ZeroDivisionError):
+            return 0.0
+
+    def _read(self) -> Entries:
+        file = self._file
+        if isinstance(file, Path) and os.path.isdir(file):  # noqa: PTH112 (raises no OSError)
+            if self._format != "dynamodb":
+                raise UsageError(f"{file} is a directory: name a file, or pass --format dynamodb")
+            yield from dynamodb_reader.read_export(file)
+            return
+        with opened(file) if isinstance(file, Path) else nullcontext(file) as self._file:
+            content = content_of(self._file)
+            self.head = content.head
+            yield from self._parse(content)
+
+    def _parse(self, content: PeekableFile) -> Entries:
+        schema = self._schema
+        if self._format == "cassandra":
+            return cassandra_reader.read_copy(content, schema, self._delimiter, self._backslashes)
+        if self._format == "csv":
+            return csv_reader.read_rows(content, schema, self._delimiter)
+        if self._format == "json" and schema.keys:
+            return json_reader.read_objects(content)
+        return _READERS[self._format](content)
 
 
 def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> UsageError:
     reason = str(error)[:MESSAGE_CHARACTERS_MAX]
+    if isinstance(error, IncompleteSource):
+        return UsageError(f"{reason}; {imported:,} items were imported")
     if imported:
         return UsageError(
             f"{reason}; all earlier entries were imported: correct this entry, and import the file "
@@ -140,6 +276,8 @@ def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> Us
             f"the file is {what}, but was read as {format}; nothing was imported: pass --format "
             f"{right} (in Python, format={right!r}), or end the file's name with .{right}"
         )
+    if re.search("pass --(format|expires)", reason) or format in ("dynamodb", "cassandra"):
+        return UsageError(f"{reason}; nothing was imported")
     return UsageError(
         f"{reason}; nothing was imported: correct this entry, or give the file's format if it is "
         f"not {format} (jsonl, json for an array or object, csv, cbor), and import the file again"

@@ -7,6 +7,8 @@ Rules:
       values.
     - An object is such a map only if it is alone in its file, and does not look like an entry. So a
       misspelt entry is refused, and does not become two keys.
+    - Nor is the envelope of an API's answer a map: a list of records, beside nothing but counts and
+      cursors. It is refused before its first member is written. ``read_map`` takes any object.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any, Final
 
 from dynamokv.backup.exchange.entries import FIELDS, ITEM_FIELDS, Foreign
@@ -36,6 +39,17 @@ _NO_SPACE: Final = re.compile(r"\S")
 _NO_SEPARATOR: Final = re.compile(r"[^\s,:]")
 _STARTS_WITH_A_FIELD: Final = re.compile(rf'\{{\s*"(?:{"|".join(FIELDS + ITEM_FIELDS)})"')
 
+_TYPED_ITEM: Final = r'\{\s*"[^"]*"\s*:\s*\{\s*"(?:[SNB]S?|M|L|BOOL|NULL)"\s*:'
+_TYPED_ITEMS: Final = re.compile(rf"(?:\[\s*)?{_TYPED_ITEM}")
+_BATCH: Final = re.compile(r'\[\s*\{\s*"PutRequest"\s*:\s*\{\s*"Item"')
+_OBJECTS: Final = re.compile(r'\[\s*\{|\{\s*"(?:total|hits)"')
+_RECORDS: Final = re.compile(r"(?i)items|rows|data|results?|records|entries|kvs|hits|doc(ument)?s")
+_METADATA: Final = re.compile(
+    r"(?i)_?(next.*|prev.*|total.*|.*cursor|(scanned|row_?)?count|(response)?meta(data)?|links|page"
+    r"|pagination|offset|limit|(has_?)?more|header|took|timed_out|shards|status|success|ok|rid"
+    r"|ConsumedCapacity|LastEvaluatedKey)"
+)
+
 
 def read_lines(content: PeekableFile) -> Entries:
     """One entry from each line that is not blank."""
@@ -57,17 +71,41 @@ def read_document(content: PeekableFile) -> Entries:
     """The entries of a document, however it is divided into lines."""
     text = Text(content)
     with located(lambda: f"line {text.line}"):
-        if text.skip_space() == "{" and _is_map(text):
+        is_map = text.skip_space() == "{" and _is_map(text)
+        if is_map:
+            _refuse_envelope(text)
+            if _first_members(text)[0].keys() & {"dataFileS3Key", "manifestFilesS3Key"}:
+                raise ValueError("the file is a manifest: import its folder with --format dynamodb")
+        yield from _map(text) if is_map else _sequence(text)
+
+
+def read_map(content: PeekableFile) -> Entries:
+    """One entry from each member of an object, whatever their names are."""
+    text = Text(content)
+    with located(lambda: f"line {text.line}"):
+        if start := text.skip_space():
+            if start != "{":
+                raise ValueError("the file must be one JSON object of keys and values")
             yield from _map(text)
-            if text.skip_space():
-                raise ValueError("more text follows the object of keys and values")
-        while start := text.skip_space():
-            if start == "[":
-                for number in _parts(text, "]"):
-                    yield f"line {text.line}, entry {number}", _value(text)
-            else:
-                yield f"line {text.line}", _value(text)
-            text.begin_entry()
+
+
+def read_objects(content: PeekableFile) -> Entries:
+    """The objects of a document that is no map."""
+    text = Text(content)
+    with located(lambda: f"line {text.line}"):
+        if text.skip_space() == "{" and _is_map(text):
+            _refuse_envelope(text)
+        yield from _sequence(text)
+
+
+def _sequence(text: Text) -> Entries:
+    while start := text.skip_space():
+        if start == "[":
+            for number in parts(text, "]"):
+                yield f"line {text.line}, entry {number}", next_value(text)
+        else:
+            yield f"line {text.line}", next_value(text)
+        text.begin_entry()
 
 
 def _is_map(text: Text) -> bool:
@@ -80,34 +118,66 @@ def _is_map(text: Text) -> bool:
             if not text.read_more():
                 return True
     except TooLarge:
-        return not _STARTS_WITH_A_FIELD.match(text.buffer, text.at) or _has_many_members(text)
+        has_many = len(_first_members(text)[0]) > _ENTRY_MEMBERS_MAX
+        return has_many or not _STARTS_WITH_A_FIELD.match(text.buffer, text.at)
     return False
 
 
-def _has_many_members(text: Text) -> bool:
-    """Whether the buffer has more members of the object that begins here than an entry has."""
-    end = text.at + 1
-    for _ in range(2 * (_ENTRY_MEMBERS_MAX + 1)):
-        if not (start := _NO_SEPARATOR.search(text.buffer, end)):
-            return False
-        try:
-            _, end = _DECODER.raw_decode(text.buffer, start.start())
-        except json.JSONDecodeError:
-            return False
-    return True
+def _first_members(text: Text) -> tuple[dict[str, int], bool]:
+    """Where the first values of the object that begins here are in the buffer, by their names, and
+    whether the object ends after them."""
+    found, name, end = dict[str, int](), None, text.at + 1
+    with suppress(json.JSONDecodeError):
+        while len(found) <= _ENTRY_MEMBERS_MAX and (it := _NO_SEPARATOR.search(text.buffer, end)):
+            if it[0] == "}":
+                return found, True
+            if name is not None:
+                found[name] = it.start()
+            token, end = _DECODER.raw_decode(text.buffer, it.start())
+            name = str(token) if name is None else None
+    return found, False
+
+
+def _refuse_envelope(text: Text) -> None:
+    found, is_whole = _first_members(text)
+    names = [name for name in found if not _METADATA.fullmatch(name) and name != "UnprocessedKeys"]
+    if len(names) != 1:
+        return
+    name, value = names[0], text.buffer[found[names[0]] :]
+    is_empty_scan = "ScannedCount" in found and not _OBJECTS.match(value)
+    if name in ("Item", "Items") and (_TYPED_ITEMS.match(value) or is_empty_scan):
+        raise ValueError("the file is DynamoDB's JSON: pass --format dynamodb and --key-column")
+    is_list = _RECORDS.fullmatch(name) and _OBJECTS.match(value)
+    is_batch = "UnprocessedKeys" in found or _BATCH.match(value)
+    if is_batch or (is_list and (len(found) > 1 or not is_whole)):
+        raise ValueError(
+            f"the file looks like an envelope around the records in {name!r}: extract them with "
+            "jq and pass --key-column, or pass --format map to make a key of each member"
+        )
 
 
 def _map(text: Text) -> Entries:
-    for number in _parts(text, "}"):
+    for number in parts(text, "}"):
         where = f"line {text.line}, entry {number}"
-        key = _value(text)
-        if type(key) is not str:
-            raise ValueError("the text is not valid JSON: a key must be in double quotes")
-        _expect(text, ":")
-        yield where, {"key": key, "value": Foreign(_value(text))}
+        yield where, {"key": _name(text), "value": Foreign(next_value(text))}
+    if text.skip_space():
+        raise ValueError("more text follows the object of keys and values")
 
 
-def _parts(text: Text, closing: str) -> Iterator[int]:
+def members(text: Text) -> Iterator[str]:
+    """Stop at each value of the object that begins here, and yield its name."""
+    return (_name(text) for _ in parts(text, "}"))
+
+
+def _name(text: Text) -> str:
+    name = next_value(text)
+    if type(name) is not str:
+        raise ValueError("the text is not valid JSON: a key must be in double quotes")
+    _expect(text, ":")
+    return name
+
+
+def parts(text: Text, closing: str) -> Iterator[int]:
     """Stop at each part of the array or object that begins here, and yield its number."""
     text.take(1)
     if text.skip_space() == closing:
@@ -130,7 +200,8 @@ def _expect(text: Text, characters: str) -> str:
     return text.take(1)
 
 
-def _value(text: Text) -> Any:
+def next_value(text: Text) -> Any:
+    """Use up the next value."""
     text.skip_space()
     value, size = _peek_value(text)
     text.take(size)

@@ -1,0 +1,178 @@
+"""The types of CQL, and a recursive-descent parser of their values as cqlsh prints them.
+
+Rules:
+    - A type comes from the user. No cell's form decides it, so ``007`` in a text stays text.
+    - Only cqlsh's default spellings are read. ``1,5`` or a time without a zone is ambiguous.
+    - ``time``, ``duration`` and ``inet`` stay text, because no stored type holds them exactly.
+"""
+
+from __future__ import annotations
+
+import re
+import reprlib
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from datetime import date, datetime
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
+
+from dynamokv.errors import UsageError
+from dynamokv.util.classes import NamedTuple
+
+NUMBER: Final = r"[-+]?(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:[eE][-+]?[0-9]{1,9})?"
+
+_DAY: Final = r"\d{4}-\d\d-\d\d"
+_TEXTS: Final = ("text", "varchar", "ascii", "inet", "time", "duration")
+_SCALARS: Final[dict[str, tuple[re.Pattern[str], Callable[[str], Any], str]]] = {
+    name: (re.compile(pattern), read, example)
+    for names, pattern, read, example in (
+        ("int bigint smallint tinyint varint counter", r"[-+]?[0-9]+", int, "1234"),
+        ("decimal", NUMBER, Decimal, "1234.5"),
+        ("float double", rf"{NUMBER}|NaN|-?Infinity", float, "1234.5"),
+        ("boolean", r"(?i)true|false", lambda it: it.lower() == "true", "True"),
+        ("blob", r"0x[0-9a-fA-F]*", lambda it: bytes.fromhex(it[2:]), "0x00ff"),
+        ("uuid timeuuid", r"[-0-9a-fA-F]{36}", UUID, str(UUID(int=0))),
+        ("date", _DAY, date.fromisoformat, "2026-12-20"),
+        (
+            "timestamp",
+            rf"{_DAY}[ T][\d:.]+(Z|[-+][\d:]+)",
+            datetime.fromisoformat,
+            "2026-12-20 12:00:00.000+0000",
+        ),
+    )
+    for name in names.split()
+}
+"""By type: the form of a value, what converts it, and an example."""
+
+_BRACKETS: Final = {"list": "[]", "set": "{}", "map": "{}", "tuple": "()"}
+_WORD: Final = re.compile(r'"[^"]+"|[^\s,<>"]+|\S')
+_LITERAL: Final = re.compile(r"'(?:[^']|'')*+'|\d\d:\d\d:[\d.]+|[\w.+-]+|\S")
+
+
+class CqlType(NamedTuple):
+    """A type, with the types of its parts if it is a collection."""
+
+    name: str
+    parts: tuple[CqlType, ...] = ()
+
+
+TEXT: Final = CqlType("text")
+
+
+class _Tokens:
+    """The tokens of a text. ``next`` is empty at its end."""
+
+    def __init__(self, pattern: re.Pattern[str], text: str) -> None:
+        self._rest = (it[0] for it in pattern.finditer(text))
+        self.next = next(self._rest, "")
+
+    def take(self) -> str:
+        taken, self.next = self.next, next(self._rest, "")
+        return taken
+
+    def expect(self, wanted: str) -> None:
+        if (found := self.take()) != wanted:
+            names = [reprlib.repr(it) if it else "the end" for it in (wanted, found)]
+            raise ValueError("expected {}, found {}".format(*names))
+
+    def until(self, closing: str) -> Iterator[int]:
+        """Stop at each part of a list with commas, and yield its index."""
+        index = 0
+        while self.next != closing:
+            if index:
+                self.expect(",")
+            yield index
+            index += 1
+        self.take()
+
+
+def parse_columns(text: str) -> dict[str, CqlType]:
+    """The columns of a text such as ``id uuid, tags set<text>``. Raises ``UsageError``."""
+    tokens, columns = _Tokens(_WORD, text), dict[str, CqlType]()
+    try:
+        for _ in tokens.until(""):
+            if (name := tokens.take().strip('"')) in ("", ",", *columns):
+                raise ValueError(f"the name {name!r} is empty or repeated")
+            columns[name] = TEXT if tokens.next in (",", "") else _type(tokens)
+    except (ValueError, RecursionError) as error:
+        raise UsageError(
+            f"--columns must list names and CQL types, as in 'id uuid, tags set<text>': {error}"
+        ) from None
+    return columns
+
+
+def _type(tokens: _Tokens) -> CqlType:
+    if (name := tokens.take().lower()) in (*_SCALARS, *_TEXTS):
+        return CqlType(name)
+    if name not in ("frozen", *_BRACKETS):
+        raise ValueError(
+            f"unknown type {name!r}; declare a vector as a list, and a column with a user-defined "
+            "type as text"
+        )
+    tokens.expect("<")
+    parts = tuple([_type(tokens) for _ in tokens.until(">")])
+    if len(parts) != {"map": 2, "tuple": len(parts) or 1}.get(name, 1):
+        raise ValueError(f"{name} cannot have {len(parts)} types")
+    return parts[0] if name == "frozen" else CqlType(name, parts)
+
+
+def cell_value(column: str, kind: CqlType, cell: str) -> Any:
+    """The value of a cell. An empty one is None, unless it is text. Raises ``ValueError``."""
+    if not cell and kind.name not in _TEXTS:
+        return None
+    try:
+        if not kind.parts:
+            return _scalar(kind, cell)
+        value = _literal(kind, tokens := _Tokens(_LITERAL, cell))
+        tokens.expect("")
+    except ValueError as error:
+        raise ValueError(f"the column {column!r} ({kind.name} in --columns): {error}") from None
+    return value
+
+
+def _scalar(kind: CqlType, text: str) -> Any:
+    if kind.name in _TEXTS:
+        return text
+    pattern, read, example = _SCALARS[kind.name]
+    if pattern.fullmatch(text):
+        with suppress(ValueError):
+            return read(text)
+    raise ValueError(f"{reprlib.repr(text)} is no {kind.name} of the form {example}")
+
+
+def _literal(kind: CqlType, tokens: _Tokens) -> Any:
+    if tokens.next in (",", ")"):  # how COPY writes a null in a tuple
+        return None
+    if not kind.parts:
+        token = tokens.take()
+        if len(token) > 1 and token.startswith("'"):
+            return _scalar(kind, token[1:-1].replace("''", "'"))
+        if token in ("null", "None"):
+            return None
+        if not token or kind.name in ("text", "varchar", "ascii"):
+            raise ValueError(f"expected a literal of {kind.name}, found {reprlib.repr(token)}")
+        return _scalar(kind, token)
+    opening, closing = tuple(_BRACKETS[kind.name])
+    tokens.expect(opening)
+    items = []
+    for index in tokens.until(closing):
+        item = _literal(kind.parts[index % len(kind.parts) if kind.name == "tuple" else 0], tokens)
+        if kind.name == "map":
+            tokens.expect(":")
+            item = _frozen(item), _literal(kind.parts[1], tokens)
+        items.append(item)
+    if kind.name == "tuple":
+        if len(items) != len(kind.parts):
+            raise ValueError(f"the tuple has {len(items)} parts, not {len(kind.parts)}")
+        return tuple(items)
+    if kind.name == "set":
+        return set(map(_frozen, items))
+    return dict(items) if kind.name == "map" else items
+
+
+def _frozen(value: Any) -> Any:
+    """A value as a member of a set, or as a key of a map."""
+    if type(value) in (list, tuple, dict):
+        return tuple(map(_frozen, value.items() if type(value) is dict else value))
+    return frozenset(value) if type(value) is set else value

@@ -1,0 +1,211 @@
+"""The rows of another store's table, as entries.
+
+Rules:
+    - The value is the whole row, with its key columns, as that store has returned it.
+    - Applications compute the same keys, so their form never changes (``docs/formats/export.md``).
+    - A primary key is unique. If two rows get one key, a part of it was not named, and the second
+      row is refused: it would replace the first.
+    - An expiry that may be a duration, or in milliseconds, is refused.
+"""
+
+from __future__ import annotations
+
+import re
+import reprlib
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
+
+from dynamokv.api.calls import Scope
+from dynamokv.api.ordered.sort_keys import EXPONENT_MAX, sort_key
+from dynamokv.backup.exchange.cql_types import TEXT, CqlType, parse_columns
+from dynamokv.backup.exchange.entries import UNIX_SECONDS_MIN, check_parts, is_date, row_of
+from dynamokv.backup.exchange.file_input import FAULTS, Entries, InvalidEntry
+from dynamokv.backup.plain_values import CBOR_TYPES, plain
+from dynamokv.backup.ring_rows import described
+from dynamokv.backup.written_names import WrittenNames
+from dynamokv.errors import UsageError
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
+
+UNIX_SECONDS_MAX: Final = 253_402_300_799
+"""The end of the year 9999. Times in milliseconds have been larger since 1978."""
+
+_PLAIN_NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?")
+
+_log = get_logger("dynamokv.backup")
+
+
+class TableSchema(NamedTuple):
+    """What the user has said about the columns of a file. Without ``keys``, it holds entries."""
+
+    keys: tuple[str, ...]
+    sort_keys: tuple[str, ...]
+    expires: str | None
+    types: dict[str, CqlType]
+
+
+def schema_of(
+    keys: str | Sequence[str], sort_keys: str | Sequence[str], expires: str | None, columns: str
+) -> TableSchema:
+    """The schema of an import's arguments. Raises ``UsageError``."""
+    if not isinstance(columns, str) or not isinstance(expires, str | None):
+        raise UsageError("columns and expires_column must be str, as in 'id uuid, age int'")
+    schema = TableSchema(_names(keys), _names(sort_keys), expires, parse_columns(columns))
+    if (schema.sort_keys or schema.types) and not schema.keys:
+        raise UsageError("--sort-column and --columns need --key-column")
+    return schema
+
+
+def _names(given: object) -> tuple[str, ...]:
+    names = (given,) if isinstance(given, str) else given
+    if not isinstance(names, list | tuple) or not all(isinstance(it, str) and it for it in names):
+        raise UsageError(f"a key or sort column must be a name or a list of names, not {given!r}")
+    return tuple(names)
+
+
+def table_rows(
+    scope: Scope, rows: Entries, defaults: dict[str, Any], schema: TableSchema
+) -> Iterator[tuple[bytes, bytes]]:
+    """The storage name and the record of each row. Raises ``InvalidEntry``."""
+    seen, has_warned = WrittenNames(), False
+    for where, row in rows:
+        try:
+            name, record = row_of(scope, _entry(row, schema), defaults)
+            if schema.expires is None and _has_ttl(row, scope.clock.wall_ms()) and not has_warned:
+                has_warned = True
+                _log.warning("%s: with --key-column, a ttl is data: the keys do not expire", where)
+            if seen.intersection([name]):
+                raise ValueError(
+                    "two rows get the same key: name the table's whole primary key with "
+                    f"--key-column and --sort-column, or remove one row of {described(name)}"
+                )
+        except FAULTS as error:
+            raise InvalidEntry(f"{where}: {error}") from error
+        seen.update([name])
+        yield name, record
+
+
+def _entry(row: Any, schema: TableSchema) -> dict[str, Any]:
+    if type(row) is not dict:
+        raise ValueError(f"a row must be an object, not {type(row).__name__}")
+    if not schema.keys:
+        raise ValueError(f"name the partition key with --key-column; the row has {_listed(row)}")
+    check_parts(row)
+    entry = {"value": plain(row, CBOR_TYPES)}
+    if schema.expires:
+        entry["expires"] = _expiry(schema.expires, row.get(schema.expires))
+    key = _partition_key([_key_part(row, name) for name in schema.keys])
+    if not schema.sort_keys:
+        return entry | {"key": key}
+    parts = []
+    for name in schema.sort_keys:
+        part = _key_part(row, name)
+        parts += [part.time, part] if schema.types.get(name, TEXT).name == "timeuuid" else [part]
+    return entry | {"partition_key": key, "sort_key": _joined(parts)}
+
+
+def _listed(row: dict[Any, Any]) -> str:
+    return ", ".join(map(reprlib.repr, row)) or "no columns"
+
+
+def _key_part(row: dict[str, Any], name: str) -> Any:
+    if name not in row:
+        hint = " (pass --format dynamodb)" if "Item" in row or "Items" in row else ""
+        raise ValueError(f"the row has no column {name!r} for its key{hint}, but {_listed(row)}")
+    if (part := row[name]) in (None, "", b""):
+        raise ValueError(f"the key column {name!r} is empty")
+    if type(part) in (dict, list, set):
+        raise ValueError(
+            f"the key column {name!r} holds a {type(part).__name__}: name another column, or pass "
+            "--format dynamodb for DynamoDB's JSON"
+        )
+    return part
+
+
+def _partition_key(parts: list[Any]) -> str | bytes:
+    match parts:
+        case [int() | UUID() as part]:
+            return str(part)
+        case [Decimal() | float() as part]:
+            number = Decimal(str(part))
+            if not number.is_finite() or abs(number.adjusted()) > EXPONENT_MAX:
+                raise ValueError(f"the number {number} cannot be a key")
+            digits = f"{number:f}"
+            return digits.rstrip("0").rstrip(".") if "." in digits else digits
+    return _joined(parts)
+
+
+def _joined(parts: list[Any]) -> str | bytes:
+    match parts:
+        case [str() | bytes() as part]:
+            return part
+    return sort_key(*parts)
+
+
+def _has_ttl(row: dict[Any, Any], wall_ms: int) -> bool:
+    """Whether a row has a ``ttl``. Raises ``ValueError`` if that looks like a date."""
+    names = [name for name in ("ttl", "TTL", "Ttl") if row.get(name)]
+    for name in names:
+        if is_date(_as_number(row[name]), wall_ms):
+            raise ValueError(
+                f"the column {name!r} looks like a date: pass --expires-column {name} to let the "
+                "keys expire then, or --expires-column '' to keep them for ever"
+            )
+    return bool(names)
+
+
+def _as_number(value: Any) -> Any:
+    is_number = type(value) is str and _PLAIN_NUMBER.fullmatch(value.strip())
+    return Decimal(value) if is_number else value
+
+
+def _expiry(column: str, value: Any) -> datetime | None:
+    if (found := _as_number(value)) in (None, "", 0, -1):
+        return None
+    if type(found) in (int, float, Decimal) and UNIX_SECONDS_MIN <= found <= UNIX_SECONDS_MAX:
+        return datetime.fromtimestamp(float(found), UTC)
+    with suppress(ValueError, TypeError):
+        found = datetime.fromisoformat(found)
+    if type(found) is not datetime or found.tzinfo is None:
+        raise ValueError(
+            f"the column {column!r} must hold a Unix time in seconds (no milliseconds or duration) "
+            f"or an ISO 8601 time with a time zone, not {reprlib.repr(value)}"
+        )
+    return found
+
+
+def with_expiry(entries: Entries, field: str) -> Entries:
+    """Entries whose expiry time is in this field."""
+    for where, entry in entries:
+        if type(entry) is dict and field in entry:
+            try:
+                moment = _expiry(field, entry.pop(field))
+                if moment and entry.setdefault("expires", moment) is not moment:
+                    raise ValueError(f"an entry may have {field!r} or 'expires', but not both")
+            except FAULTS as error:
+                raise InvalidEntry(f"{where}: {error}") from error
+        yield where, entry
+
+
+def expecting(rows: Entries, column: str) -> Entries:
+    """These rows, with a warning if none has the column. That is no error, because a table need
+    not have an item that expires."""
+    is_found = False
+    for where, row in rows:
+        is_found = is_found or (type(row) is dict and column in row)
+        yield where, row
+    if not is_found:
+        _log.warning("no row has the column %r of --expires-column: check its spelling", column)
+
+
+def check_header(names: Sequence[str], schema: TableSchema) -> None:
+    """Raise ``ValueError`` unless these are distinct columns, with all that the user has named."""
+    if len(set(names)) < len(names):
+        raise ValueError("two columns have the same name")
+    for name in (*schema.keys, *schema.sort_keys, *schema.types, schema.expires):
+        if name and name not in names:
+            raise ValueError(f"there is no column {name!r}, but {_listed(dict.fromkeys(names))}")
