@@ -8,6 +8,7 @@ import pytest
 from dynamokv.ports import WholeStore, WouldBlock
 from dynamokv.protocol.base.effects import InstallTable
 from dynamokv.protocol.base.read_budget import ReadBudget
+from dynamokv.protocol.coordinator.get import RETRY_SECONDS
 from dynamokv.protocol.extensions.paxos.partition_prepare import unused_key
 from dynamokv.runtime.working_set import ranges
 from dynamokv.testing import Ring
@@ -80,6 +81,10 @@ def test_listings_and_ranges_have_each_key_once(ring):
 
 
 def test_a_watch_begins_with_the_stored_value(ring):
+    ring.advance(3)
+    for process in (it.session.process for it in ring.nodes):
+        process.machine.read_hang.begin()
+        process.later(100_000_000, process.machine.read_hang.end)
     with ring.nodes[1].watch("key 01") as watch:
         assert next(iter(watch)).value == ITEMS["key 01"]
 
@@ -106,9 +111,13 @@ def test_a_merge_with_a_sibling_needs_the_whole_record(ring):
 
 def test_a_get_that_begins_again_waits_for_its_row(ring):
     process = ring.nodes[0].session.process
+    ring.advance(3)
+    state_and_row(ring)
     process.state.health.on_grace(begins=True)
     process.later(1_000_000, partial(process.state.health.on_grace, begins=False))
+    began = ring.seconds
     assert ring.nodes[0].get("key 01", consistency="ONE") == ITEMS["key 01"]
+    assert ring.seconds - began > 1.5 * RETRY_SECONDS
 
 
 def test_a_cold_hint_is_never_overwritten(ring):

@@ -521,3 +521,10 @@ def test_hints_are_full_from_a_refusal_until_its_target_is_back() -> None:
     assert shelf.hints.full_for() == [target]
     shelf.hints.forget_refusals(())
     assert not shelf.hints.full_for()
+
+
+def test_a_store_with_an_unreadable_hint_is_not_empty() -> None:
+    shelf = Shelf()
+    shelf.store.rows[at := hint_row(bytes(16), bytes(5))] = b""
+    shelf.store.damaged.add(at)
+    assert not shelf.hints.is_empty
