@@ -48,6 +48,7 @@ class Outcomes:
         goodput: the successful calls by the second of the phase in which they ended.
         errors: the failed calls by the name of their exception.
         examples: the first message of each exception.
+        missed: the successful reads that lacked a record, as their consistency level allows.
     """
 
     seconds: float = 0.0
@@ -55,6 +56,7 @@ class Outcomes:
     goodput: Counter[int] = field(default_factory=Counter)
     errors: Counter[str] = field(default_factory=Counter)
     examples: dict[str, str] = field(default_factory=dict)
+    missed: int = 0
 
     @property
     def calls(self) -> int:
@@ -105,6 +107,7 @@ def merged(parts: Iterable[Outcomes]) -> Outcomes:
             total.histograms[kind].update(buckets)
         total.goodput.update(part.goodput)
         total.errors.update(part.errors)
+        total.missed += part.missed
         total.examples = part.examples | total.examples
     return total
 

@@ -84,11 +84,12 @@ class Binding(Protocol):
 
 
 class RingBinding:
-    """The binding of an asyncio store or bucket of dynamokv."""
+    """The binding of an asyncio store or bucket of dynamokv. All its writes have this ``ttl``."""
 
-    def __init__(self, store: Any) -> None:
-        self.get, self.put, self._read = store.get, store.put, store.read
-        self._store = store
+    def __init__(self, store: Any, ttl: float | None = None) -> None:
+        self.get, self._read = store.get, store.read
+        self.put: Any = store.put if ttl is None else partial(store.put, ttl=ttl)
+        self._store, self._ttl = store, ttl
 
     async def modify(self, key: str, change: Callable[[Any], bytes]) -> None:
         """Read the value, and put the changed value with the context of that read."""
@@ -97,7 +98,8 @@ class RingBinding:
 
     async def post(self, conversation: str, records: Mapping[str, bytes]) -> None:
         """Put the records into the conversation's ordered bucket."""
-        (await self._store.ordered(conversation).batch_put(records)).raise_for_errors()
+        bucket = self._store.ordered(conversation)
+        (await bucket.batch_put(records, ttl=self._ttl)).raise_for_errors()
 
     async def scan(self, conversation: str, start: str, limit: int) -> list[Any]:
         """Read one page of that bucket."""
@@ -109,11 +111,19 @@ class YcsbLoad(Load):
     """One process's load of a workload.
 
     The store must have ``initial_records(range(records))``, or for E, those of ``load_posts``.
+    With ``may_miss``, its reads need not see every write, so a missing record is only counted.
     """
 
     def __init__(
-        self, store: Binding, workload: str, records: int, size: int = RECORD_BYTES
+        self,
+        store: Binding,
+        workload: str,
+        records: int,
+        size: int = RECORD_BYTES,
+        *,
+        may_miss: bool = False,
     ) -> None:
+        self._may_miss = may_miss
         self._store, self._records, self._size = store, records, size
         self._inserted: list[str] = []
         self._new_numbers = itertools.count(random.getrandbits(63))  # Other processes insert too.
@@ -141,7 +151,13 @@ class YcsbLoad(Load):
         return self._inserted[index] if index >= 0 else _key(self._records + index)
 
     async def _read(self, key: str) -> None:
-        _check(key, await self._store.get(key))
+        self._check_read(key, await self._store.get(key))
+
+    def _check_read(self, key: str, value: object) -> None:
+        if value is None and self._may_miss:
+            self._outcomes.missed += 1
+        else:
+            _check(key, value)
 
     async def _update(self, key: str) -> None:
         await self._store.put(key, _new_value(key, self._size))
@@ -161,13 +177,19 @@ class YcsbLoad(Load):
         first, limit = self._popular_number(), random.randint(1, SCAN_RECORDS_MAX)
         end = min(self._records, first - first % CONVERSATION_RECORDS + CONVERSATION_RECORDS)
         found = await self._store.scan(_conversation(first), _post_key(first), limit)
-        _check_scan(range(first, end), limit, found)
+        for key, value in found:
+            _check(key, value)
+        numbers, keys = range(first, end), [key for key, _ in found]
+        if fault := _scan_fault(numbers, limit, keys):
+            if not (self._may_miss and _has_only_gaps(numbers, limit, keys)):
+                raise WrongValue(fault)
+            self._outcomes.missed += 1
 
     async def _modify(self, key: str) -> None:
         await self._store.modify(key, partial(self._changed, key))
 
     def _changed(self, key: str, value: object) -> bytes:
-        _check(key, value)
+        self._check_read(key, value)
         return _new_value(key, self._size)
 
 
@@ -230,12 +252,17 @@ def _check(key: str, value: object) -> None:
         raise WrongValue(f"a read of {key} returned {value!r:.60}, which was not written to it")
 
 
-def _check_scan(numbers: range, limit: int, found: list[tuple[str, object]]) -> None:
+def _scan_fault(numbers: range, limit: int, keys: list[str]) -> str:
     """A scan has the initial records ``numbers`` up to its limit, and any inserts among them."""
-    for key, value in found:
-        _check(key, value)
-    keys, initial = [key for key, _ in found], set(map(_post_key, numbers[:limit]))
+    initial = set(map(_post_key, numbers[:limit]))
     expected = sorted(initial.union(key for key in keys if key.partition(INSERTED)[0] in initial))
     for key, due in itertools.zip_longest(keys, expected[:limit]):
         if key != due:
-            raise WrongValue(f"a scan of {limit} from {expected[0]} had {key} in place of {due}")
+            return f"a scan of {limit} from {expected[0]} had {key} in place of {due}"
+    return ""
+
+
+def _has_only_gaps(numbers: range, limit: int, keys: list[str]) -> bool:
+    """Whether a scan's keys are distinct, in order, and within its range and its limit."""
+    first, last = _post_key(numbers[0]), _post_key(numbers[-1])
+    return keys == sorted({it for it in keys if first <= it.partition(INSERTED)[0] <= last})[:limit]

@@ -109,8 +109,9 @@ class Conversations:
         rows = self.rows[conversation]
         return self.page(rows, bisect.bisect(rows, (start,)), limit)
 
-    def calls(self, count):
-        return asyncio.run(ycsb.YcsbLoad(self, "E", 1200, 20).offer(64 * count, 1 / 64))
+    def calls(self, count, may_miss=False):
+        load = ycsb.YcsbLoad(self, "E", 1200, 20, may_miss=may_miss)
+        return asyncio.run(load.offer(64 * count, 1 / 64))
 
 
 def test_e_scans_up_to_a_hundred_records_among_its_inserts():
@@ -135,6 +136,20 @@ WRONG_PAGES = {
 @pytest.mark.parametrize("fault", WRONG_PAGES)
 def test_a_scan_checks_its_page(fault):
     assert Conversations(WRONG_PAGES[fault]).calls(20).errors["WrongValue"] > 10
+
+
+@pytest.mark.parametrize("fault", WRONG_PAGES)
+def test_a_weak_level_excuses_only_the_gaps_of_a_page(fault):
+    outcomes = Conversations(WRONG_PAGES[fault]).calls(20, may_miss=True)
+    is_gap = fault in ("short", "late", "gaps")
+    assert (outcomes.missed > 10, bool(outcomes.errors)) == (is_gap, not is_gap)
+
+
+@pytest.mark.parametrize(("value", "missed"), [(None, 20), (b"damaged", 0)])
+def test_a_weak_level_excuses_only_a_missing_value(value, missed):
+    load = ycsb.YcsbLoad(AsyncMock(**{"get.return_value": value}), "C", 9, may_miss=True)
+    outcomes = asyncio.run(load.offer(64 * 20, 1 / 64))
+    assert (outcomes.missed, outcomes.errors.total()) == (missed, 20 - missed)
 
 
 def test_a_ring_modifies_with_the_context_of_its_read():

@@ -1,16 +1,20 @@
 """``dynamokv bench``: YCSB's workloads, on a temporary ring or on a running one.
 
 A running ring is written only in a bucket with a random name. That bucket is cleared after the
-instances have exited, so that none of them can write to it again. Workload E runs there only on
-request, because clearing does not undo a ring's first use of ordered keys.
+instances have exited, so that none of them can write to it again. Its records also expire, in case
+the command is killed. Workload E runs there only on request, because clearing does not undo a
+ring's first use of ordered keys.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import math
+import platform
 import secrets
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -21,7 +25,7 @@ from dynamokv.bench.ycsb import CHECKSUM_BYTES, RECORD_BYTES, WORKLOADS
 from dynamokv.cli import connection
 from dynamokv.cli.bench import report
 from dynamokv.cli.bench.instances import Benchmark, RingConfig
-from dynamokv.cli.demo.process import exit_on_sigterm
+from dynamokv.cli.demo.process import cpu_count, exit_on_sigterm
 from dynamokv.cli.text import ProgressBar, show
 
 CLEAR_ATTEMPTS: Final = 3
@@ -69,7 +73,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument(
         "--output",
-        type=Path,
+        type=_directory,
         metavar="DIR",
         help="write bench.json there, and bench.html, whose plots need dynamokv[plot]",
     )
@@ -78,6 +82,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     """Measure and report. The exit status is 1 if any call failed or read a wrong value."""
+    if arguments.duration == math.inf:
+        raise UsageError("--duration inf would never end the warm-up: pass a time, such as 5min")
     if arguments.output:
         arguments.output.mkdir(parents=True, exist_ok=True)
     bucket = f"dynamokv-bench-{secrets.token_hex(6)}"
@@ -101,6 +107,7 @@ def run(arguments: argparse.Namespace) -> int:
 def _measure(arguments: argparse.Namespace, ring: RingConfig | None, bucket: str) -> int:
     code = ring.consistency if ring else Consistency.parse(arguments.consistency or "quorum")
     level = next((it.name.lower() for it in Consistency if it == code), code)
+    started = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     with ProgressBar(sys.stderr) as bar:
         benchmark = Benchmark(arguments, bar)
         try:
@@ -109,10 +116,18 @@ def _measure(arguments: argparse.Namespace, ring: RingConfig | None, bucket: str
             raise DynamoKVError(f"the benchmark failed, because {error}") from error
     result = {
         "version": __version__,
+        "started": started,
+        "host": platform.node(),
+        "system": f"{platform.system()} {platform.machine()}",
+        "cpus": cpu_count(),
+        "python": platform.python_version(),
         "ring": ring.cluster if ring else None,
+        **benchmark.ring,
+        "ttl": benchmark.ttl,
         "consistency": level,
         **{name: getattr(arguments, name) for name, *_ in _COUNTS},
         "runs": benchmark.runs,
+        "missed": benchmark.total.missed,
         "errors": benchmark.total.error_lines(),
     }
     show(arguments, report.summary(result), result)
@@ -130,6 +145,12 @@ def _clear(store: connection.Store, bucket: str) -> None:
         except (DynamoKVError, KeyboardInterrupt, SystemExit) as error:
             cause = repr(error)
     raise DynamoKVError(f"records remain after {cause}: call kv.bucket({bucket!r}).clear()")
+
+
+def _directory(word: str) -> Path:
+    if "://" in word:
+        raise argparse.ArgumentTypeError("it needs the name of a directory, not a URL")
+    return Path(word)
 
 
 def _workloads(word: str) -> list[str]:

@@ -9,13 +9,14 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import math
 import os
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Iterable
 from typing import Any, Final, TypeAlias, TypeVar
 
-from dynamokv import AsyncClient, AsyncNode, ClientConfig, NodeConfig
+from dynamokv import AsyncClient, AsyncNode, ClientConfig, DynamoKVError, NodeConfig
 from dynamokv.bench.child import Child, Processes
 from dynamokv.bench.load import Load, Outcomes, merged
 from dynamokv.bench.ycsb import RingBinding, YcsbLoad, initial_records, load_posts
@@ -32,26 +33,41 @@ BATCH_RECORDS: Final = 500
 BATCH_BYTES: Final = 500_000
 """Records are loaded one small batch at a time, which does not overload a ring that is in use."""
 
+BATCH_SECONDS: Final = 2
+SPARE_SECONDS: Final = 600
+"""On a running ring, records expire after twice the planned runs, plus these times for the loading
+of each batch, and for all else."""
+
 
 class Instance:
     """A member or a client in a child process. Its methods are the child's jobs."""
 
-    def __init__(self, store: Any, bucket: str, level: str | int) -> None:
-        self._store = store
+    def __init__(self, store: Any, bucket: str, level: str | int, ttl: int | None) -> None:
+        self._store, self._ttl = store, ttl
         self._bucket = store.bucket(bucket, consistency=level)
+        self._binding = RingBinding(self._bucket, ttl)
         self._load = Load({})
 
     def address(self) -> str:
         return str(self._store.address)
 
+    async def describe(self) -> dict[str, Any]:
+        """The addresses of the ring's members, and its number of copies."""
+        status, ring = self._store.status(), self._store.ring()
+        if isinstance(self._store, AsyncClient):
+            status, ring = await status, await ring
+        members = sorted(it["address"] for it in status["members"].values())
+        return {"members": members, "copies": max(map(len, ring["owners"]))}
+
     async def fill(self, numbers: range, size: int) -> None:
-        (await self._bucket.batch_put(dict(initial_records(numbers, size)))).raise_for_errors()
+        records = dict(initial_records(numbers, size))
+        (await self._bucket.batch_put(records, ttl=self._ttl)).raise_for_errors()
 
     async def fill_ordered(self, numbers: range, size: int) -> None:
-        await load_posts(RingBinding(self._bucket), numbers, size)
+        await load_posts(self._binding, numbers, size)
 
-    def choose(self, workload: str, records: int, size: int) -> None:
-        self._load = YcsbLoad(RingBinding(self._bucket), workload, records, size)
+    def choose(self, workload: str, records: int, size: int, may_miss: bool) -> None:
+        self._load = YcsbLoad(self._binding, workload, records, size, may_miss=may_miss)
 
     def start(self, callers: int, rate: float | None) -> None:
         self._load.start_closed_loop(callers, rate)
@@ -61,10 +77,12 @@ class Instance:
 
 
 @contextlib.asynccontextmanager
-async def instance(config: RingConfig, bucket: str, level: str | int) -> AsyncIterator[Instance]:
+async def instance(
+    config: RingConfig, bucket: str, level: str | int, ttl: int | None
+) -> AsyncIterator[Instance]:
     kind: Any = AsyncNode if isinstance(config, NodeConfig) else AsyncClient
     async with kind(config=config) as store:
-        opened = Instance(store, bucket, level)
+        opened = Instance(store, bucket, level, ttl)
         try:
             yield opened
         finally:
@@ -77,17 +95,24 @@ class Benchmark:
     Attributes:
         runs: the figures of each run.
         total: the outcomes of all calls, including those of the warm-ups.
+        ring: the result of ``Instance.describe``.
+        ttl: of the records, in seconds. A temporary ring needs none.
     """
 
     def __init__(self, options: argparse.Namespace, bar: ProgressBar) -> None:
         self.runs: list[dict[str, Any]] = []
         self.total = Outcomes()
+        self.ring: dict[str, Any] = {}
+        self.ttl: int | None = None
+        self._began = time.time()
+        self._batch = max(1, min(BATCH_RECORDS, BATCH_BYTES // options.size))
         self._options = options
         self._bar = bar
         self._children: list[Child] = []
 
     async def run(self, ring: RingConfig | None, bucket: str, level: str | int) -> None:
         """Without ``ring``, the instances form a ring with the default settings."""
+        self.ttl = self._lifetime() if ring else None
         imports = {"PYTHONPATH": os.pathsep.join(sys.path), "PYTHONSAFEPATH": "1"}
         # In a session of its own, an instance does not get the terminal's Ctrl-C amid a write.
         async with Processes(cwd=None, env=os.environ | imports, start_new_session=True) as group:
@@ -96,24 +121,31 @@ class Benchmark:
             def spawn(number: int, *seeds: str) -> Awaitable[Child]:
                 folder = group.folder / str(number)
                 config = ring or NodeConfig(address="127.0.0.1:0", data_dir=folder, seeds=seeds)
-                return group.spawn(instance, config, bucket, level)
+                return group.spawn(instance, config, bucket, level, self.ttl)
 
             first = await spawn(0)
             seeds = [] if ring else [await first.run(Instance.address)]
             others = await _all(spawn(it, *seeds) for it in range(1, self._options.instances))
             self._children = [first, *others]
             try:
+                self.ring = await self._children[-1].run(Instance.describe)
                 await self._fill()
                 for workload in self._options.workloads:
-                    await self._run_workload(workload)
+                    await self._run_workload(workload, may_miss_writes(level, self.ring["copies"]))
             finally:
                 # The last member of a temporary ring would wait for its calls to time out.
                 ends = (child.stop() if ring else child.kill() for child in self._children)
                 await asyncio.gather(*ends, return_exceptions=True)
 
+    def _lifetime(self) -> int:
+        options = self._options
+        runs = len(options.workloads) * (1 + len(options.rate or (None, *SHARES)))
+        loading = options.records / self._batch * BATCH_SECONDS
+        seconds: float = 2 * runs * options.duration + loading + SPARE_SECONDS
+        return math.ceil(seconds)
+
     async def _fill(self) -> None:
-        records, size = self._options.records, self._options.size
-        batch = max(1, min(BATCH_RECORDS, BATCH_BYTES // size))
+        records, size, batch = self._options.records, self._options.size, self._batch
         workloads = self._options.workloads
         jobs = {Instance.fill_ordered if it == "E" else Instance.fill for it in workloads}
         for first in range(0, records, batch):
@@ -121,9 +153,11 @@ class Benchmark:
             for job in jobs:
                 await self._children[0].run(job, range(records)[first : first + batch], size)
 
-    async def _run_workload(self, workload: str) -> None:
+    async def _run_workload(self, workload: str, may_miss: bool) -> None:
         records, size, rates = self._options.records, self._options.size, self._options.rate
-        await _all(it.run(Instance.choose, workload, records, size) for it in self._children)
+        await _all(
+            it.run(Instance.choose, workload, records, size, may_miss) for it in self._children
+        )
         await self._offer(min(rates) if rates else None, f"workload {workload}, warming up")
         if not rates:
             peak = await self._offer(None, f"workload {workload}, at an unlimited rate")
@@ -141,8 +175,19 @@ class Benchmark:
             self._bar.show(1 - left / self._options.duration, label)
             await asyncio.sleep(min(left, REDRAW_SECONDS))
         outcomes = merged(await _all(it.run(Instance.stop) for it in self._children))
+        if self.ttl is not None and time.time() > self._began + self.ttl:
+            raise DynamoKVError(
+                f"the benchmark has outlasted the ttl of its records, {self.ttl} s, because it was "
+                "suspended or the ring is very slow: run it again, or with fewer --records"
+            )
         self.total = merged([self.total, outcomes])
         return outcomes
+
+
+def may_miss_writes(level: str | int, copies: int) -> bool:
+    """Whether a read at this level may ask none of the owners that have acknowledged a write."""
+    owners = level if isinstance(level, int) else {"one": 1, "two": 2}.get(level, copies)
+    return level in ("any", "sloppy_quorum") or 2 * owners <= copies
 
 
 async def _all(jobs: Iterable[Awaitable[T]]) -> list[T]:

@@ -51,12 +51,17 @@ def figures(workload: str, offered: int | None, outcomes: Outcomes) -> dict[str,
         "seconds": round(outcomes.seconds, 3),
         "calls": outcomes.calls,
         "errors": outcomes.errors.total(),
-        "latency_ms": {
-            kind: {
-                name: round(outcomes.percentile_ms(at, kind), 4) for name, at in PERCENTILES.items()
-            }
-            for kind in outcomes.histograms
-        },
+        "missed": outcomes.missed,
+        "latency_ms": {kind: _percentiles(outcomes, kind) for kind in outcomes.histograms},
+    }
+
+
+def _percentiles(outcomes: Outcomes, kind: str) -> dict[str, float | None]:
+    """A percentile is None unless a call lies beyond it. It would only be the slowest call."""
+    calls = outcomes.histograms[kind].total()
+    return {
+        name: round(outcomes.percentile_ms(at, kind), 4) if calls >= round(1 / (1 - at)) else None
+        for name, at in PERCENTILES.items()
     }
 
 
@@ -68,13 +73,17 @@ def summary(result: dict[str, Any]) -> str:
     ring = f"ring {result['ring']!r}" if result["ring"] else "a temporary ring on this machine"
     lines = [
         f"YCSB on {ring}, with dynamokv {result['version']}",
+        f"members: {', '.join(result['members'])}; copies of a key: {result['copies']}",
+        "started {started} on {host} ({system}, {cpus} CPUs, Python {python})".format_map(result),
         "{records:,} records of {size:,} bytes, {instances} x {callers} callers, "
         "consistency {consistency}\n".format_map(result),
         *table([head, *(row for run in shown for row in _rows(run, runs))]),
         "\nTimes are in ms. 'met at' is the highest measured rate with p99 within its target.",
-        *result["errors"],
+        "A percentile is '-' if it has too few calls: p99 needs 100, and p99.9 needs 1,000.",
     ]
-    return "\n".join(lines)
+    if result["missed"]:
+        lines.append(f"{result['missed']:,} reads missed a record, as this consistency allows.")
+    return "\n".join(lines + result["errors"])
 
 
 def _rows(run: dict[str, Any], runs: list[dict[str, Any]]) -> Iterator[list[str]]:
@@ -83,8 +92,8 @@ def _rows(run: dict[str, Any], runs: list[dict[str, Any]]) -> Iterator[list[str]
     first = [workload, f"{run['rate']:,.0f}{offered}", f"{run['errors']:,}"]
     faultless = [it for it in runs if not it["errors"]]
     for kind in WORKLOADS[workload]:
-        latency, target = run["latency_ms"].get(kind), P99_TARGETS_MS[kind]
-        times = [f"{latency[name]:.2f}" if latency else "-" for name in PERCENTILES]
+        latency, target = run["latency_ms"].get(kind, {}), P99_TARGETS_MS[kind]
+        times = ["-" if ms is None else f"{ms:.2f}" for ms in map(latency.get, PERCENTILES)]
         met = [rate for rate, ms in _curve(faultless, workload, kind, "p99") if ms <= target]
         yield [*first, kind, *times, str(target), f"{max(met):,.0f}" if met else "-"]
         first = [""] * len(first)
@@ -95,9 +104,10 @@ def _curve(
 ) -> list[tuple[float, float]]:
     """Pairs of a workload's rate and an operation's latency, by rising rate."""
     return sorted(
-        (run["rate"], run["latency_ms"][kind][percentile])
+        (run["rate"], ms)
         for run in runs
-        if run["workload"] == workload and kind in run["latency_ms"]
+        if run["workload"] == workload
+        and (ms := run["latency_ms"].get(kind, {}).get(percentile)) is not None
     )
 
 

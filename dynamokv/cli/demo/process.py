@@ -187,16 +187,25 @@ def _close(pipe: IO[str] | None) -> None:
 
 @contextlib.contextmanager
 def exit_on_sigterm() -> Iterator[None]:
-    """Within it, SIGTERM ends this process as ``sys.exit`` does, so that child processes are
-    cleaned up. Only the main thread can handle signals; in other threads this has no effect."""
+    """Within it, SIGTERM and SIGHUP end this process as ``sys.exit`` does, so that it cleans up.
+    Only the main thread can handle signals; in other threads this has no effect."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    before = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+
+    def end(number: int, _: object) -> None:
+        # When a terminal closes, both the shell and the kernel send one.
+        signal.signal(signal.SIGHUP, lambda *_: None)
+        sys.exit(128 + number)
+
+    before = signal.signal(signal.SIGTERM, end)
+    if (on_hangup := signal.getsignal(signal.SIGHUP)) != signal.SIG_IGN:  # nohup ignores it
+        signal.signal(signal.SIGHUP, end)
     try:
         yield
     finally:
         signal.signal(signal.SIGTERM, before)
+        signal.signal(signal.SIGHUP, on_hangup)
 
 
 def cpu_count() -> int:
