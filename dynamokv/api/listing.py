@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import sys
 import warnings
+from collections.abc import Callable
 from functools import partial
 from itertools import compress
 from typing import Any, Final, Protocol
@@ -201,10 +202,10 @@ def _has_value(record: bytes) -> bool:
     return not all(it.tombstone for it in versions)
 
 
-def not_a_pattern(prefix: str) -> str:
+def not_a_pattern(prefix: str, quoted: Callable[[str], str] = repr) -> str:
     """The hint for a prefix with a wildcard that no key begins with."""
     meant = prefix.partition(WILDCARD)[0]
-    cure = f"use the prefix {meant!r}" if meant else "leave it out to list all keys"
+    cure = f"use the prefix {quoted(meant)}" if meant else "leave it out to list all keys"
     if prefix.rstrip(WILDCARD) != meant:
         cure += ", and filter the result"
     return f"no key begins with {prefix!r}: this is a prefix, not a pattern; {cure}"

@@ -104,8 +104,8 @@ def _read(client: connection.Store, arguments: argparse.Namespace) -> Any:
     value = calls.value_of(bucket.scope, record, _ABSENT, calls.NO_SEAL, key)
     if record and (siblings := len(dots_of(record))) > 1:
         print(
-            f"dynamokv: the key {shown(key)!r} has {siblings} siblings from concurrent writes, of "
-            "which the newest counts here: the command explain lists them",
+            f"dynamokv: the key {quoted(shown(key))} has {siblings} siblings from concurrent "
+            "writes, of which the newest counts here: the command explain lists them",
             file=sys.stderr,
         )
     return value
@@ -253,7 +253,7 @@ def keys(arguments: argparse.Namespace) -> int:
             is_part = prefix or arguments.start or arguments.stop
             explain_miss(client, arguments, "no such keys" if is_part else "no keys")
     if not count and WILDCARD in arguments.prefix:
-        print(printable(f"dynamokv: {not_a_pattern(arguments.prefix)}"), file=sys.stderr)
+        print(printable(f"dynamokv: {not_a_pattern(arguments.prefix, quoted)}"), file=sys.stderr)
     return 0
 
 

@@ -8,9 +8,8 @@ scripts are not affected.
 from __future__ import annotations
 
 import argparse
-import shlex
 import sys
-from os import fsdecode, fsencode
+from os import fsencode
 from typing import Final
 
 from dynamokv import Overloaded, QuorumError, SerializationError
@@ -79,7 +78,8 @@ def _others(client: Store, own: bytes) -> str:
 def _options(prefix: bytes) -> str:
     """The options that select a bucket."""
     name = prefix[1:]
-    bucket = f"--bucket {shlex.quote(fsdecode(name))}" if name else "no --bucket"
+    option = "--bucket=" if name.startswith(b"-") else "--bucket "  # or it passes for an option
+    bucket = option + quoted(shown(name)) if name else "no --bucket"
     if prefix != atomic_name(name, b""):
         return bucket
     return f"{bucket} --atomic" if name else "--atomic"

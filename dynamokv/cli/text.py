@@ -42,7 +42,7 @@ def quoted(name: str | bytes) -> str:
     """A name as one word for a shell. If it is not printable, it is written as ``$'a\\x0ab'``."""
     if isinstance(name, str) and name.isprintable():
         return shlex.quote(name)
-    data = name.encode() if isinstance(name, str) else name
+    data = name.encode(errors="surrogateescape") if isinstance(name, str) else name
     escaped = re.sub(rb"[^ -~]|['\\]", lambda it: b"\\x%02x" % ord(it[0]), data)
     return f"$'{escaped.decode()}'"
 

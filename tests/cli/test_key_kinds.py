@@ -1,7 +1,10 @@
 """The commands with ordered items and counters."""
 
 import json
+import os
+import re
 import shlex
+import subprocess
 
 import pytest
 
@@ -11,6 +14,7 @@ from dynamokv.api.internals import Internals
 from dynamokv.cli import inspection
 from dynamokv.cli.commands import main
 from tests.cli.commands import start
+from tests.support import needs
 from tests.waiting import until
 
 pytestmark = [pytest.mark.usefixtures("without_settings"), pytest.mark.slow]
@@ -77,6 +81,21 @@ def test_a_miss_names_the_option_for_what_the_bucket_has(kv, run):
     assert "--ordered='the lobby'" in run("keys --bucket chat").err
     assert "--counters" in run("get --bucket views page:home", 3).err
     assert "--bucket chat, --bucket views" in run("keys").err
+
+
+@needs.program("bash")
+@pytest.mark.parametrize("name", ["a\n", "-a", "it's $a\\", b"\xffa", "\xe9\xa0"])
+def test_the_names_in_hints_can_be_pasted_into_a_shell(kv, run, name):
+    def pasted(pattern, line):
+        hint = re.search(pattern, run(line).err)[1]
+        words = subprocess.check_output(["bash", "-c", rf"printf '%s\0' {hint}"])
+        return shlex.join(map(os.fsdecode, words.split(b"\0")[:-1]))
+
+    kv.bucket(name).ordered(name).put(name, 1)
+    bucket = pasted("have keys: (.*)", "keys")
+    keys = f"keys {bucket} " + pasted(r"as with (.*) \(see", f"keys {bucket}")
+    prefix = pasted("use the prefix (.*)", f"{keys} -- {shlex.quote(os.fsdecode(name))}*")
+    assert run(f"{keys} -- {prefix}").out.count("\n") == 1
 
 
 def test_a_look_leaves_the_way_back_to_earlier_releases_open(kv, run):

@@ -129,7 +129,7 @@ def test_a_pattern_gets_a_hint_unless_keys_begin_with_it(kv, capsys):
     words = ["keys", kv.address, "user:*", "--bucket", "patterns", "--atomic"]
     assert main(words) == 0
     said = capsys.readouterr()
-    assert (said.out, "use the prefix 'user:'" in said.err) == ("", True)
+    assert (said.out, "use the prefix user:\n" in said.err) == ("", True)
     kv.atomic("patterns")["user:*:name"] = 1
     assert main(words) == 0
     assert capsys.readouterr() == ("user:*:name\n", "")
