@@ -50,8 +50,8 @@ from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.agreeing.recovery import Recovery
 from dynamokv.protocol.membership.agreeing.topology_gossip import TopologyGossip
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
-from dynamokv.protocol.membership.health.alerts import losses
 from dynamokv.protocol.membership.health.event_log import full_name, member_changes, own_event
+from dynamokv.protocol.membership.health.loss_log import LossLog
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.membership.joining.address_change import AddressChange
 from dynamokv.protocol.membership.joining.join_server import JoinServer
@@ -196,6 +196,7 @@ class Lifecycle(Mechanism):
         self.manager = Manager(state, self.join_server, self.recovery, self.transfers)
         self.hand_over = self.manager.hand_over
         self.former = FormerMembers(state)
+        self.losses = LossLog(state.clock)
         self.profile = Profile(state, stored_topology)
         self.remembered = RememberedAddresses(state)
         self.gossip = TopologyGossip(state, greet, self.remembered.for_strangers)
@@ -513,7 +514,8 @@ class Lifecycle(Mechanism):
     def _enter(self, topology: RingRecord) -> list[Effect]:
         """Switch to this topology, and connect to its members."""
         state = self.state
-        old, effects = addresses_of(state.ring.topology), losses(state.ring.topology, topology)
+        old = addresses_of(state.ring.topology)
+        effects = self.losses.on_record(state.ring.topology, topology)
         effects += member_changes(state.ring.topology, topology)
         effects += self.transfers.leftovers.carry_over(topology)
         state.adopt(topology)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Set
 
 from dynamokv.errors import RECOVER_ADVICE, recover_advice
-from dynamokv.protocol.base.effects import Effect, Report
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.health.regions import region_healths, region_title, why_cut_off
 from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
@@ -123,10 +122,8 @@ def why_hints_full(state: NodeState) -> str:
     )
 
 
-def losses(before: RingRecord | None, after: RingRecord) -> list[Effect]:
+def losses(before: RingRecord, after: RingRecord) -> list[str]:
     """Log lines if the ring went on without most voters, or without most copies of a partition."""
-    if before is None:
-        return []
     forced = after.recoveries > before.recoveries
     if not forced and after.epoch != before.epoch + 1:
         # Members that are missing after several records may have left in good order.
@@ -153,4 +150,4 @@ def losses(before: RingRecord | None, after: RingRecord) -> list[Effect]:
             f"{after.partitions} partitions continue with the remaining copies, and may lack "
             "acknowledged writes, also of atomic keys and locks"
         )
-    return [Report("ring", "WARNING", text) for text in texts]
+    return texts

@@ -38,6 +38,7 @@ class HealthLog(Mechanism):
         lasting |= faults.keys() & {HINTS_FULL}
         before, self._logged = self._logged, lasting
         return [
+            *self._life.losses.warnings(now),
             *(Report("ring", "INFO", f"resolved: {it}") for it in sorted(before - lasting)),
             *(Report("ring", "WARNING", f"{it}: {faults[it]}") for it in sorted(lasting - before)),
         ]

@@ -7,6 +7,7 @@ import pytest
 from dynamokv.limits import REMOVE_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.health.alerts import losses, why_undecidable
+from dynamokv.protocol.membership.health.loss_log import GOES_ON_SECONDS
 from dynamokv.protocol.membership.leaving.lost_owners import expendable
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_codec import encode
@@ -265,3 +266,25 @@ def test_the_last_owner_of_a_partition_is_kept() -> None:
     for node_id in ids(1, 2):
         record = record.marked(node_id, MemberState.LOST)
     assert expendable(record, ids(0)) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_only_a_ring_that_goes_on_warns_of_members_that_closed_together(goes_on: bool) -> None:
+    """A program that closed its three members was warned of lost data."""
+    ring = ring_in_memory(3)
+    last, first, second = ring.members
+    levels: list[str] = []
+
+    def watch(member: Process, _: object, effects: list[e.Effect]) -> None:
+        reports = [it for it in effects if type(it) is e.Report and member is last]
+        levels.extend(it.level for it in reports if "data is gone" in it.text)
+
+    ring.cluster.watchers.append(watch)
+    ring.cluster.stop(first)
+    ring.cluster.run_until(lambda: len(record_of(last).voters) == 1, every=0.001)
+    ring.cluster.stop(second)
+    ring.cluster.run_until(lambda: bool(levels))
+    ring.cluster.run(2 * GOES_ON_SECONDS if goes_on else 2.0)
+    ring.cluster.stop(last)
+    assert levels == ["INFO"] + ["WARNING"] * goes_on
