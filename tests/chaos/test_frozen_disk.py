@@ -214,13 +214,8 @@ def close_on_frozen_disk(options, is_async, pipe):
     pipe.send("closed")
 
 
-BLOCKS = pytest.mark.xfail(run=False, reason="a shared member's close changes files on the loop")
-
-
-@pytest.mark.parametrize(
-    ("shared", "is_async"),
-    [(False, False), (False, True), (True, False), pytest.param(True, True, marks=BLOCKS)],
-)
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("shared", [False, True])
 def test_the_loop_runs_and_close_ends_on_a_frozen_file_system(volume, shared, is_async):
     options = {"address": "127.0.0.1:0", "data_dir": volume / "data", "durability": "os"}
     context = multiprocessing.get_context("spawn")

@@ -76,8 +76,8 @@ class DirectServer:
         self._watch(listener)
 
     def close(self) -> None:
+        """Close the socket and its connections. The caller deletes its file."""
         self._stop_listening()
-        self._path.unlink(missing_ok=True)
         for stream in [*self._streams]:
             self._drop(stream)
 

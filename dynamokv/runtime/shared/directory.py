@@ -18,6 +18,7 @@ Rules:
       Those that have seen the file lock it. A process that starts and finds no lock deletes it.
     - A process that attaches creates nothing and locks nothing. So it may be of another user, such
       as root, and leaves no file that the service could not open.
+    - To close changes no file on a disk, because that would block on a frozen file system.
     - Locks are lost with their files. Each process takes its own again in the new directory.
     - The path of a socket has a limit, which depends on the system. A longer one is replaced by a
       short one of this user.
@@ -171,8 +172,12 @@ class SharedDirectory:
         if os.geteuid() == 0:  # it may use the member of any user
             owners = map(owner_of, (self._folder / LOCK, self._folder))
             user = next((owner for owner in owners if owner is not None), None)
-        short = folder_of_user(Path("/tmp"), user, create=not self.attaches)
-        return short / _digest(str(self._folder))
+        cure = f"use a data_dir of at most {DATA_DIR_BYTES_MAX} bytes, which then holds the socket"
+        short = folder_of_user(Path("/tmp"), user, create=not self.attaches, otherwise=cure)
+        socket = short / _digest(str(self._folder))
+        if len(os.fsencode(f"{socket}.calls")) > SOCKET_BYTES_MAX:
+            raise ConfigError(f"{socket} is too long for a socket: set a shorter TMPDIR, or {cure}")
+        return socket
 
     def has_socket(self) -> bool:
         """Whether this process sees the file of the socket."""
@@ -311,6 +316,8 @@ class SharedDirectory:
     def _begin_use(self) -> None:
         for path in self._folder.glob(USERS.format("-*")):
             _delete_unless_locked(path)
+        with suppress(OSError):  # the close tries again
+            os.close(_open_lock(self._folder / LAST))
         # Another process may delete the file before it is locked.
         while self._use is None or self._use.is_deleted():
             self._use = _locked(self._users, fcntl.LOCK_SH)
@@ -431,7 +438,8 @@ class _Lock:
     def label(self, text: bytes) -> None:
         """Replace the content of the file, if there is room for it."""
         with suppress(OSError):
-            os.ftruncate(self._descriptor, os.pwrite(self._descriptor, text, 0))
+            if text or os.fstat(self._descriptor).st_size:
+                os.ftruncate(self._descriptor, os.pwrite(self._descriptor, text, 0))
 
     def is_deleted(self) -> bool:
         return not os.fstat(self._descriptor).st_nlink
@@ -468,9 +476,21 @@ def _has_users(path: Path) -> bool:
 def _locked(path: Path, kind: int) -> _Lock | None:
     """A lock on this file; None if another process has one."""
     try:
-        return _lock_on(open_private(path, os.O_RDWR), kind)
+        return _lock_on(_open_lock(path), kind)
     except OSError as error:
         raise _cannot_open(path, error) from error
+
+
+def _open_lock(path: Path) -> int:
+    try:
+        return _open_existing(path, os.O_RDWR)
+    except FileNotFoundError:
+        return open_private(path, os.O_RDWR)
+
+
+def _open_existing(path: Path, access: int) -> int:
+    path.stat()  # On a frozen file system, the open blocks unless the kernel has cached the name.
+    return os.open(path, access | os.O_CLOEXEC)
 
 
 def _delete_unless_locked(path: Path) -> None:
@@ -494,7 +514,7 @@ def _is_locked(path: Path, kind: int) -> bool:
     """Whether this kind of lock would have to wait. Nothing is created."""
     try:
         access = os.O_RDWR if kind == fcntl.LOCK_EX else os.O_RDONLY  # as NFS requires
-        lock = _lock_on(os.open(path, access | os.O_CLOEXEC), kind | fcntl.LOCK_NB)
+        lock = _lock_on(_open_existing(path, access), kind | fcntl.LOCK_NB)
     except OSError:
         return False
     _release(lock)

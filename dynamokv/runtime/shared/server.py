@@ -23,6 +23,7 @@ from dynamokv.runtime.process.rate_limits import apply_limits, changed
 from dynamokv.runtime.shared.direct_server import DirectServer, listen_privately
 from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.settings import described
+from dynamokv.runtime.threads.file_changes import FileChanges
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.sockets import LOCAL_DOMAIN, Watched
 from dynamokv.util.logs import get_logger
@@ -96,7 +97,7 @@ class Workers(Watched):
         self._settings = described(directory.config)
         self._runtime = runtime
         self._announced = runtime.state.ring.topology
-        self._path = directory.socket
+        self._path, self._direct_path = directory.socket, directory.direct_socket
         self._reader = frames.FrameReader()
         assert runtime.state.ring.topology is not None, "a member that serves has one"
         tag = frames.tag_of(runtime.state.ring.topology.cluster_id)
@@ -248,6 +249,11 @@ class Workers(Watched):
         self.direct.close()
         self._runtime.transport.sockets.discard(self.socket)
         super().close(linger_ms)
+        FileChanges().make(self._delete_files)
+
+    def _delete_files(self) -> None:
+        """If this is so late that the files are the next member's, that one binds them again."""
+        self._direct_path.unlink(missing_ok=True)
         self._path.unlink(missing_ok=True)
 
     async def hand_over(self) -> None:

@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from dynamokv.runtime.threads.file_changes import FileChanges
 from dynamokv.storage.files import open_private
 
 DRAINED: Final = "DRAINED.stamp"
@@ -29,12 +30,13 @@ class DrainMark:
     def __init__(self, folder: Path, application: str, grace_period: float) -> None:
         self._path, self._application = folder / DRAINED, application.encode()
         self.seconds = GRACE_PERIODS * grace_period
+        self._changes = FileChanges()
 
     def renew(self) -> None:
-        with (
-            suppress(OSError),  # without the mark, a takeover costs a copy
-            os.fdopen(open_private(self._path, os.O_WRONLY | os.O_TRUNC), "wb") as file,
-        ):
+        self._changes.make(self._write)  # if that fails, a takeover costs a copy
+
+    def _write(self) -> None:
+        with os.fdopen(open_private(self._path, os.O_WRONLY | os.O_TRUNC), "wb") as file:
             file.write(self._application)
 
     def seconds_left(self) -> float:
@@ -49,5 +51,4 @@ class DrainMark:
         return self.seconds_left() > self.seconds - self.seconds / GRACE_PERIODS
 
     def clear(self) -> None:
-        with suppress(OSError):
-            self._path.unlink()
+        self._changes.make(self._path.unlink)

@@ -10,6 +10,7 @@ import os
 from typing import Final
 
 from dynamokv.config import NodeConfig
+from dynamokv.errors import ConfigError
 from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
@@ -43,9 +44,11 @@ def warn_of_others(config: NodeConfig) -> None:
     server = detect(config.server)
     if server.role is not Role.SERVER or server.name == "dynamokv":
         return
-    file = os.open(
-        folder_of_user(IN_MEMORY) / "alone", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
-    )
+    try:
+        path = folder_of_user(IN_MEMORY) / "alone"
+        file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    except (OSError, ConfigError):
+        return  # the member itself needs no file
     _locks.append(file)
     offset = 2 * os.getppid()
     if not _takes(file, offset) and _takes(file, offset + 1):

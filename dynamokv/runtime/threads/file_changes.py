@@ -1,0 +1,52 @@
+"""Small changes of files that an event loop makes, such as deleting a socket's file.
+
+On a frozen file system such a call never returns. So it runs in a thread, for which the loop waits
+only for a moment. On a working disk, the change has been made by then.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from dynamokv.util.threads import OwnThread
+
+WAIT_SECONDS: Final = 0.2
+"""It fits into the part of ``CLOSE_SECONDS_MAX`` that a member's own close leaves."""
+
+
+class FileChanges:
+    """Changes of which each replaces the ones before it, and whose ``OSError`` does no harm."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._next: Callable[[], object] | None = None
+        self._is_busy = False
+
+    def make(self, change: Callable[[], object]) -> None:
+        """While an earlier change hangs, this returns at once, and the latest one follows it."""
+        with self._lock:
+            self._next = change
+            if self._is_busy:
+                return
+            self._is_busy = True
+        done = threading.Event()
+        try:
+            OwnThread("dynamokv-files", self._work, done).start()
+        except RuntimeError:  # at the limit of threads, or at the interpreter's end
+            self._work(done)
+        done.wait(WAIT_SECONDS)
+
+    def _work(self, done: threading.Event) -> None:
+        while change := self._take():
+            with suppress(OSError):
+                change()
+        done.set()
+
+    def _take(self) -> Callable[[], object] | None:
+        with self._lock:
+            change, self._next = self._next, None
+            self._is_busy = change is not None
+        return change
