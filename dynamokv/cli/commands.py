@@ -14,7 +14,6 @@ from __future__ import annotations
 import argparse
 import io
 import os
-import re
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import fields
@@ -37,9 +36,9 @@ from dynamokv.cli import (
     status,
     watch,
 )
+from dynamokv.cli.credentials import why_misplaced, without_credentials
 from dynamokv.cli.text import printable
 from dynamokv.config.guesses import advice_for_guess
-from dynamokv.security.secret import masked
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.system import require_posix
 
@@ -48,8 +47,6 @@ EXIT_FAILED = 1
 EXIT_USAGE = 2
 EXIT_INTERRUPTED = 130
 """128 plus the number of SIGINT, as in shells."""
-
-_URL_PASSWORD: Final = re.compile(r"(?<=://)\S+(?=@)|(?<=password=)[^\s&]+")
 
 
 class Command(NamedTuple):
@@ -157,6 +154,12 @@ class _Parser(argparse.ArgumentParser):
         ]
         return earlier or found
 
+    def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
+        """Each word of each argument passes here, before it is converted."""
+        if action.nargs != argparse.PARSER and (why := why_misplaced(action, arg_string)):
+            raise argparse.ArgumentError(action, why)
+        return super()._get_value(action, arg_string)
+
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Say where a setting belongs that is no option of this command."""
         arguments, unknown = super().parse_known_args(args, namespace)
@@ -233,9 +236,7 @@ def _failed(error: Exception, code: int) -> int:
 
 
 def _one_line(message: str) -> str:
-    """A message may repeat any argument, also a secret or a URL with a password that was given in
-    the wrong position."""
-    return printable(_URL_PASSWORD.sub("...", masked(message)))
+    return printable(without_credentials(message))
 
 
 def _close_stdout() -> None:

@@ -13,17 +13,17 @@ from __future__ import annotations
 import argparse
 import asyncio
 import re
-import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from os import fsencode
 from pathlib import Path
 from typing import Any, Final, TypeAlias
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 import dynamokv
 from dynamokv.api.client import CONNECT_SECONDS
+from dynamokv.cli.text import quoted
 from dynamokv.config import client_of, parsing, ring_addresses, setting
 from dynamokv.config.url import is_url, load, parse
 from dynamokv.errors import RECOVER_ADVICE
@@ -149,14 +149,14 @@ def with_ring(text: str, arguments: argparse.Namespace, ring: Sequence[str]) -> 
     if "site" in arguments:
         return text
     words = [",".join(ring) or FROM_SETTINGS]
-    if re.search(r"(secrets?|key)=|@", words[0]):
+    if re.search(r"(?i)(secrets?|key)=|@", unquote(words[0])):
         return text
     for name in _OPTIONS:
         if (value := getattr(arguments, name)) is not None:
             words += [f"--{name.replace('_', '-')}", value]
     return re.sub(
         r"(`python -m dynamokv (?:recover|drop-region)) [^\s`]+",
-        lambda command: f"{command[1]} {shlex.join(words)}",
+        lambda command: f"{command[1]} {' '.join(map(quoted, words))}",
         text,
     )
 
@@ -176,7 +176,7 @@ def _opened(ring: Sequence[str], settings: dict[str, Any], *, waits: bool, any_s
         ring = _from_settings(settings.get("config"))
     url = _url_of(ring)
     if url is None:
-        if not _are_addresses(ring):
+        if not _are_addresses(ring) or "@" in "".join(ring):  # a password must not be split
             raise dynamokv.ConfigError(f"the ring must be 'host:port', not {' '.join(ring)!r}")
         return dynamokv.connect(ring, **settings)
     is_member, in_url = parse(url)

@@ -48,7 +48,7 @@ def spelled(text: str, *, port_zero: bool = False, keep_localhost: bool = False)
         ValueError: the text is not an address; the message begins with "must be".
     """
     if "/" in text:
-        address = text.rpartition("://")[2].partition("/")[0]
+        address = text.rpartition("://")[2].rpartition("@")[2].partition("/")[0]
         raise ValueError(
             f"must be 'host:port' without a scheme or a path, not {text!r}: write {address}"
         )
