@@ -14,12 +14,18 @@ Rules:
     - A ceiling is only a little ahead of the wall clock. After a crash the clock resumes there, and
       its writes would otherwise win against those that other nodes make later.
     - A time too far ahead of the wall clock is not adopted. So one wrong clock does not advance all
-      others.
+      others. A wall clock that was set back counts with the time that it had reached. Otherwise
+      members whose clocks go back together would refuse each other's writes.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 COUNTER_BITS = 20
+
+WALL_MS_MAX = 16_756_761_600_000
+"""The end of the year 2500. The 44 bits end in 2527, which leaves room for ceilings and ballots."""
 
 
 def time_at(wall_ms: int) -> int:
@@ -32,7 +38,7 @@ def wall_ms_of(time: int) -> int:
 
 
 class HybridClock:
-    __slots__ = ("ceiling", "drift_max_ms", "last", "needs_ceiling")
+    __slots__ = ("ceiling", "drift_max_ms", "last", "needs_ceiling", "reached_ms")
 
     def __init__(self, *, last: int, drift_max_ms: int) -> None:
         """Start above ``last``, the durable ceiling of the last run; 0 for a new node."""
@@ -40,6 +46,8 @@ class HybridClock:
         self.ceiling = last
         self.needs_ceiling = False
         self.drift_max_ms = drift_max_ms
+        # The latest time that the wall clock is known to have shown.
+        self.reached_ms: Callable[[], int] = int
 
     def tick(self, wall_ms: int, above: int = 0) -> int:
         """A new time, greater than ``above`` and than all times returned or observed before."""
@@ -57,7 +65,8 @@ class HybridClock:
         ahead of the wall clock."""
         if time <= self.last:
             return True
-        if (time >> COUNTER_BITS) - wall_ms > self.drift_max_ms:
+        needed_ms = (time >> COUNTER_BITS) - self.drift_max_ms
+        if needed_ms > wall_ms and needed_ms > self.reached_ms():
             return False
         if wall_ms << COUNTER_BITS > self.ceiling:
             self.needs_ceiling = True

@@ -69,8 +69,11 @@ from dynamokv.wire.schema import (
     CALL_ANSWERS,
     REPLICA_ANSWERS,
     Trait,
+    code_if_applied,
     having,
+    is_repeated_write,
     is_sloppy,
+    is_write,
 )
 
 _new: Final = tuple.__new__
@@ -78,6 +81,7 @@ _new: Final = tuple.__new__
 
 _QUORUM_REQUESTS: Final = frozenset({m.GetRequest, m.ListRange, m.PutRequest, m.Touch})
 _KEY_REQUESTS: Final = _QUORUM_REQUESTS | having(Trait.ATOMIC)
+_WRITES: Final = having(Trait.ATOMIC) | {m.PutRequest, m.Touch, ClearRequest}
 _MOVE_ANSWERS: Final = blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched
 _ANSWERS: Final = *CALL_ANSWERS, *REPLICA_ANSWERS, *_MOVE_ANSWERS, *get_args(Answer), SameRoots
 
@@ -93,6 +97,15 @@ _OF_FEEDS: Final = frozenset({m.Poll, m.News, m.Publish, m.Published})
 
 _NEED_AN_ANSWER: Final = having(Trait.ANSWERED_AT_CLOSE)
 """Requests whose senders must be told if they were never sent or served."""
+
+
+def _refuse_write(origin: Origin, request: Any, why: str) -> list[Effect]:
+    """A client then tries the next owner, whose clock may be right. A caller on this host gets an
+    error that nothing retries, or a lock would wait for ever in frozen time."""
+    code = m.FailedCode.UNAVAILABLE
+    if origin.peer == LOCAL:
+        code = code_if_applied(request, code) if is_repeated_write(request) else m.FailedCode.USAGE
+    return [e.answer(origin, m.Failed.because(origin.id, code, why))]
 
 
 class MemberParts(Protocol):
@@ -177,6 +190,9 @@ class RequestRouter:
         origin = _new(Origin, (LOCAL, ticket))
         if state.features.strict and is_sloppy(message):
             return [e.answer(origin, state.upgrade_needed(ticket))]
+        no_time = kind in _WRITES and state.health.why_no_time
+        if no_time and (why := no_time()) and is_write(message):
+            return _refuse_write(origin, message, why)
         # A store that is nearly full notes which keys are read, and lets writes wait for room.
         if state.store.note_reads and (held := self._make_room(LOCAL, ticket, message)) is not None:
             return held
@@ -196,6 +212,9 @@ class RequestRouter:
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """Route a message from another member or a client."""
         node, state, kind = self._node, self._state, type(message)
+        no_time = kind in _WRITES and state.health.why_no_time
+        if no_time and (why := no_time()) and is_write(message):
+            return _refuse_write(Origin(peer, message.id), message, why)
         if state.store.note_reads and (held := self._make_room(peer, None, message)) is not None:
             return held
         is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)

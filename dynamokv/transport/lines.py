@@ -107,7 +107,12 @@ class Line:
         """The next frame; None if none arrives in time. Raises ``Broken``."""
         socket = self._socket
         try:
-            ready = zmq.zmq_poll(self._both, ceil(seconds * 1000))
+            try:
+                ready = zmq.zmq_poll(self._both, ceil(seconds * 1000))
+            except OverflowError:
+                # pyzmq keeps the monotonic time in 32 bits, and freezegun sets that to a date.
+                # Without the wait, the event loop receives the answer.
+                ready = [it for it in self._both if nonblocking.readable(it[0])]
             if not ready:
                 return None
             if ready[0][0] is not socket:

@@ -339,6 +339,12 @@ class Link:
             self._connect(self._number)
             self._look_up()
 
+    def start_over(self) -> None:
+        """If the link has failed, forget that, and connect again."""
+        if self.connection is not None and self.has_failed:
+            self._all_failed, self._tried = False, 0
+            self._connect(self._number)
+
     def tick(self, now: float) -> None:
         """Start the connects and look-ups that are due."""
         if self.postponed:

@@ -224,3 +224,10 @@ def test_an_effect_is_above_its_causes(seed: int) -> None:
                 messages = messages[-50:]
     assert followed > 100
     assert refused > 0
+
+
+def test_a_wall_clock_that_was_set_back_counts_with_the_time_that_it_had_reached() -> None:
+    clock = HybridClock(last=0, drift_max_ms=10)
+    clock.reached_ms = lambda: 1000
+    assert clock.observe(time_at(1010), 5)
+    assert not clock.observe(time_at(1011), 5)

@@ -39,6 +39,7 @@ class ReplicaHealth:
         holds_off_writes: that, or too many writes wait for a stalled disk. No more are queued.
         memory_full: the error for writes that add data, while the store is at its size limit. Any
             thread may change this, so read it once and use that.
+        why_no_time: says why the system's time is impossible, if it is. ``None`` if it cannot be.
         was_clean: the last run ended cleanly, or there was none. Otherwise its last writes may be
             lost.
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
@@ -58,6 +59,7 @@ class ReplicaHealth:
         self.stalled = self.holds_off_writes = False
         self.in_grace = self.closing = self.store_forgot = self.store_damaged = False
         self.memory_full: Refusal | None = None
+        self.why_no_time: Callable[[], str] | None = None
 
     def why_not(self, use: Use, partitions: Iterable[int] = ()) -> Condition | None:
         """Why the copies of these partitions are not fit for this use; ``None`` if they are.

@@ -10,6 +10,8 @@ Sources: riak_kv issues 679, 1094 and 1643 (actor epochs after amnesia).
 
 from __future__ import annotations
 
+import re
+
 from dynamokv.ports import Rng
 from dynamokv.types import ACTOR_BYTES, NODE_ID_BYTES, Actor, NodeId
 from dynamokv.util.classes import NamedTuple
@@ -17,6 +19,10 @@ from dynamokv.wire import codec
 from dynamokv.wire.declaration import U64_MAX
 
 IDENTITY_VERSION = 1
+
+_CLEAN_AT = len(codec.encode([IDENTITY_VERSION, bytes(NODE_ID_BYTES), bytes(ACTOR_BYTES)]))
+_OVERFLOW = re.compile(rb"[\xf4\xf5]\xc2(\x49.{9}|\x4a.{10})", re.DOTALL)
+"""A flag, and a CBOR bignum: the ceiling that releases up to 0.5.0 stored at a date after 2527."""
 
 FALLBACK_PREFIX = b"\xff\xfb"
 """Begins the actor ids of fallback replicas. If an owner draws such an id, some deletes are refused
@@ -44,7 +50,11 @@ class Identity(NamedTuple):
 
     @classmethod
     def decode(cls, data: bytes) -> Identity:
-        """Read the row. Raises ``ValueError`` for anything that ``encode`` does not make."""
+        """Read the row. Raises ``ValueError`` for anything that no release has written."""
+        if _OVERFLOW.fullmatch(data, _CLEAN_AT):
+            # No version or ballot could be stored at that time. The ceiling before it is lost, so
+            # the run counts as a crash, and the next one takes a new actor id.
+            data = data[:_CLEAN_AT] + codec.encode(False) + codec.encode(0)
         fields = codec.decode(data)
         if type(fields) is not list or len(fields) != 5 or fields[0] != IDENTITY_VERSION:
             raise ValueError(

@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 from functools import partial
+from time import time
 from typing import Any, Final
 
 from dynamokv import limits
@@ -27,6 +28,7 @@ from dynamokv.runtime.threads.greenlets import is_patched
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.transport.lines import Broken, ClientTransport, Line, LineReader
 from dynamokv.transport.parts import PART_BYTES
+from dynamokv.util import real_time
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
@@ -56,6 +58,7 @@ class ClientRuntime(DirectRuntime):
 
     core: ClientNode
     transport: ClientTransport
+    has_links_to_members = True
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, core: ClientNode, transport: ClientTransport
@@ -86,7 +89,7 @@ class ClientRuntime(DirectRuntime):
             for _ in range(CATCH_UP_POLLS):
                 if core.topologies_heard > heard or self.closed:
                     break
-                await asyncio.sleep(CATCH_UP_POLL_SECONDS)
+                await real_time.sleep(CATCH_UP_POLL_SECONDS)
 
     async def close(self) -> None:
         if not self.closed:
@@ -101,7 +104,8 @@ class ClientRuntime(DirectRuntime):
     # --- on the calling thread --------------------------------------------------------------------
 
     def call_directly(self, request: Any) -> Any:
-        attempt = None if self._counts_requests or is_patched() else self.core.attempt(request)
+        needs_loop = self._counts_requests or time() > self.calls.awake_until or is_patched()
+        attempt = None if needs_loop else self.core.attempt(request)
         if attempt is None or (line := self._send(attempt)) is None:
             return Unfinished(request)
         frame = reply = None

@@ -20,6 +20,7 @@ from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.runtime.calls.observer import CallObserver
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
+from dynamokv.runtime.process.link_check import BEAT_SECONDS, LinkCheck
 from dynamokv.runtime.process.readiness import Starting, Startup
 from dynamokv.runtime.process.seeds import SeedLookUps
 from dynamokv.runtime.threads.thread import in_thread
@@ -27,6 +28,7 @@ from dynamokv.runtime.threads.timers import Background, DeadlineTimer
 from dynamokv.transport.tcp_probes import why_refused
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId
+from dynamokv.util import real_time
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages import JoinReason
 
@@ -93,6 +95,7 @@ class Runtime:
         self.before_close: BeforeClose | None = None
         self.after_failed_start: Callable[[BaseException], Awaitable[None]] | None = None
         self.keys_error = ""
+        self._link_check: LinkCheck | None = None
         self.observer = CallObserver()
         self.client: Runtime | None = None
         self._describe = describe
@@ -212,7 +215,7 @@ class Runtime:
         for _ in range(HANDOVER_POLLS):
             if drain.poll_done() or self.loop.time() > deadline:
                 return
-            await asyncio.sleep(HANDOVER_POLL_SECONDS)
+            await real_time.sleep(HANDOVER_POLL_SECONDS)
 
     async def _in_thread(self, job: Callable[[], None], deadline: float) -> None:
         """Run a job that may block in a thread of its own, and wait for it until the deadline
@@ -249,7 +252,15 @@ class Runtime:
     # --- what the executor and the transport report -----------------------------------------------
 
     def on_ready(self) -> None:
+        if self.has_links_to_members and self._link_check is None and not self.closed:
+            self._link_check = LinkCheck(self)
+            self.background.every("link_check", BEAT_SECONDS, self._link_check.beat)
         self.startup.succeed()
+
+    @property
+    def has_links_to_members(self) -> bool:
+        """A worker has none. It finds out by itself what became of a lost request."""
+        return self.committer is not None
 
     def on_new_ring(self) -> None:
         self.on_ring_lost()
@@ -281,6 +292,8 @@ class Runtime:
             return
         self.observer.on_link(peer)
         self.executor.step(e.PeerUp(peer) if up else e.PeerDown(peer))
+        if self._link_check is not None:
+            self._link_check.on_link(peer, up)
         self.startup.recheck()
         self.flush()
 

@@ -27,6 +27,7 @@ from dynamokv.errors import ANY_ADDRESS, ChangeRefused, ChangeTimeout
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.ring.record import RingRecord, named, undecidable
 from dynamokv.runtime.process.loop import Runtime
+from dynamokv.util import real_time
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
 from dynamokv.wire import codec
@@ -318,7 +319,7 @@ class _LoopCaller:
 
     async def _wait(self, wait: TicketWait) -> m.Message | None:
         if wait.ticket is None:
-            await asyncio.sleep(wait.seconds)
+            await real_time.sleep(wait.seconds)
             return None
         reply = self._replies[wait.ticket]
         await asyncio.wait([reply], timeout=wait.seconds)

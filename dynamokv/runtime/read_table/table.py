@@ -38,13 +38,14 @@ from math import inf
 from mmap import ACCESS_COPY, mmap
 from struct import Struct
 from threading import Lock
-from time import monotonic, time_ns
+from time import time_ns
 from typing import Final
 from weakref import WeakSet
 
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
 from dynamokv.util import forks
+from dynamokv.util.real_time import monotonic
 from dynamokv.wire.messages.uses import COUNT_MASK, counted, slot_of
 
 WAYS: Final = 8

@@ -58,13 +58,14 @@ from dynamokv.runtime.startup.set_aside import (
 )
 from dynamokv.runtime.startup.unshared_warning import tell_alone, warn_of_others
 from dynamokv.runtime.system import forked
-from dynamokv.runtime.system.clocks import SystemClock, SystemRng
+from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
+from dynamokv.runtime.system.member_clock import MemberClock
 from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import Durability
-from dynamokv.util import resources
+from dynamokv.util import real_time, resources
 from dynamokv.util.addresses import is_auto, spelled
 from dynamokv.util.logs import get_logger
 
@@ -137,7 +138,7 @@ async def _make_room(lost: Runtime, config: NodeConfig, timeout: float) -> None:
         except DataDirLocked:
             if lost.loop.time() > deadline:
                 raise
-            await asyncio.sleep(limits.SEEK_SECONDS)  # a slow disk is still closing the store
+            await real_time.sleep(limits.SEEK_SECONDS)  # a slow disk is still closing the store
 
 
 def _as_returning(config: NodeConfig, own: own_address.OwnAddress) -> dict[str, Any]:
@@ -153,7 +154,7 @@ def _as_returning(config: NodeConfig, own: own_address.OwnAddress) -> dict[str, 
 async def _member(
     config: NodeConfig, timeout: float, in_memory: bool, follows_kill: bool
 ) -> Runtime:
-    loop = asyncio.get_running_loop()
+    loop, clock, rng = asyncio.get_running_loop(), MemberClock(), SystemRng()
     keys, budget = await open_keys(config), memory_budget(config)
     # If this call is cancelled, the store closes as soon as it is open. Wait for that a moment,
     # because the application may want to open the directory again.
@@ -165,7 +166,6 @@ async def _member(
     )
     copies, cold_reads = MemberCopyTable(), ColdReadSetup(engine)
     try:
-        clock, rng = SystemClock(), SystemRng()
         known = await in_thread("dynamokv-open", partial(cold_reads.load, rng))
         compare(config, known.topology)
         await copies.open(config, budget.read_table_bytes, follows_kill=follows_kill)
@@ -207,6 +207,7 @@ async def _member(
         table=copies.table,
         bounded=engine if isinstance(engine, Bounded) else None,
     )
+    clock.serve(node.state)
     runtime = Runtime(
         loop, node, transport, committer, lambda running: metrics.document(running, config)
     )

@@ -38,6 +38,7 @@ from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.own_address import OwnAddress
 from dynamokv.storage.files import LOCK_NAME, open_private
 from dynamokv.transport import host_names
+from dynamokv.util import real_time
 from dynamokv.util.addresses import split_address
 from dynamokv.util.system import fcntl
 from dynamokv.wire import codec
@@ -135,7 +136,7 @@ async def _status_at(client: Runtime, address: str) -> Status:
                 status: Status = codec.decode(reply.document)["status"]
                 if status["address"] == address or not is_listed:
                     return status
-            await asyncio.sleep(PAUSE_SECONDS)
+            await real_time.sleep(PAUSE_SECONDS)
 
 
 def _is_open(directory: Path) -> bool:

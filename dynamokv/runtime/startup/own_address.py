@@ -26,6 +26,7 @@ from dynamokv.config import NodeConfig
 from dynamokv.errors import ConfigError, JoinTimeout
 from dynamokv.runtime.process import seeds
 from dynamokv.transport.host_names import HostNames, literal
+from dynamokv.util import real_time
 from dynamokv.util.addresses import DEFAULT_PORT, FREE_PORT, is_auto, is_loopback, split_address
 from dynamokv.util.classes import NamedTuple
 
@@ -62,7 +63,7 @@ async def find(
                         resolved = await _resolved(config.seeds, names)
                 if found := choose(resolved, port, known):
                     return found
-                await asyncio.sleep(seeds.SEEKING_SECONDS)
+                await real_time.sleep(seeds.SEEKING_SECONDS)
     except TimeoutError:
         raise JoinTimeout(
             f"this member could not find its own address within {timeout} s, because none of the "

@@ -19,6 +19,7 @@ from dynamokv.protocol.membership.phase import Phase
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.process.management import finish_requests
 from dynamokv.runtime.startup.member import open_node
+from dynamokv.util import real_time
 from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
@@ -55,7 +56,7 @@ async def _open(config: NodeConfig, timeout: float) -> Runtime:
             return await open_node(config, timeout)
         except DynamoKVError as error:
             log.warning("joining again failed, and will be retried: %s", error)
-            await asyncio.sleep(PAUSE_SECONDS)
+            await real_time.sleep(PAUSE_SECONDS)
 
 
 async def _close(lost: Runtime) -> None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import Callable
-from time import monotonic, thread_time, time_ns
+from time import thread_time, time_ns
 
+from dynamokv.util.real_time import monotonic
 from dynamokv.util.system import resource
 
 # Identities are made from it, so it has to be unpredictable.
@@ -17,8 +18,9 @@ class SystemClock:
     """``ports.Clock`` of this machine."""
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970."""
-        return time_ns() // 1_000_000
+        """Milliseconds since 1970; 0 before that."""
+        now_ms = time_ns() // 1_000_000
+        return now_ms if now_ms > 0 else 0
 
     monotonic = staticmethod(monotonic)
     """Seconds that never go back. The bare function, because each call reads it several times."""

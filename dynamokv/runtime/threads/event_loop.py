@@ -32,11 +32,11 @@ from contextlib import suppress
 from functools import partial
 from socket import socket
 from struct import Struct
-from time import monotonic
 from typing import Any, Final, Protocol, runtime_checkable
 
 from dynamokv.util.gil import c_function
 from dynamokv.util.interrupts import ignoring
+from dynamokv.util.real_time import monotonic
 from dynamokv.version import IS_KNOWN_PYTHON
 
 EVENTS_MAX: Final = 64
@@ -75,6 +75,8 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
         with suppress(AttributeError):  # a patch release may rename the selector's private fields
             return _Loop()
     loop = asyncio.new_event_loop()
+    if isinstance(loop, asyncio.BaseEventLoop):
+        vars(loop)["time"] = monotonic
     if IS_KNOWN_PYTHON and (waker := getattr(loop, "_csock", None)) is not None:
         vars(loop)["_write_to_self"] = partial(_wake, waker)
     return loop
@@ -172,6 +174,8 @@ if sys.platform == "linux" and KEEPS_GIL:
         _scheduled: list[Any]
         _stopping: bool
         _thread_id: int | None
+
+        time = staticmethod(monotonic)
 
         def __init__(self) -> None:
             selector = Selector()

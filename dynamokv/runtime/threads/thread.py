@@ -21,7 +21,6 @@ import asyncio
 import contextlib
 import math
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from functools import partial
@@ -35,6 +34,7 @@ from dynamokv.runtime.threads.greenlets import new_event_loop
 from dynamokv.util import forks, resources
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import OwnThread, check_may_wait, on_own_thread
 
 T = TypeVar("T")
@@ -89,10 +89,9 @@ class ThreadFuture:
         """Block until the result is set, on the waiting thread. Raises ``TimeoutError`` after
         ``seconds``."""
         left = math.inf if seconds is None else seconds
-        deadline = time.monotonic() + left
+        deadline = monotonic() + left
         while not self._lock.acquire(timeout=SIGNAL_SECONDS if left > SIGNAL_SECONDS else left):
-            # The clock alone would never end the wait where a test has frozen it.
-            left = min(left - SIGNAL_SECONDS, deadline - time.monotonic())
+            left = deadline - monotonic()
             if left <= 0:
                 raise TimeoutError
         self._lock.release()

@@ -14,7 +14,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
+from dynamokv.util import real_time
 from dynamokv.util.beats import next_beat
 from dynamokv.util.logs import get_logger
 
@@ -45,7 +47,7 @@ class DeadlineTimer:
             if at > earliest - APART_SECONDS:
                 timer.cancel()
                 armed.pop()
-        armed.append((at, self._loop.call_at(at, self._fire)))
+        armed.append((at, real_time.call_at(self._loop, at, self._fire)))
 
     def cancel(self) -> None:
         for _, timer in self._armed:
@@ -53,7 +55,7 @@ class DeadlineTimer:
         self._armed.clear()
 
     def _fire(self) -> None:
-        self._armed.pop()
+        del self._armed[-1:]
         self._on_due()
 
 
@@ -110,7 +112,7 @@ class Background:
     def _arm(self, name: str, job: Callable[[], None], rest: float) -> None:
         now, seconds = self.loop.time(), self.intervals[name]
         due = now + seconds if name in self._exact else next_beat(now + rest, seconds)
-        self._timers[name] = self.loop.call_at(due, self._run, name, job, due)
+        self._timers[name] = real_time.call_at(self.loop, due, partial(self._run, name, job, due))
 
     def _run(self, name: str, job: Callable[[], None], due: float) -> None:
         self._due = due

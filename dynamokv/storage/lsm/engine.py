@@ -15,7 +15,6 @@ Threads: as ``ports.StorageEngine`` allows, plus three of the engine's own for b
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path
@@ -47,6 +46,7 @@ from dynamokv.storage.lsm.view import View, scan_view, walk_view
 from dynamokv.storage.lsm.wal.batch import encode_batch, encode_row_record
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 from dynamokv.storage.lsm.write_stall import SYNC_AHEAD_BYTES, WriteStall
+from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import OwnThread
 
 CHILD_BYTES_MIN: Final = 1 * MiB
@@ -113,7 +113,7 @@ class LSMEngine:
         salt: Callable[[], bytes] = random_salt,
         lock: Callable[[Path], ProcessLock] = DirectoryLock,
         background: bool = True,
-        clock: Callable[[], float] = time.monotonic,
+        clock: Callable[[], float] = monotonic,
         room: Room = ANY_ROOM,
     ) -> None:
         self.directory = directory = resolved(directory) if files is None else directory.absolute()

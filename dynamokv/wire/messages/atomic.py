@@ -30,6 +30,7 @@ from struct import Struct
 from typing import Annotated, Final, TypeAlias
 
 from dynamokv import limits
+from dynamokv.causality.hlc import WALL_MS_MAX
 from dynamokv.types import ACTOR_BYTES, Actor
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Parallel, ParallelOrEmpty, Trait, message
@@ -181,8 +182,8 @@ class Accept(NamedTuple):
 
 def dated_token(wall_ms: int, unique: bytes) -> bytes:
     """The token of a request that its caller began at this time. ``unique``: ``UNIQUE_BYTES``
-    random bytes."""
-    return _DATED + wall_ms.to_bytes(_DATE_BYTES) + unique
+    random bytes. An impossible time is left out, because the key would remember it."""
+    return _DATED + (wall_ms if 0 <= wall_ms <= WALL_MS_MAX else 0).to_bytes(_DATE_BYTES) + unique
 
 
 def date_of(token: bytes) -> int | None:

@@ -65,8 +65,13 @@ DAMAGED = {
     "clean as number": [1, ID, ACTOR, 1, 0],
     "ceiling as flag": [1, ID, ACTOR, True, True],
     "ceiling below": [1, ID, ACTOR, True, -1],
-    "ceiling beyond": [1, ID, ACTOR, True, 2**64],
+    "ceiling beyond": [1, ID, ACTOR, True, 2**80],
 }
+
+
+@pytest.mark.parametrize("ceiling", [2**64, 2**72])
+def test_a_ceiling_that_has_overflowed_counts_as_a_crash(ceiling: int) -> None:
+    assert Identity.decode(CLEAN._replace(ceiling=ceiling).encode()) == (ID, ACTOR, False, 0)
 
 
 @pytest.mark.parametrize("fields", DAMAGED.values(), ids=DAMAGED)

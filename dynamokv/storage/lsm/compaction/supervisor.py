@@ -20,7 +20,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -39,6 +38,7 @@ from dynamokv.storage.lsm.compaction.metered_files import Stopped, Throttle
 from dynamokv.storage.lsm.compaction.run_job import random_salt, remove_unfinished, run
 from dynamokv.util import forks
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 from dynamokv.util.resources import SHORTAGE
 
 START_SECONDS: Final = 30.0
@@ -184,7 +184,7 @@ class CompactionWorker:
         return JobFailed(f"the compaction worker process was lost: {reason}", full=False)
 
     def _run_in_process(self, task: CompactionTask) -> Outcome:
-        throttle = Throttle(task.bytes_per_second, clock=time.monotonic, pause=self._pause)
+        throttle = Throttle(task.bytes_per_second, clock=monotonic, pause=self._pause)
         return run(task, self._files, self._directory, random_salt, throttle)
 
     def _pause(self, seconds: float) -> None:

@@ -1,0 +1,92 @@
+"""A member's wall clock, with holdover: while the system's time is impossible, it continues from
+the last possible one.
+
+A hybrid logical clock never goes back, so one reading of a wrong date would stay in the store: in
+versions, clock ceilings, collection horizons and ballots. The core never sees such a reading.
+
+Rules:
+    - A time is impossible if a timestamp cannot hold it.
+    - So is a jump of over a year ahead, if the ring has members in other processes. They would
+      refuse this member's writes until that date. Members of one process jump together.
+    - During a holdover, writes of applications are refused, because their expiry times would not
+      match the caller's clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from time import time_ns
+from typing import ClassVar, Final
+from weakref import WeakValueDictionary, ref
+
+from dynamokv.causality.hlc import WALL_MS_MAX, wall_ms_of
+from dynamokv.errors import ConfigError
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.runtime.system.clocks import SystemClock
+
+YEAR_MS: Final = 31_556_952_000
+
+UNSET_BEFORE_MS: Final = 56 * YEAR_MS
+"""A clock that has never passed 2026 was not set yet, so a jump ahead is its correction."""
+
+TRUSTED_MS: Final = 100
+"""For this long after a reading that was checked, later ones need no check."""
+
+
+class MemberClock(SystemClock):
+    """``ports.Clock`` of one member. Any thread may read it.
+
+    Raises:
+        ConfigError: the time is impossible already, so there is none to continue from.
+    """
+
+    _of_process: ClassVar[WeakValueDictionary[bytes, MemberClock]] = WeakValueDictionary()
+
+    def __init__(self) -> None:
+        self._members: Callable[[], Collection[bytes]] = tuple
+        self._highest_ms = self._resumed_ms = 0
+        now_ms = time_ns() // 1_000_000
+        if why := self._check(now_ms):
+            raise ConfigError(f"a member cannot start, because {why}")
+
+    def serve(self, state: NodeState) -> None:
+        """Connect this clock to the core that reads it."""
+        weak, hybrid = ref(state), state.hybrid
+        self._of_process[state.node_id] = self
+        self._members = lambda: it.ring.member_ids if (it := weak()) else ()
+        if wall_ms_of(hybrid.ceiling) > self._highest_ms + hybrid.drift_max_ms:
+            self._resumed_ms = wall_ms_of(hybrid.ceiling)
+        hybrid.reached_ms, state.health.why_no_time = self._reached_ms, self.why_impossible
+
+    def wall_ms(self) -> int:
+        now_ms = time_ns() // 1_000_000
+        checked_ms, checked_at = self._checked
+        if 0 <= now_ms - checked_ms < TRUSTED_MS or not self._check(now_ms):
+            return now_ms
+        return checked_ms + int((self.monotonic() - checked_at) * 1000)
+
+    def why_impossible(self) -> str:
+        """What is wrong with the system's time, and the cure; empty if nothing is."""
+        now_ms = time_ns() // 1_000_000
+        return "" if 0 <= now_ms - self._checked[0] < TRUSTED_MS else self._check(now_ms)
+
+    def _check(self, now_ms: int) -> str:
+        """Accept a reading, or say why not."""
+        has_jumped = UNSET_BEFORE_MS < self._highest_ms < now_ms - YEAR_MS
+        if not 0 <= now_ms <= WALL_MS_MAX:
+            why = "timestamps reach from 1970 to 2500: set the clock"
+        elif has_jumped and not all(it in self._of_process for it in self._members()):
+            why = "has jumped there: set the clock back, or restart the member if it is right"
+        else:
+            self._checked: tuple[int, float] = now_ms, self.monotonic()
+            self._highest_ms = max(self._highest_ms, now_ms)
+            return ""
+        # Years differ in length, so the first of January may come a day before the mean.
+        year = 1970 + (now_ms + YEAR_MS // 200) // YEAR_MS
+        return f"the member's clock shows about the year {year}, and {why}"
+
+    def _reached_ms(self) -> int:
+        """The latest time that this process has shown to a member of the ring, or that the
+        member's store has from an earlier run."""
+        clocks = self, *filter(None, map(self._of_process.get, self._members()))
+        return max(max(it._highest_ms, it._resumed_ms) for it in clocks)

@@ -1,0 +1,107 @@
+"""The first calls of a process that has stood still."""
+
+import asyncio
+import signal
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+
+import pytest
+import time_machine
+
+import dynamokv
+from dynamokv.runtime.process import link_check
+from dynamokv.transport.sockets import SILENT_MS
+from tests.support.handles import runtime_of
+from tests.support.small_rings import small_environment
+from tests.waiting import pass_time
+
+pytestmark = pytest.mark.slow
+
+FUNCTION = """
+import asyncio, sys, dynamokv
+run, seeds, folder = lambda result: result, sys.argv[2:3], sys.argv[3]
+match sys.argv[1]:
+    case "asyncio":
+        kv, run = dynamokv.AsyncClient(seeds), asyncio.new_event_loop().run_until_complete
+    case "blocking":
+        kv = dynamokv.connect(seeds)
+    case "member":
+        kv = dynamokv.join("127.0.0.1:0", seeds=seeds)
+    case "worker":
+        kv = dynamokv.join(data_dir=folder, shared=True)
+for _ in sys.stdin:
+    run(kv.batch_put({str(it): sys.argv[1] for it in range(20)})).raise_for_errors()
+    print(run(kv.get("7")), flush=True)
+"""
+
+
+@pytest.mark.program
+def test_the_first_write_after_a_freeze_succeeds(tmp_path):
+    """It was sent on a connection that the member had closed, and raised ``Indeterminate``."""
+
+    def invoke(kind):
+        print(file=functions[kind].stdin, flush=True)
+        functions[kind].send_signal(signal.SIGCONT)
+        assert functions[kind].stdout.readline().strip() == kind
+
+    with ExitStack() as stack:
+        seed, functions = stack.enter_context(dynamokv.join()).address, {}
+        for _ in range(2):
+            stack.enter_context(dynamokv.join("127.0.0.1:0", seeds=[seed]))
+        stack.enter_context(dynamokv.join(data_dir=tmp_path, shared=True))
+        for kind in "member", "blocking", "asyncio", "worker":
+            functions[kind] = process = subprocess.Popen(
+                [sys.executable, "-c", FUNCTION, kind, seed, tmp_path],
+                env=small_environment(),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            invoke(kind)
+        for process in functions.values():
+            process.send_signal(signal.SIGSTOP)
+        pass_time(SILENT_MS / 1000 + 2)
+        for kind in functions:
+            invoke(kind)
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("is_member", [False, True])
+async def test_calls_after_a_suspend_wait_for_the_probe_and_keep_their_order(
+    monkeypatch, is_member
+):
+    monkeypatch.setattr(link_check, "POLL_SECONDS", 3600)  # only an answer ends the wait
+    async with await dynamokv.join_async() as member:
+        seeds = [member.address]
+        kv = await dynamokv.join_async("127.0.0.1:0", seeds=seeds) if is_member else None
+        async with kv or dynamokv.AsyncClient(seeds) as kv:
+            await kv.put("key", -1)
+            with time_machine.travel(time.time() + 3600):
+                *puts, cancelled = [asyncio.create_task(kv.put("key", it)) for it in range(12)]
+                await asyncio.sleep(0)
+                assert len(runtime_of(kv).calls) == 12
+                assert not runtime_of(kv).state.requests.operations
+                cancelled.cancel()
+                await asyncio.gather(*puts)
+                assert await kv.get("key") == 10
+
+
+def test_a_call_does_not_wait_for_a_ring_that_ended_during_the_pause(monkeypatch):
+    monkeypatch.setattr(link_check, "CHECK_SECONDS", 0.5)
+    monkeypatch.setattr("dynamokv.protocol.coordinator.retries.is_recent", within_two_seconds)
+    with asyncio.Runner() as runner:
+        with dynamokv.join() as member:
+            kv = dynamokv.AsyncClient([member.address])
+            runner.run(kv.put("key", 1))
+        pass_time(link_check.PAUSE_SECONDS + 0.1)
+        with pytest.raises(dynamokv.Unavailable):
+            runner.run(kv.put("key", 2, timeout=3600))
+        runner.run(kv.aclose())
+
+
+def within_two_seconds(state, since):
+    return state.clock.monotonic() < since + 2
