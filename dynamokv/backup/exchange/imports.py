@@ -139,8 +139,14 @@ def import_from(
         run = partial(import_redis, store, file, bucket=bucket, atomic=atomic)
         copied = run(overwrite=overwrite, share=share, progress=progress)
         return Restored("", copied.written, copied.kept, copied.expired)
-    rows, count = source.rows(Internals(store).scope, bucket, atomic), 0
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=bool(schema.keys))
+    return _write(source, source.rows(Internals(store).scope, bucket, atomic), writes, progress)
+
+
+def _write(
+    source: _ImportSource, rows: Iterator[tuple[bytes, bytes]], writes: RingWrites, progress: Report
+) -> Restored:
+    count = 0
     try:
         for count, row in enumerate(rows, 1):
             writes.add(*row)
@@ -148,7 +154,7 @@ def import_from(
                 progress(Progress(source.part_read(), count, 0))
     except InvalidEntry as error:
         writes.flush()
-        raise _refusal(error, count, format, source.head) from error.__cause__
+        raise _refusal(error, count, source.format, source.head) from error.__cause__
     writes.finish()
     return Restored("", writes.written, writes.kept, writes.expired)
 
@@ -189,6 +195,7 @@ class _ImportSource:
     """A file or a folder, and how to read it. Raises ``UsageError`` for options that conflict.
 
     Attributes:
+        format: one of ``IMPORT_FORMATS``.
         head: the first bytes of a file, once they are read.
     """
 
@@ -211,7 +218,7 @@ class _ImportSource:
         if delimiter is not None and not re.fullmatch(r'[^\w "\\\r\n]', str(delimiter)):
             raise UsageError(f"--delimiter must be one character, such as '|', not {delimiter!r}")
         self.head = b""
-        self._file, self._format, self._schema = file, format, schema
+        self._file, self.format, self._schema = file, format, schema
         self._delimiter, self._backslashes = delimiter, backslashes
 
     def rows(self, scope: Scope, bucket: Key, atomic: bool) -> Iterator[tuple[bytes, bytes]]:
@@ -225,7 +232,7 @@ class _ImportSource:
             )
         if schema.expires:
             found = tables.expecting(found, schema.expires)
-        if schema.keys or self._format == "dynamodb":
+        if schema.keys or self.format == "dynamodb":
             return tables.table_rows(scope, found, defaults, schema)
         if schema.expires:
             found = tables.with_expiry(found, schema.expires)
@@ -241,7 +248,7 @@ class _ImportSource:
     def _read(self) -> Entries:
         file = self._file
         if isinstance(file, Path) and os.path.isdir(file):  # noqa: PTH112 (raises no OSError)
-            if self._format != "dynamodb":
+            if self.format != "dynamodb":
                 raise UsageError(f"{file} is a directory: name a file, or pass --format dynamodb")
             yield from dynamodb_reader.read_export(file)
             return
@@ -252,13 +259,13 @@ class _ImportSource:
 
     def _parse(self, content: PeekableFile) -> Entries:
         schema = self._schema
-        if self._format == "cassandra":
+        if self.format == "cassandra":
             return cassandra_reader.read_copy(content, schema, self._delimiter, self._backslashes)
-        if self._format == "csv":
+        if self.format == "csv":
             return csv_reader.read_rows(content, schema, self._delimiter)
-        if self._format == "json" and schema.keys:
+        if self.format == "json" and schema.keys:
             return json_reader.read_objects(content)
-        return _READERS[self._format](content)
+        return _READERS[self.format](content)
 
 
 def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> UsageError:
