@@ -9,7 +9,7 @@ from tests.protocol.single_node import CLIENT, SingleNode, failed, only, put_req
 
 def test_writes_are_refused_with_the_cause():
     lone = SingleNode()
-    lone.state.health.why_no_time = lambda: "year 9999"
+    lone.state.health.watch_clock(lambda: "year 9999")
     assert failed(lone.step(e.Request(1, put_request()))) == m.FailedCode.USAGE
     assert only(m.Failed, lone.receive(CLIENT, put_request())).detail == "year 9999"
     repeated = atomic.write(b"value")._replace(again=True)

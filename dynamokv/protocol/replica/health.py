@@ -109,6 +109,9 @@ class ReplicaHealth:
     def on_opened(self, *, was_clean: bool, forgot: bool, damaged: bool) -> None:
         self.was_clean, self.store_forgot, self.store_damaged = was_clean, forgot, damaged
 
+    def watch_clock(self, why_no_time: Callable[[], str]) -> None:
+        self.why_no_time = why_no_time
+
     def on_start(self, partitions: int) -> None:
         """Resume the doubt of an earlier run, in a ring with this many partitions."""
         self.doubt.load(partitions, damaged=self.store_damaged)

@@ -56,7 +56,8 @@ class MemberClock(SystemClock):
         self._members = lambda: it.ring.member_ids if (it := weak()) else ()
         if wall_ms_of(hybrid.ceiling) > self._highest_ms + hybrid.drift_max_ms:
             self._resumed_ms = wall_ms_of(hybrid.ceiling)
-        hybrid.reached_ms, state.health.why_no_time = self._reached_ms, self.why_impossible
+        hybrid.reached_ms = self._reached_ms
+        state.health.watch_clock(self.why_impossible)
 
     def wall_ms(self) -> int:
         now_ms = time_ns() // 1_000_000
