@@ -368,7 +368,10 @@ class Trace:
             case m.ManageRequest():
                 yield f"{m.Management(message.action).name} {' '.join(message.members)}"
         if isinstance(message, (m.PutDone, m.GetDone)):
-            yield f"by {' '.join(map(self.name, message.replicas))}"
+            yield from self._quorum_words(message)
+
+    def _quorum_words(self, message):
+        yield f"by {' '.join(map(self.name, message.replicas))}"
         if isinstance(message, m.PutDone) and message.hinted:
             yield f"hinted for {' '.join(map(self.name, message.hinted))}"
             yield "sloppy" if message.sloppy else ""
