@@ -10,7 +10,7 @@ from benchmarks.harness.calls import VALUE
 from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
-from dynamokv.ports import Clock, CopyTable, Reader, Staged, WholeStore
+from dynamokv.ports import Clock, CopyTable, Reader, Staged, WholeStore, WorkingSet
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.node import MemberNode
@@ -106,7 +106,8 @@ class Rows:
         self.rows: dict[bytes, bytes] = {}
         self.visible = self.newest = self.visible_head = self.newest_head = self.rows.get
         self.staged: dict[bytes, bytes | None] = {}
-        self.cached, self.working_set = self.rows.get, WholeStore()
+        self.cached = self.rows.get
+        self.working_set: WorkingSet = WholeStore()
         self.stage: Callable[..., Any] = list
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -117,6 +118,12 @@ class Rows:
     def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[tuple[bytes, bytes]]:
         """Whole rows."""
         return self.scan(start, end)
+
+    def walk_heads(
+        self, start: bytes, end: bytes, *, reverse: bool
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Whole rows, from either end."""
+        return iter(sorted(self.scan(start, end), reverse=reverse))
 
     def stored_bytes(self) -> int:
         """Too few to save a tree for."""

@@ -151,7 +151,8 @@ class ColdReadGate:
 
     def step(self, event: Any) -> list[e.Effect]:
         """``Core.step`` for the events that concern the gate."""
-        kind, core = type(event), self._executor.core
+        kind: Any = type(event)
+        core = self._executor.core
         if kind in (e.Forget, e.Stop, e.Tick):
             self._before(event)
             return core.step(event)
