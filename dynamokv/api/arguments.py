@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Set
 from copy import deepcopy
 from typing import Any
 
+from dynamokv.api.value_size import check_repeats
 from dynamokv.errors import UsageError
 from dynamokv.util.interrupts import ignoring, raise_interrupt
 
@@ -17,6 +18,7 @@ def changeable(default: Any) -> Any:
     if default is not None:
         with ignoring(Exception):  # an object of the application that cannot be copied
             if kind.__eq__ is not object.__eq__ or default.__getstate__() is not None:
+                check_repeats(default)  # ``deepcopy`` enters a shared tuple for each reference
                 return deepcopy(default)
     return default
 
