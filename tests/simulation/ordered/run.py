@@ -113,7 +113,10 @@ class OrderedTrial(SloppyTrial):
     def _is_idle(self):
         """No write is under way, and each restart has been noticed."""
         return not any(
-            it.state.reader.staged or it.core.pending.operations or it.state.peers.unheard
+            it.state.reader.staged
+            or it.core.pending.operations
+            or it.state.peers.unheard
+            or it.state.features.awaited
             for it in self.members()
         )
 
