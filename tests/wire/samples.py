@@ -214,7 +214,7 @@ MESSAGES: tuple[Message, ...] = (
     ranges.ListRange(1, 2, 3, 0, [b"\0prefix"], b"a", b"z", True, 20, 4),
     ranges.RangeListed(1, [b"c", b"b"], b"b", [b"c"]),
     ranges.FetchRange(1, 2, 3, ROWS[:1], b"", b"", False, 20, 4),
-    ranges.RangeFetched(1, [b"b"], b"", []),
+    ranges.RangeFetched(1, [b"b"], b"", [b"b"]),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -482,7 +482,8 @@ def fitting(found: Iterable[bytes | None]) -> list[bytes]:
     taken: list[bytes] = []
     room = limits.ANSWER_BYTES_MAX
     for record in found:
-        if record and (room := room - len(record)) < 0 and taken:
+        room -= len(record or ABSENT)
+        if room < 0 and taken:
             break
         taken.append(record or ABSENT)
     return taken

@@ -79,12 +79,12 @@ def test_a_client_gets_the_first_ones() -> None:
 
 
 @pytest.mark.slow
-def test_the_application_in_the_same_process_gets_all() -> None:
+def test_the_application_in_the_same_process_gets_one_answer_at_a_time() -> None:
     lone = SingleNode()
     names = names_of_one_group(lone, 3)
     for name in names:
         lone.hold(large(BIG), name)
-    assert reply(lone.get(*names, level=Consistency.ONE)).records == [large(BIG)] * 3
+    assert reply(lone.get(*names, level=Consistency.ONE)).records == [large(BIG)]
 
 
 def test_the_shortest_answer_is_how_far_the_reply_goes() -> None:

@@ -8,6 +8,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing.progress import blocked_by
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Failed, Management
+from dynamokv.wire.messages.stops import HintsLeft
 from dynamokv.wire.stored.keys import name_of
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, fill, in_order, record_of
 from tests.testing.simulation.clusters import held, put, put_of, values
@@ -189,3 +190,12 @@ def test_an_owner_whose_partition_moves_while_it_is_away_keeps_its_sloppy_writes
     moved = [key for key in KEYS if not holder.state.ring.owns(name_of(b"", key.encode()))]
     assert moved
     assert not any(held(holder, key) for key in moved)
+
+
+def test_a_departing_member_may_hold_hints_until_it_reports_none():
+    ring, holder, _, _ = departing()
+    leader, member = ring.leader(), holder.state.node_id
+    reports = core_of(leader).life.changes.hint_reports
+    assert reports.may_hold_hints(member)
+    reports.handlers[HintsLeft](member, HintsLeft(leader.state.ring.epoch, 0))
+    assert not reports.may_hold_hints(member)

@@ -93,6 +93,21 @@ def test_after_a_copy_only_the_writes_of_the_joint_phase_are_sent():
     assert former.kept() == []
 
 
+def test_a_noted_write_that_the_disk_has_refused_is_not_sent():
+    former = copied_in_the_move(written=(LATE, row(3)))
+    del former.store.rows[LATE]
+    former.learn(SETTLED)
+    assert former.pages()[NEW].keys == [row(3)]
+
+
+def test_a_full_page_leaves_other_partitions_to_the_next(monkeypatch):
+    monkeypatch.setattr(limits, "HINT_PAGE_BYTES", len(VALUE))
+    former = Former(rows=[*KEYS, row(0, PARTITION + 1)])
+    former.state.custody.proofs[PARTITION + 1] = custody.MoveProof()
+    former.state.custody.owed = lambda: [PARTITION, PARTITION + 1]
+    assert [page.keys for page in former.pages().values()] == [KEYS[:1]] * 3
+
+
 def test_without_such_writes_nothing_is_sent():
     former = copied_in_the_move(written=())
     former.learn(SETTLED)
