@@ -4,7 +4,7 @@ would raise, because few of them would mean exactly the same."""
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import TYPE_CHECKING, Final
 
 _COUNT: Final = (
     "count with kv.counters(name).incr(key), which stays writable in a split, or with "
@@ -17,6 +17,12 @@ _RANGE: Final = (
 )
 _CLEAR: Final = "kv.bucket(name).clear(prefix) deletes the keys that begin with a prefix"
 
+_ADVICE: Final = {
+    **dict.fromkeys(("incr", "decr", "incrby", "increment"), _COUNT),
+    **dict.fromkeys(("scan", "scan_iter", "query", "range", "first", "zadd", "zrange"), _RANGE),
+    **dict.fromkeys(("delete_prefix", "delete_range"), _CLEAR),
+}
+
 
 def refuse_keywords(method: str, keywords: Collection[str]) -> None:
     """Raise ``TypeError`` if a listing got keywords that it does not have."""
@@ -24,29 +30,13 @@ def refuse_keywords(method: str, keywords: Collection[str]) -> None:
         raise TypeError(f"{method}() got an unexpected keyword argument {keyword!r}: {_RANGE}")
 
 
-class _Pointer:
-    """An attribute that does not exist. With ``__getattr__``, all real ones would be slower."""
-
-    def __init__(self, advice: str) -> None:
-        self._advice = advice
-
-    def __set_name__(self, owner: type, name: str) -> None:
-        self._name = name
-
-    def __get__(self, instance: object, owner: type) -> NoReturn:
-        raise AttributeError(
-            f"{owner.__name__!r} object has no attribute {self._name!r}: {self._advice}"
-        )
-
-
 class PointsAtCalls:
-    """Base class of stores, with the methods that they lack."""
+    """Base class of stores, which names the cure for a method that they lack."""
 
-    if not TYPE_CHECKING:
-        incr, decr, incrby, increment = (_Pointer(_COUNT) for _ in range(4))
-        scan, scan_iter, query, zadd, zrange = (_Pointer(_RANGE) for _ in range(5))
-        delete_prefix, delete_range = (_Pointer(_CLEAR) for _ in range(2))
+    if not TYPE_CHECKING:  # a type checker would take every attribute to exist
 
-    def __dir__(self) -> list[str]:
-        pointers = {name for name, it in vars(PointsAtCalls).items() if type(it) is _Pointer}
-        return [name for name in super().__dir__() if name not in pointers or hasattr(self, name)]
+        def __getattr__(self, name: str) -> object:
+            if name not in _ADVICE:
+                return object.__getattribute__(self, name)  # raises Python's own error
+            owner = type(self).__name__
+            raise AttributeError(f"{owner!r} object has no attribute {name!r}: {_ADVICE[name]}")
