@@ -272,6 +272,11 @@ class CommitQueue:
             self._heads.scan(start, end, snapshot=True) if heads else self.scan_visible(start, end)
         )
 
+    @property
+    def extra_reads(self) -> int:
+        """What to add to the engine's count of reads, to get that of the core."""
+        return self._cold.extra_reads if self._cold else 0
+
     def stored_bytes(self) -> int:
         """About the size of the store; 0 if the engine cannot tell."""
         with suppress(StorageError):

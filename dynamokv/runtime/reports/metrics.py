@@ -17,6 +17,7 @@ from dynamokv.config import NodeConfig
 from dynamokv.ports import Bounded, Stat, StorageEngine
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.runtime.calls.call_queue import CallQueue
+from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.runtime.latency import Latencies, percentile
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.reports.local_reads import local_reads, read_counters, read_leases
@@ -125,6 +126,8 @@ def _hit_rate(state: NodeState, storage: Mapping[str, Stat]) -> float:
     if not (isinstance(reads, int) and isinstance(disk_reads, int)):
         rate = storage.get("cache_hit_rate")
         return float(rate) if isinstance(rate, int | float) else 0.0
+    if isinstance(state.reader, CommitQueue):
+        reads += state.reader.extra_reads
     if state.leases.table is not None:
         reads += state.leases.table.hits
     return 1 - disk_reads / max(1, reads, disk_reads)

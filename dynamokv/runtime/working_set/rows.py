@@ -70,6 +70,8 @@ class DiskWorkingSet:
         pinned: the rows of all requests, the most needed first.
         on_wait: called before the event loop waits for the disk after all.
         writing: the rows of the batch under way, which the store may show at any moment.
+        extra_reads: by how many the core's reads exceed those that the engine has counted. A hit
+            here adds one. A miss, a fetch and a check ahead each take one off.
     """
 
     def __init__(self, store: StoreReads, start: StartJob) -> None:
@@ -90,7 +92,7 @@ class DiskWorkingSet:
         # What background tasks have asked for in vain: in this second, and in the last one.
         self._wanted: tuple[dict[bytes, None], dict[bytes, None]] = {}, {}
         self._calls: dict[Hashable, DiskFetch] = {}
-        self._added_bytes = 0
+        self._added_bytes = self.extra_reads = 0
 
     def load(self) -> None:
         """Read what the member needs to start. Call it on another thread, before any write."""
@@ -105,15 +107,17 @@ class DiskWorkingSet:
         """The visible record, or perhaps only its head."""
         if key not in self.writing:
             if key in self._rows:
+                self.extra_reads += 1
                 return self._rows[key]
             if head and key in self._heads:
+                self.extra_reads += 1
                 return self._heads[key]
         if key not in self._fetching or key in self.writing:
             try:
                 this_thread.may_wait = False
                 row = self._head(key) if head else self._get(key)
             except WouldBlock:
-                pass
+                self.extra_reads -= 1
             except StorageError as error:
                 self._errors[key] = copy(error)
                 raise
@@ -165,6 +169,7 @@ class DiskWorkingSet:
                     row = self.get(key, heads)
                 except StorageError:
                     continue  # the read that needs the row reports it
+                self.extra_reads -= 1
                 if row and not heads and (room := room - len(row)) < 0:
                     return  # further rows would displace the first ones
         except WouldBlock:
@@ -187,6 +192,7 @@ class DiskWorkingSet:
             self.attempt(self.get, key, head)
         except (WouldBlock, StorageError):
             return True
+        self.extra_reads -= 1
         return False
 
     def prefetch(self, keys: Iterable[bytes], *, heads: bool = False) -> None:
@@ -217,6 +223,7 @@ class DiskWorkingSet:
 
         def finish() -> None:
             self.trim()
+            self.extra_reads -= len(found)
             for key in keys:
                 if self._fetching.get(key) is fetch:
                     del self._fetching[key]

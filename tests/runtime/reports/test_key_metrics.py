@@ -19,7 +19,6 @@ import dynamokv
 from dynamokv.contrib.prometheus import Collector
 from dynamokv.runtime.latency import percentile
 from dynamokv.runtime.reports.metrics import LAG_SECONDS
-from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.sstable.file import TableFile
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.testing import Ring
@@ -213,24 +212,24 @@ def test_the_hit_rate_is_the_share_of_reads_without_a_file(tmp_path, monkeypatch
         fill(kv, 1000)
         until(lambda: kv.metrics()["storage"]["tables"], "a flush")
 
-    calls = {"get": 0, "read_piece": 0}
+    calls = {"read_piece": 0}
 
     def count(cls, name):
         real = getattr(cls, name)
 
         def counted(*arguments):
+            piece = real(*arguments)  # an attempt that would block raises, and does not count
             # On a slow machine, the store begins to sample its tables meanwhile.
             calls[name] += sys._getframe(1).f_code.co_name != "read_block"
-            return real(*arguments)
+            return piece
 
         monkeypatch.setattr(cls, name, counted)
 
-    count(LSMEngine, "get")
     count(TableFile, "read_piece")
     with dynamokv.join(data_dir=tmp_path, read_lease=0) as kv:
         for number in [*range(300)] * 3:
             kv.get(f"key {number}")
-        expected = 1 - calls["read_piece"] / calls["get"]
+        expected = 1 - calls["read_piece"] / 900
         assert 0.5 < expected < 0.9
         assert kv.metrics()["cache_hit_rate"] == pytest.approx(expected, abs=0.03)
 
