@@ -48,6 +48,7 @@ def interrupted(handler: Callable[[], object], seconds: float = 0.0005) -> Itera
     try:
         yield times
     finally:
+        seconds = 0  # an alarm that has come, and is handled later, must not set another
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
 
