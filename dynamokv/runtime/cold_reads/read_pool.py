@@ -18,7 +18,7 @@ THREADS_MAX: Final = 64
 IDLE_SECONDS: Final = 5.0
 """A thread ends after this time without work."""
 
-JOBS_PER_ROUND: Final = 16
+JOBS_PER_ROUND: Final = 3
 """Results that the loop takes from the threads in one round. Other calls run in between."""
 
 _Action: TypeAlias = Callable[[], None]
