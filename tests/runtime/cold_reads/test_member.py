@@ -16,7 +16,7 @@ from tests.waiting import SECONDS, until
 pytestmark = pytest.mark.slow
 
 KEYS = [f"key {it}" for it in range(8)]
-VALUE = os.urandom(5000)
+VALUE = os.urandom(2500)  # too small for a head, which the scan for a tree may leave in the cache
 
 
 @pytest.fixture(autouse=True)
