@@ -267,6 +267,10 @@ class ColdReadGate:
 
     def _on_fetched(self, number: int) -> None:
         if request := self._waiting.get(number):
+            # Otherwise a batch of gets would be repeated for each of its rows.
+            if not request.writes and (fetch := self._rows.last_fetch(request.keys)):
+                fetch.waiters.append(partial(self._on_fetched, number))
+                return
             request.is_fetching = False
             heappush(self._candidates, number)
             self._deliver_due()

@@ -195,6 +195,10 @@ class DiskWorkingSet:
         self.extra_reads -= 1
         return False
 
+    def last_fetch(self, keys: Sequence[bytes]) -> DiskFetch | None:
+        """The fetch of the last of these rows that has one under way."""
+        return next(filter(None, map(self._fetching.get, reversed(keys))), None)
+
     def prefetch(self, keys: Iterable[bytes], *, heads: bool = False) -> None:
         missing: dict[bytes, None] = {}
         under_way: set[DiskFetch] = set()

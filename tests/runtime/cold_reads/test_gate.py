@@ -89,6 +89,18 @@ def test_cold_rows_are_fetched_together_and_cached_ones_pass(lone):
     assert lone.served == [4, 2, 1, 3]
 
 
+def test_a_batch_of_gets_is_repeated_only_when_all_its_fetches_have_ended(lone):
+    for name in (A, C):
+        assert lone.process.executor.cold_reads.is_cold(name, writes=False)
+        lone.fetches[name], lone.store.jobs = lone.store.jobs, []
+    lone.send(get(A, C))
+    steps = []
+    lone.process.executor.core.step = lambda event: steps.append(event) or lone.step(event)
+    lone.finish(A)
+    lone.finish(C)
+    assert (len(steps), lone.served) == (1, [1])
+
+
 @pytest.mark.parametrize(("first", "second"), [(put, put), (put, get), (get, put)])
 def test_requests_for_one_key_keep_their_order(lone, first, second):
     lone.send(first(A, B), second(B), put(B, C))
