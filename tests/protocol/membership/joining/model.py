@@ -174,7 +174,7 @@ def remembered(world, at):
     seeds = [str(it) for it in HOSTS if world.hosts[it].seeds == host.seeds == DRILL]
     state = SimpleNamespace(
         node_id=host.store.member,
-        settings=SimpleNamespace(address=str(at)),
+        settings=SimpleNamespace(address=str(at), moves_without_seeds=False),
         seeds={"name": seeds},
         reader=SimpleNamespace(newest={UNCONFIRMED_ROW: host.store.unconfirmed}.get),
         ring=SimpleNamespace(topology=as_record(host.store.members)),
