@@ -102,6 +102,8 @@ def test_several_newcomers_with_disks_leave_and_can_join_again(first, new, monke
 
     with monkeypatch.context() as patch:
         patch.setattr(Changes, "_plan", plan_for_both)
+        # Even so, a newcomer may be without a move for a moment, which would end its join.
+        patch.setattr("dynamokv.protocol.membership.lifecycle.Lifecycle._moves", lambda _: True)
         join_half_way(patch)
         asyncio.run(call_off(first, new("one"), new("two", shared=True)))
     await_alone(first)
