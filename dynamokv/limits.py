@@ -210,7 +210,7 @@ BACKGROUND_BURST_SECONDS: Final = 0.125
 """Token bucket capacity, in seconds of the rate: the longest that a burst delays requests."""
 
 COLD_PAUSE_SECONDS: Final = 0.002
-"""A task that somebody waits for looks for its cold rows again after this time."""
+"""The retry interval for cold rows, in a task with a waiting caller."""
 
 BACKGROUND_PAUSE_SECONDS: Final = 0.01
 """Minimum time between two checks whether background work may continue."""

@@ -55,7 +55,7 @@ class ReadPool:
         self._jobs.put(None)
 
     def _grow(self) -> None:
-        """Start a thread if all are busy. That one starts the next, which spares the loop."""
+        """Start a thread if all are busy. Each new thread starts the next, off the event loop."""
         with self._lock:
             if self._is_starting or self._threads >= min(self._unfinished, THREADS_MAX):
                 return

@@ -19,7 +19,7 @@ GOES_ON_SECONDS: Final = 5.0
 
 
 class LossLog:
-    """The warnings that one member has put off, each with the monotonic time at which it is due."""
+    """One member's delayed warnings, each with its due time on the monotonic clock."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

@@ -38,7 +38,7 @@ RETRY_SECONDS: Final = 1.0
 """A partition whose rows no owner has taken is tried again after this time."""
 
 FAILURES_LOGGED: Final = 10
-"""So many failures of a partition in a row are worth a warning."""
+"""Consecutive failures of one partition after which a warning is logged."""
 
 
 @dataclass(slots=True)
