@@ -17,6 +17,7 @@ import pytest
 from hypothesis.internal.conjecture import providers
 
 from tests.support.garbage import collect_seldom
+from tests.support.logging_state import restored_logging
 from tests.support.small_rings import PARTITIONS
 from tests.support.time_limits import limit_time
 
@@ -99,6 +100,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             if cases[test] % CASES_STEP:
                 item.add_marker("slow")
             cases[test] += 1
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol() -> Generator[None, object, object]:
+    """Around the fixtures of every scope, and around the handlers that pytest adds."""
+    with restored_logging():
+        return (yield)
 
 
 @pytest.fixture(scope="session", autouse=True)

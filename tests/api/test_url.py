@@ -20,7 +20,6 @@ from dynamokv.api.sessions.opener import Opener
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.config.url import parse
 from dynamokv.contrib.wsgi import join_in_background
-from dynamokv.util.logs import warn_once
 from tests import waiting
 from tests.documents import ROOT
 
@@ -63,7 +62,6 @@ def test_a_ring_at_the_literal_path_stays_in_use(start, name, tmp_path, caplog):
 
 
 def test_a_cluster_that_has_swallowed_a_parameter_keeps_its_name(caplog):
-    warn_once.cache_clear()
     assert from_url("dynamokv:///a?cluster=b?n=1").config.cluster == "b?n=1"
     assert "'&' between" in caplog.text
 

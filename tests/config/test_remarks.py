@@ -11,7 +11,6 @@ import pytest
 
 import dynamokv
 from dynamokv import ClientConfig, ConfigError, NodeConfig
-from dynamokv.util.logs import warn_once
 
 REMARKS: Final = ("{}  # on /dev/sda", "{}\t#SSD\r", '"{}" # "fast"', "'{}'# x", "  # {}")
 
@@ -21,7 +20,6 @@ def _clean_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name in [name for name in os.environ if name.startswith("DYNAMOKV_")]:
         monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
-    warn_once.cache_clear()
 
 
 @pytest.mark.sampled

@@ -14,14 +14,8 @@ from dynamokv.contrib.key_value import DynamoKVStore
 from dynamokv.contrib.limits import AsyncDynamoKVStorage, DynamoKVStorage
 from dynamokv.contrib.sharing import is_same_ring
 from dynamokv.testing import Ring
-from dynamokv.util.logs import warn_once
 from tests.documents import run_python
 from tests.support.handles import session_of
-
-
-@pytest.fixture(autouse=True)
-def _forget_warnings():
-    warn_once.cache_clear()
 
 
 @pytest.mark.parametrize(
