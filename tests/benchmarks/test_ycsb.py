@@ -41,12 +41,36 @@ def compared(method, part, ours, theirs, **counts):
     return {row.name.split(".", 3)[3]: row.values for row in results.rows()}
 
 
-def test_stores_alternate_and_the_first_round_is_not_counted():
+def test_stores_alternate_and_the_warm_up_is_not_counted():
     turns = []
     stores = FakeStore(6, turns=turns), FakeStore(3, turns=turns)
     found = compared(ycsb._throughput, "peers", *stores, rounds=2, cases=["A1"])
-    assert turns == [(rate, "A", 1) for rate in (3, 6, 6, 3, 3, 6)]
+    assert turns == [(rate, "A", 1) for rate in (3, 6, 6, 3) * 4 + (3, 6)]
     assert found == {"dynamokv": (6, 6), "redis": (3, 3), "redis.ratio": (2, 2)}
+
+
+@dataclass
+class WarmingStore:
+    """Its rate rises for its first ``cold_seconds`` under load, from 100 to 1,000."""
+
+    cold_seconds: float
+    used: float = 0
+
+    async def peak(self, workload, seconds, callers):
+        self.used += seconds
+        return 100 + 900 * min(1, self.used / self.cold_seconds)
+
+
+def test_each_store_is_measured_once_its_rate_has_stopped_rising():
+    stores = WarmingStore(20), WarmingStore(2)
+    found = compared(ycsb._throughput, "peers", *stores, rounds=1, cases=["C"])
+    assert found == {"dynamokv": (1000,), "redis": (1000,), "redis.ratio": (1,)}
+
+
+def test_a_store_whose_rate_never_stops_rising_is_named():
+    results, stores = Results(ycsb.FIGURES, ycsb.TARGETS), {"dynamokv": WarmingStore(200)}
+    asyncio.run(ycsb._throughput("peers", stores, replace(ycsb.FULL, cases=["C"]), results))
+    assert results.notes == ["not in a steady state: dynamokv, loopback: C, only reads"]
 
 
 @pytest.mark.parametrize(

@@ -18,10 +18,12 @@ With --against REVISION, a ring of that revision is the only other store, and th
 from __future__ import annotations
 
 import itertools
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+from statistics import median
 from typing import Final, NamedTuple
 
 from benchmarks.harness import background, network, page, servers
@@ -45,6 +47,12 @@ CASES: Final = {
     "E": "E, short scans",
 }
 """Each name begins with the letter of its workload. E is last, because it loads more records."""
+
+RISE: Final = 1.1
+"""A store still warms up while a phase beats all earlier ones by this factor."""
+
+NOISY_PHASES: Final = 2
+"""The first phases of a warm-up are too short to tell a rise from noise."""
 
 
 class Part(NamedTuple):
@@ -95,13 +103,15 @@ TARGETS: Final = {
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
     """
-    seconds: a turn. Before the rounds, each store has one more turn, to warm up.
+    seconds: a turn.
+    warm_up_phases: at most, before the rounds.
     callers: in each instance.
     steps: the turns of one search for the highest rate. Each halves the range that is left.
     """
 
     rounds: int = 5
     seconds: float = 1.0
+    warm_up_phases: int = 6
     sustained_seconds: float = 60.0
     keys: int = 100_000
     callers: int = 16
@@ -115,8 +125,11 @@ class Counts:
 
 FULL: Final = Counts()
 SHORT: Final = Counts(rounds=3, keys=30_000, steps=5)
-QUICK: Final = Counts(rounds=1, seconds=0.1, sustained_seconds=0.2, keys=300, callers=4, steps=2)
+QUICK: Final = Counts(
+    rounds=1, seconds=0.1, warm_up_phases=1, sustained_seconds=0.2, keys=300, callers=4, steps=2
+)
 
+Rates = Mapping[str, float]
 Stores = Mapping[str, Deployment]
 
 
@@ -159,6 +172,12 @@ def _installed(part: str, counts: Counts, results: Results) -> list[str]:
 
 async def _throughput(part: str, stores: Stores, counts: Counts, results: Results) -> None:
     order = list(stores)
+
+    async def play_round(workload: str, callers: int) -> Rates:
+        await results.turns.next()
+        order.reverse()
+        return {it: await stores[it].peak(workload, counts.seconds, callers) for it in order}
+
     for case in (case for case in PARTS[part].cases if case in counts.cases):
         progress(GROUPS[group := f"ycsb.{part}.{case}"])
         if case == "E":
@@ -168,12 +187,29 @@ async def _throughput(part: str, stores: Stores, counts: Counts, results: Result
             for store in stores.values():
                 await store.load(ordered=True)
         callers = 1 if case == "A1" else counts.callers
-        for number in range(1 + counts.rounds):
-            await results.turns.next()
-            order.reverse()
-            rates = {it: await stores[it].peak(case[0], counts.seconds, callers) for it in order}
-            if number:  # The first round warms up.
-                _report(group, rates, results)
+        play = partial(play_round, case[0], callers)
+        for name in await _warm_up(play, counts.warm_up_phases):
+            results.notes.append(f"not in a steady state: {TITLES[name]}, {GROUPS[group]}")
+        for _ in range(counts.rounds):
+            _report(group, await play(), results)
+
+
+async def _warm_up(play_round: Callable[[], Awaitable[Rates]], phases: int) -> list[str]:
+    """Play rounds until no store's rate rises, and return the stores that did not get there.
+
+    Each phase has twice the rounds of the last, so that a cache that fills slowly still shows as a
+    rise. The stores keep taking turns, because an idle member gives up its leases and its cache.
+    """
+    best: Rates = {}
+    rising: list[str] = []
+    for phase in range(phases):
+        played = [await play_round() for _ in range(2**phase)]
+        rates = {name: median(it[name] for it in played) for name in played[0]}
+        rising = [name for name, rate in rates.items() if rate > RISE * best.get(name, 0)]
+        if not rising and phase >= NOISY_PHASES:
+            break
+        best = {name: max(rate, best.get(name, 0)) for name, rate in rates.items()}
+    return rising
 
 
 async def _sustained(part: str, stores: Stores, counts: Counts, results: Results) -> None:
@@ -209,7 +245,7 @@ def _meets_targets(outcomes: Outcomes) -> bool:
     )
 
 
-def _report(group: str, rates: Mapping[str, float], results: Results) -> None:
+def _report(group: str, rates: Rates, results: Results) -> None:
     for name, rate in rates.items():
         results.add(f"{group}.{name}", rate)
         if name != OURS and rate:
