@@ -54,6 +54,9 @@ HITS_IN_A_ROW: Final = 32
 """After this many reads of the table, a task or a greenlet lets the others run. One of them may
 be the member, which has to renew its leases."""
 
+STORE_READS_IN_A_ROW: Final = 16
+"""Reads of the store between two requests. The rest of a batch is requested, in bounded steps."""
+
 OPEN_SECONDS: Final = 5.0
 """A worker that is stopped while it boots lets an opening last this long. It may have replaced the
 only other worker, and so be the last one that can hand the member over."""
@@ -103,7 +106,7 @@ class ProcessSession(BlockingAccess):
         self._closing_task: asyncio.Task[None] | None = None
         self._closed = False
         self._shares_thread = True
-        self._hits = 0
+        self._hits, self._store_reads = 0, STORE_READS_IN_A_ROW
 
     # --- life -------------------------------------------------------------------------------------
 
@@ -251,8 +254,12 @@ class ProcessSession(BlockingAccess):
             if not (hits and (self.thread or runtime.calls.runs_here())):
                 return None
         began = monotonic()
-        if (copy := table.get(name)) is not None:
-            runtime.latencies.reads.add(monotonic() - began)
+        if (copy := table.get(name)) is None:
+            # Only a task on the member's own loop may look into its store.
+            if self.thread or not self._store_reads or (copy := runtime.stored_copy(name)) is None:
+                return None
+            self._store_reads -= 1
+        runtime.latencies.reads.add(monotonic() - began)
         return copy
 
     def copy_for_others(self, name: bytes) -> bytes | None:
@@ -402,6 +409,7 @@ class ProcessSession(BlockingAccess):
         runtime = self._runtime
         if runtime is None or self._origin.is_parent or not runtime.calls.runs_here():
             runtime = before_sending([message], self.here)
+        self._store_reads = STORE_READS_IN_A_ROW
         if runtime.table is not None and (reply := local_reply(runtime, message)) is not None:
             await asyncio.sleep(0)
             return reply

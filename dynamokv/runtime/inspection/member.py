@@ -161,6 +161,7 @@ class MemberObserver(CallObserver):
         runtime = self._runtime
         self._tap_local_reads(runtime.table)
         self._taps.set(runtime.state, "read_here", self._local_reads.add_hit)
+        self._taps.set(runtime, "stored_copy", self._local_reads.add_hit)
         self._taps.set(runtime.calls, "submit", self._on_submit)
         self._taps.set(runtime.core, "receive", self._on_receive)
         for heard, send in self._reporters.values():

@@ -130,6 +130,12 @@ class Runtime:
     def node_id(self) -> NodeId:
         return self.state.node_id
 
+    def stored_copy(self, name: bytes) -> bytes | None:
+        """A copy that ``table`` lacks, from a member's store. Only the event loop may ask. Under a
+        rate limit there is none, so that each call is counted."""
+        table = self.member_table and self.member_table.table
+        return self.member.read_leases.stored_copy(name) if table and not table.is_limited else None
+
     @property
     def lost_directory(self) -> str:
         """Why the data directory is not this member's any more; empty while it is."""

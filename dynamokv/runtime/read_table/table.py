@@ -172,7 +172,7 @@ class ReadTable(TableReader):
         # Random, so that nobody can choose keys of one bucket.
         self._seed = int.from_bytes(os.urandom(7))
         self._until = -inf, 0
-        self._is_limited, self._slots = False, 0
+        self.is_limited, self._slots = False, 0
         memory[_RUN_AT : _RUN_AT + len(run)] = run
 
     def reader(self) -> TableReader:
@@ -239,8 +239,8 @@ class ReadTable(TableReader):
 
     def set_limited(self, *, is_limited: bool) -> None:
         """Tell the readers whether the member has a rate limit for their calls."""
-        if is_limited != self._is_limited:
-            self._is_limited = is_limited
+        if is_limited != self.is_limited:
+            self.is_limited = is_limited
             self._write_gate()
 
     def close(self) -> None:
@@ -255,7 +255,7 @@ class ReadTable(TableReader):
         _TIME.pack_into(self._memory, _CLOCK_AT, monotonic())
 
     def _write_gate(self) -> None:
-        gate = _GATE.pack(*self._until, self._seed, self._is_limited, self._slots)
+        gate = _GATE.pack(*self._until, self._seed, self.is_limited, self._slots)
         _memory_barrier()
         self._memory[:_GATE_BYTES] = gate + xxh3_64_digest(gate)
 

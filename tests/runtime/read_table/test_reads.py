@@ -15,7 +15,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.atomic.calls import content_here
-from dynamokv.api.sessions.session import HITS_IN_A_ROW
+from dynamokv.api.sessions.session import HITS_IN_A_ROW, STORE_READS_IN_A_ROW
 from dynamokv.runtime.read_table import files
 from dynamokv.runtime.read_table.table import shown_clock
 from dynamokv.runtime.shared import table_link
@@ -198,6 +198,30 @@ def test_a_loop_of_hits_lets_other_tasks_run(tmp_path, shared):
                 assert (others, runtime.calls.last_ticket) == ([1], ticket)
 
     asyncio.run(main())
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio
+async def test_a_task_reads_a_settled_key_from_the_store_without_a_request(tmp_path):
+    async with await dynamokv.join_async(data_dir=tmp_path, **TERM) as kv:
+        runtime, values = runtime_of(kv), {str(it): it for it in range(100)}
+        await kv.batch_put(values)
+        lease(runtime)
+        copies = runtime.state.leases.copies
+        rows = [runtime.state.ring.locate(scope_of(kv).name(key))[0] for key in values]
+        await until_async(lambda: all(it in copies.settled for it in rows), "all are settled")
+
+        ticket = runtime.calls.last_ticket
+        assert (await kv.get("7"), runtime.calls.last_ticket) == (7, ticket)
+        assert kv.status()["local_reads"]["hits"] == 1
+
+        assert await kv.batch_get(map(str, range(10, 11 + STORE_READS_IN_A_ROW)))
+        assert runtime.calls.last_ticket > ticket
+
+        kv.limit_rate("0.001/s")
+        await kv.get("98")
+        with pytest.raises(dynamokv.RateLimited):
+            await kv.get("99")
 
 
 @pytest.mark.slow

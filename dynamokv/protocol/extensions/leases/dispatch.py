@@ -32,7 +32,7 @@ class ReadLeases(Mechanism):
         holder: ``None`` if this member has no table, or leases are switched off.
         borrower: ``None`` also if loans are.
         reads: the types of requests to pass to ``read``.
-        own_reads, reads_for_others: keys that ``read`` has answered for this host, and for others.
+        own_reads, reads_for_others: keys that the core has answered for this host, and for others.
         misses: keys that this host has asked others for, by cause. The first key of a batch
             stands for all.
         fast_handlers: the handlers that leave the choice of the node's handlers as it is.
@@ -156,6 +156,15 @@ class ReadLeases(Mechanism):
             return False
         prefix = ring.locate(request.names[0])[0]
         return copies.settled.has_every_write(prefix) and copies.seconds_left() > 0
+
+    def stored_copy(self, name: bytes) -> bytes | None:
+        """A copy that the table lacks, for a task on the member's own event loop. A store that is
+        nearly full has to see each read, so it leaves them to ``read``."""
+        if self._gate is None or not self._gate.ends or self._state.store.note_reads:
+            return None
+        if (copy := self._copies.from_store(name, waits=False)) is not None:
+            self.own_reads += 1
+        return copy
 
     def read(self, origin: Origin, request: Any) -> list[Effect] | None:
         """Answer a request from the copies; ``None`` if that is not possible."""

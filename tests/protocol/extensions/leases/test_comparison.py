@@ -72,6 +72,30 @@ def test_first_reads_and_misses_need_no_message_but_locks_do(lone):
     assert (is_local(lone, lone.name_), is_local(lone, LOCK)) == (True, False)
 
 
+def test_a_task_gets_the_stored_copy_that_a_request_would(lone):
+    lone.hold(NEW, COLD)
+    copies, leases = lone.state.leases.copies, lone.node.read_leases
+    copies.allowance = 0
+    assert leases.stored_copy(COLD).endswith(NEW)
+    for name in (*NAMES[:2], lone.name_, LOCK):
+        assert leases.stored_copy(name) == copies.get(name)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda lone, key: lone.replicate(NEW, key),
+        lambda lone, key: lone.store.disk.damaged.add(key),
+        lambda lone, key: lone.wait(TERM),
+        lambda lone, key: setattr(lone.state.store, "note_reads", len),
+    ],
+    ids=["written", "damaged", "lease ended", "nearly full"],
+)
+def test_a_task_gets_no_stored_copy_that_needs_a_request(lone, change):
+    change(lone, lone.state.ring.locate(COLD)[0])
+    assert lone.node.read_leases.stored_copy(COLD) is None
+
+
 def test_only_some_first_reads_enter_the_table(lone):
     lone.state.leases.copies.allowance = 3
     assert all(is_local(lone, name) for name in NAMES)

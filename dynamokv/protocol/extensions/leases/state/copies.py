@@ -88,12 +88,19 @@ class LeasedCopies:
         if (copy := self.table.get(name)) is not None:
             self.table_reads += 1
             return copy
+        return self.from_store(name, waits=True)
+
+    def from_store(self, name: bytes, *, waits: bool) -> bytes | None:
+        """The copy of a settled key that the table lacks. ``waits``: a request waits for a cold
+        row, and is repeated. Otherwise that is a miss."""
+        assert self.table is not None
         key = self._state.ring.locate(name)[0]
         if self.ended and key in self.settled.unsettled:
             self.settle_ended()
         if key not in self.settled or self.seconds_left() <= 0:
             return None
-        record, clears = self.durable(key, waits=True), self._state.ring.clears
+        record = self.durable(key, waits=True) if waits else self._in_memory(key)
+        clears = self._state.ring.clears
         if record is None or (clears and has_cleared_value(clears, key, record)):
             return None
         self.store_reads += 1
@@ -102,6 +109,13 @@ class LeasedCopies:
             self.allowance -= 1
             self.table.put(name, copy)
         return copy
+
+    def _in_memory(self, key: bytes) -> bytes | None:
+        """Like ``durable``, but it starts no read of the disk, and leaves the working set alone."""
+        try:
+            return None if key in self._reader.staged else self._reader.cached(key) or b""
+        except (WouldBlock, StorageError):
+            return None
 
     def durable(self, key: bytes, *, waits: bool = False, head: bool = False) -> bytes | None:
         """The own record; ``None`` if it is being written, is cold, or cannot be read.
