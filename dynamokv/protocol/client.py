@@ -169,6 +169,8 @@ class ClientNode:
             m.Features: self._on_features,
             m.TopologyReply: self._on_topology_reply,
             m.Announce: lambda peer, it: self._on_topology(peer, it.topology) + self.feeds.flush(),
+            # Members up to 0.5.0 send this to a client that knows a newer topology than they do.
+            m.TopologyRequest: lambda _peer, _message: [],
             m.JoinAnswer: self._on_join_answer,
             m.WrongCluster: lambda peer, _: self._on_other_ring(peer),
             m.Identified: lambda peer, it: self._on_moved(it.node_id, self._seeds.get(peer)),

@@ -367,6 +367,12 @@ def test_beyond_the_limit_requests_are_shed() -> None:
     assert asking.client.state.counters["overloaded"] == 1
 
 
+def test_the_question_of_an_earlier_release_for_the_topology_is_expected() -> None:
+    asking = Asking()
+    assert asking.receive(MEMBERS[0], m.TopologyRequest(0, "test")) == []
+    assert not asking.client.state.counters["unexpected_messages"]
+
+
 def test_messages_that_are_none_of_a_clients_are_counted() -> None:
     asking = Asking()
     assert asking.receive(MEMBERS[0], m.Replicated(1)) == []

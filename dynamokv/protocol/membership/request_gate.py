@@ -31,6 +31,7 @@ from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.abstention import abstain
 from dynamokv.protocol.replica import eligibility
+from dynamokv.types import NODE_ID_BYTES
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.messages.read_leases import Invalidate
@@ -124,16 +125,21 @@ def has_to_wait(state: NodeState, message: Any) -> bool:
 
 
 def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Effect]:
-    """Let a request wait, and ask its sender for the newer topology."""
+    """Let a request wait, and ask its sender for the newer topology. A client's copy lacks the
+    ring's secrets, so the leader is asked in its place, once for all clients."""
     if len(parked) >= limits.PARKED_MAX:
         state.counters["parked_dropped"] += 1
         return []
     budget = getattr(message, "budget_ms", 0) / 1000 or limits.FOUND_GRACE_SECONDS
-    known = state.ring.epoch >= version_of(message) or any(
-        entry[0] == peer and version_of(entry[1]) >= version_of(message) for entry in parked
+    is_client, version = len(peer) != NODE_ID_BYTES, version_of(message)
+    known = state.ring.epoch >= version or any(
+        (is_client or entry[0] == peer) and version_of(entry[1]) >= version for entry in parked
     )
     parked.append((peer, message, state.clock.monotonic() + budget))
-    return [] if known else [Send(peer, state.features.topology_request)]
+    asked = state.leader() if is_client else peer
+    if known or asked is None or asked == state.node_id:
+        return []
+    return [Send(asked, state.features.topology_request)]
 
 
 def take_due(state: NodeState, parked: Parked) -> list[Effect]:

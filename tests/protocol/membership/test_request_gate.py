@@ -35,7 +35,7 @@ from tests.protocol.membership.changing_ring import (
     core_of,
     record_of,
 )
-from tests.protocol.single_node import Bench, SingleNode, get_request, put_request, sent
+from tests.protocol.single_node import CLIENT, Bench, SingleNode, get_request, put_request, sent
 from tests.ring.records import counted, owned_by, random_history, settled_record
 from tests.ring.rings import node_id
 from tests.testing.simulation.clusters import get_of, put, values_in
@@ -130,6 +130,18 @@ def test_a_peer_is_asked_once_for_a_topology_that_several_requests_wait_for() ->
     assert park(state, parked, PEER, fetch(2)) == []
     assert park(state, parked, PEER, fetch(3)) == [e.Send(PEER, question)], "a later one"
     assert park(state, parked, OTHER_PEER, fetch(2)) == [e.Send(OTHER_PEER, question)]
+
+
+def test_the_leader_is_asked_once_for_a_topology_that_clients_know() -> None:
+    """The client was asked, which never answers. Its call then waited for the next gossip."""
+    ring = ChangingRing(3)
+    leader = ring.leader()
+    state = next(member for member in ring.members if member is not leader).state
+    request, parked = get_request()._replace(version=state.ring.epoch + 1), Parked()
+    question = e.Send(leader.state.node_id, state.features.topology_request)
+    assert park(state, parked, CLIENT, request) == [question]
+    assert park(state, parked, bytes(len(CLIENT)), request) == []
+    assert park(leader.state, Parked(), CLIENT, request) == []
 
 
 def test_a_request_that_waits_for_the_local_disk_sends_nothing() -> None:
