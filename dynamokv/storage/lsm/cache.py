@@ -22,7 +22,6 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Mapping
-from sys import getsizeof
 from threading import Lock
 from time import sleep
 from typing import Final, Generic, TypeAlias, TypeVar
@@ -185,7 +184,8 @@ class Cache(Generic[Key]):
         with generations.lock:
             try:
                 if if_still():
-                    generations.remove(key)
+                    if key in generations.young or key in generations.old:
+                        generations.remove(key)
                     generations.insert(key, value, self.budget_bytes)
             except BaseException:
                 # The change was interrupted, so the sizes may be wrong.
@@ -241,7 +241,8 @@ class Cache(Generic[Key]):
 
 
 def _charge(key: Hashable, value: bytes) -> int:
-    return getsizeof(key) + getsizeof(value) + ENTRY_BYTES
+    # Equal to ``sys.getsizeof`` for bytes and integers, which takes several times as long.
+    return key.__sizeof__() + value.__sizeof__() + ENTRY_BYTES
 
 
 RowCache: TypeAlias = Cache[bytes]

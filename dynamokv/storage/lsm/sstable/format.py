@@ -159,7 +159,7 @@ def decode_piece(data: bytes, seed: int, offset: int, kind: int) -> bytes:
         raise CorruptionError("checksum mismatch in SSTable section")
     if found_kind != kind:
         raise CorruptionError(f"unexpected section type {found_kind} in SSTable")
-    return decompress(data[PIECE_BYTES:], codec)
+    return data[PIECE_BYTES:] if codec == _RAW else decompress(data[PIECE_BYTES:], codec)
 
 
 def piece_bytes(head: bytes) -> int:

@@ -18,7 +18,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from math import isqrt
 from struct import Struct
-from typing import Final
+from typing import Final, TypeAlias
 
 from xxhash import xxh3_64_digest
 
@@ -63,6 +63,8 @@ _LAYOUT_BYTES: Final = PIECE_BYTES + _LAYOUT.size
 _CHECKSUM_BYTES: Final = 8
 _WORD_BYTES: Final = 8
 _ENDS_WITH_LAST_KEY: Final = (PieceKind.INDEX, PieceKind.TOP_INDEX)
+_TOP_INDEX, _INDEX_PART = PieceKind.TOP_INDEX, PieceKind.INDEX_PART
+_Block: TypeAlias = tuple[int, int, bytes]
 _word_at = Struct(">Q").unpack_from
 
 
@@ -109,7 +111,16 @@ class TableParts:
         is_slow: a large index or filter had to be read whole, because the table has no parts.
     """
 
-    __slots__ = ("_cache", "_file", "_heads_end", "_id", "_is_checked", "_layout", "is_slow")
+    __slots__ = (
+        "_cache",
+        "_file",
+        "_heads_end",
+        "_id",
+        "_is_checked",
+        "_latest",
+        "_layout",
+        "is_slow",
+    )
 
     def __init__(self, file: TableFile, cache: BlockCache, heads_end: int = 0) -> None:
         self._heads_end = heads_end
@@ -119,6 +130,9 @@ class TableParts:
         self._is_checked = self.is_slow = False
         # Offsets of top-level index, page checksums and layout. Empty: no parts; ``None``: unknown.
         self._layout: tuple[int, ...] | None = None
+        # The latest key, its index part, and perhaps its block. A look-up that has missed the page
+        # cache is soon repeated, and then searches neither level again.
+        self._latest: tuple[bytes | None, int, int, _Block | None] = None, 0, 0, None
 
     def layout(self) -> tuple[int, ...]:
         """Where the parts are; empty if the table has none."""
@@ -132,15 +146,22 @@ class TableParts:
             self.locate(self._file.last_key)
             self._is_checked = True
 
-    def locate(self, key: bytes) -> tuple[int, int, bytes]:
+    def locate(self, key: bytes) -> _Block:
         """Start, end and last key of the block for a key, which must not lie behind the table."""
         if layout := self._layout or self.layout():
+            latest, offset, end, block = self._latest
             try:
-                top = self._piece(layout[0], layout[1], PieceKind.TOP_INDEX)
-                _, offset, end, _ = search_index(top, key)
-                return search_index(self._piece(offset, end, PieceKind.INDEX_PART), key)[1:]
+                if key != latest:
+                    top = self._piece(layout[0], layout[1], _TOP_INDEX)
+                    _, offset, end, _ = search_index(top, key)
+                    self._latest = key, offset, end, (block := None)
+                if block is None:
+                    block = search_index(self._piece(offset, end, _INDEX_PART), key)[1:]
+                    self._latest = key, offset, end, block
             except TableDamaged:
                 self._layout = ()
+            else:
+                return block
         return search_index(self._whole_index(), key)[1:]
 
     def slices(self, start: bytes) -> Iterator[Index]:

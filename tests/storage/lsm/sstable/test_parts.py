@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from random import Random
 
 import pytest
 
+from dynamokv.ports import WouldBlock
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.cache import Cache
 from dynamokv.storage.lsm.compaction.jobs import Format
@@ -84,6 +86,25 @@ def test_a_look_up_without_a_cache_reads_only_small_pieces(path):
     assert all(get(table, key) == value for key, value in ROWS[::10])
     assert files.largest == parts.PAGE_BYTES
     assert not table.parts.is_slow
+
+
+def test_an_interrupted_look_up_goes_on_where_it_was(path):
+    files, rng, reads = ReadChanges(lambda _, data: data), Random(0), []
+    table = unpinned(path, build(path, ROWS, FORMAT), files, 0)
+    expected = {key: table.parts.locate(key) for key, _ in ROWS[::50]}
+
+    def often_cold(offset, data):
+        if rng.random() < 0.5:
+            raise WouldBlock
+        reads.append(offset)
+        return data
+
+    files.change = often_cold
+    for key, block in expected.items():
+        for _ in range(30):
+            with suppress(WouldBlock):
+                assert table.parts.locate(key) == block
+    assert len(reads) == 2 * len(expected)
 
 
 @pytest.mark.parametrize("piece", ["page", "part", "top", "checksums", "layout"])
