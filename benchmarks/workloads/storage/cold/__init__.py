@@ -44,6 +44,7 @@ TARGETS: Final = {
 class Counts:
     """
     warm_up: gets before the first turn, in which each engine opens its tables.
+    descriptors: the limit of each member. Both engines take a quarter for their tables.
     folder: keeps the stores for the next run. By default they are temporary.
     rounds: turns on the slow disk. Each store has three times as many on the real one.
     turn: the seconds of a turn.
@@ -51,6 +52,7 @@ class Counts:
 
     rows: int = 10_000_000
     warm_up: int = 10_000
+    descriptors: int = 1024
     folder: Path | None = None
     rounds: int = 3
     turn: float = 0.5
@@ -81,8 +83,7 @@ async def measure(counts: Counts, results: Results) -> None:
             dataset.copy_founder(copies / name)
             dataset.load(copies / name)
             spawn = (await stack.enter_async_context(Processes(root))).spawn
-            # The stores that are only compared may need more descriptors.
-            members[name] = await spawn(ColdMember, dataset, copies / name, limited=name == "lsm")
+            members[name] = await spawn(ColdMember, dataset, copies / name, counts.descriptors)
         await _take_turns(members, counts, results)
 
 

@@ -18,7 +18,6 @@ from benchmarks.workloads.storage.cold.slow_disk import slow_disk
 from dynamokv import AsyncNode, Overloaded
 
 CALLERS: Final = 32
-DESCRIPTORS: Final = 256
 HOT_KEYS: Final = 10
 HOT_PAUSE_SECONDS: Final = 0.001
 POLL_SECONDS: Final = 0.01
@@ -29,11 +28,10 @@ WAIT_SECONDS_MAX: Final = 900.0
 class ColdMember(contextlib.AsyncExitStack):
     """A member with the rows of a dataset."""
 
-    def __init__(self, dataset: Dataset, directory: Path, *, limited: bool = True) -> None:
+    def __init__(self, dataset: Dataset, directory: Path, descriptors: int) -> None:
         super().__init__()
         self._dataset, self._directory = dataset, directory
-        if limited:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (DESCRIPTORS, DESCRIPTORS))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
 
     async def start(self) -> None:
         """Start the member, wait for its Merkle trees, and check that they count all rows."""
