@@ -1,7 +1,7 @@
 """Non-blocking file reads: a thread that may not wait gets only what the page cache has.
 
 On Linux, a read with ``RWF_NOWAIT`` fails unless its bytes are in the page cache. From 5.9 to 6.11
-such a miss starts no read, so some other thread always has to follow it with an ordinary one.
+such a miss starts no read, so a thread has to follow a repeated miss with an ordinary read.
 
 macOS, and file systems such as overlay and FUSE, lack that flag. There, every read counts as a
 miss, and only the engine's own caches answer at once. A file system in memory never waits.
@@ -16,6 +16,11 @@ from typing import Final
 from dynamokv.ports import WouldBlock
 
 IN_MEMORY: Final = frozenset({"ramfs", "tmpfs"})
+
+
+class PageMiss(WouldBlock):
+    """The page cache lacks some bytes, and may have begun to read them. The arguments are their
+    offset and their size."""
 
 
 class _ReadingThread(threading.local):
@@ -33,6 +38,8 @@ def read_cached(descriptor: int, offset: int, size_bytes: int) -> bytes:
     try:
         if os.preadv(descriptor, (buffer,), offset, os.RWF_NOWAIT) == size_bytes:
             return bytes(buffer)
-    except (OSError, AttributeError, NotImplementedError):
+    except BlockingIOError:
         pass
-    raise WouldBlock
+    except (OSError, AttributeError, NotImplementedError):
+        raise WouldBlock from None
+    raise PageMiss(offset, size_bytes)

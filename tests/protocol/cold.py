@@ -24,16 +24,19 @@ def make_disks_cold(monkeypatch, is_cold=lambda _: True):
 
 
 class ColdStore(Store):
-    """Each of its ``jobs`` is the read of a fetch, or the arrival of its result."""
+    """Each of its ``jobs`` is a poll, the read of a fetch, or the arrival of its result."""
 
-    def __init__(self, is_cold=lambda _: True):
+    def __init__(self, is_cold=lambda _: True, *, polls=False):
         super().__init__()
         del self.scan_heads, self.snapshot, self.newest_head
         self.jobs = []
-        reads = cold_disk(is_cold).reads(reads_of(self.disk))
-        self.read_through(rows.DiskWorkingSet(reads, self._begin_fetch))
+        reads = cold_disk(is_cold)._replace(polls=polls).reads(reads_of(self.disk))
+        self.read_through(rows.DiskWorkingSet(reads, self._begin_fetch, self._soon))
         self.working_set.on_wait = refuse_to_wait
         self.working_set.load()
+
+    def _soon(self, poll):
+        self.jobs.append(poll)
 
     def _begin_fetch(self, work, then):
         self.jobs.append(lambda: work() or self.jobs.append(then))

@@ -1,4 +1,8 @@
-"""A pool of threads that wait for the disk in place of the event loop."""
+"""A pool of threads that wait for the disk in place of the event loop.
+
+Their results share one queue with the polls of ``working_set/row_fetch.py``, and the loop works
+through it in short rounds.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +12,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from time import perf_counter
 from typing import Final, TypeAlias
 
 from dynamokv.util.threads import OwnThread
@@ -18,8 +23,8 @@ THREADS_MAX: Final = 64
 IDLE_SECONDS: Final = 5.0
 """A thread ends after this time without work."""
 
-JOBS_PER_ROUND: Final = 3
-"""Results that the loop takes from the threads in one round. Other calls run in between."""
+ROUND_SECONDS: Final = 0.0003
+"""Time for polls and results in one round of the loop. Other calls run in between."""
 
 _Action: TypeAlias = Callable[[], None]
 
@@ -32,8 +37,9 @@ class ReadPool:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._jobs: queue.SimpleQueue[tuple[_Action, _Action] | None] = queue.SimpleQueue()
+        self._due: deque[_Action] = deque()
+        self._is_scheduled = False  # a race may add a round, but never loses one
         self._lock = threading.Lock()  # for the attributes below
-        self._done: deque[_Action] = deque()
         self._threads = self._unfinished = 0
         self._is_starting = self._is_closed = False
 
@@ -48,6 +54,13 @@ class ReadPool:
         else:
             # The process may start no thread. To wait is then better than never to read.
             self._loop.call_soon(self._run, work, then)
+
+    def soon(self, action: _Action) -> None:
+        """``fetches.Soon``."""
+        self._due.append(action)
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.call_soon(self._run_due)
 
     def close(self) -> None:
         """Let the threads end. Nobody waits for them, because their disk may hang."""
@@ -89,18 +102,25 @@ class ReadPool:
         work()
         with self._lock:
             self._unfinished -= 1
-            self._done.append(then)
-            is_first = len(self._done) == 1
-        if is_first:
+        self._due.append(then)
+        if not self._is_scheduled:
+            self._is_scheduled = True
             with suppress(RuntimeError):  # the loop has ended
-                self._loop.call_soon_threadsafe(self._report)
+                self._loop.call_soon_threadsafe(self._run_due)
 
-    def _report(self) -> None:
-        with self._lock:
-            done = [self._done.popleft() for _ in range(min(len(self._done), JOBS_PER_ROUND))]
-            if self._done:
-                self._loop.call_soon(self._report)
-        if not self._is_closed:
-            for then in done:
-                then()
+    def _run_due(self) -> None:
+        due, until = self._due, perf_counter() + ROUND_SECONDS
+        if self._is_closed:
+            due.clear()
+            return
+        try:
+            for _ in range(len(due)):
+                due.popleft()()
+                if perf_counter() > until:
+                    break
             self.end_round()
+        finally:
+            self._is_scheduled = False
+            if due:
+                self._is_scheduled = True
+                self._loop.call_soon(self._run_due)

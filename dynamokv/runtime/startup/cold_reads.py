@@ -21,8 +21,9 @@ class ColdReadSetup:
     def __init__(self, engine: StorageEngine) -> None:
         self._pool = pool = ReadPool(asyncio.get_running_loop())
         self._engine = engine
-        can_tell = isinstance(engine, LSMEngine)
-        self.working_set = DiskWorkingSet(reads_of(engine), pool.start) if can_tell else None
+        self.working_set: DiskWorkingSet | None = None
+        if isinstance(engine, LSMEngine):
+            self.working_set = DiskWorkingSet(reads_of(engine), pool.start, pool.soon)
 
     def load(self, rng: Rng) -> boot.Remembered:
         """Read the rows that the start needs. It blocks."""

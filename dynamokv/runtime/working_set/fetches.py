@@ -1,4 +1,4 @@
-"""Fetches: the reads that other threads do for the event loop, and who waits for them."""
+"""Fetches: the reads that the event loop does not wait for, and who needs them."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ from typing import Any, Final, TypeAlias
 StartJob: TypeAlias = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs its first argument on a thread that may wait. Later it runs the second on the event loop."""
 
+Soon: TypeAlias = Callable[[Callable[[], None]], object]
+"""Runs its argument on the event loop, between two steps, after all that it was given before."""
+
 FETCHES_MAX: Final = 4096
 """With so many under way, as on a disk that hangs, a miss starts none. Its reader asks again."""
 
@@ -17,49 +20,58 @@ class DiskFetch:
     """One fetch.
 
     Attributes:
-        parts: the number of threads that share its work.
+        is_batch: it reads several rows by their keys.
         outcome: what the work has returned or raised.
         waiters: called on the event loop when it is done.
     """
 
-    __slots__ = ("is_done", "outcome", "parts", "waiters")
+    __slots__ = ("is_batch", "is_done", "number", "outcome", "waiters")
     outcome: Any
 
-    def __init__(self, parts: int, finish: Callable[[], object]) -> None:
-        self.parts, self.is_done, self.waiters = parts, False, [finish]
+    def __init__(self, number: int, finish: Callable[[], object]) -> None:
+        self.number, self.waiters = number, [finish]
+        self.is_batch = self.is_done = False
 
 
 class Fetches:
     """The fetches of one member. ``count`` is their number since the start."""
 
-    def __init__(self, start: StartJob) -> None:
-        self._start, self.count = start, 0
-        self._running: dict[int, int] = {}  # by number, the oldest first: its unfinished parts
+    def __init__(self, start: StartJob, soon: Soon) -> None:
+        self._start, self.soon, self.count = start, soon, 0
+        self._running: dict[int, None] = {}  # their numbers, the oldest first
 
-    def begin(
-        self, work: Callable[[], object], finish: Callable[[], object], parts: int = 1
-    ) -> DiskFetch | None:
-        """Run the work on so many threads, and then ``finish``; ``None`` if too many run."""
-        running = self._running
-        if len(running) >= FETCHES_MAX:
+    def begin(self, work: Callable[[], object], finish: Callable[[], object]) -> DiskFetch | None:
+        """Run the work on a thread, and then ``finish``; ``None`` if too many fetches run."""
+        if fetch := self.add(finish):
+            self.run(fetch, work, 1)
+        return fetch
+
+    def add(self, finish: Callable[[], object]) -> DiskFetch | None:
+        """``begin`` for a caller that will ``run`` the fetch later."""
+        if len(self._running) >= FETCHES_MAX:
             return None
-        self.count = number = self.count + 1
-        fetch, running[number] = DiskFetch(parts, finish), parts
+        self.count += 1
+        self._running[self.count] = None
+        return DiskFetch(self.count, finish)
+
+    def run(self, fetch: DiskFetch, work: Callable[[], object], threads: int) -> None:
+        """End a fetch after so many threads have run the work; at once if there are none."""
 
         def run() -> None:
             fetch.outcome = outcome_of(work)
 
         def end() -> None:
-            running[number] -= 1
-            if not running[number]:
-                del running[number]
+            nonlocal threads
+            if (threads := threads - 1) <= 0:
+                del self._running[fetch.number]
                 waiters, fetch.waiters, fetch.is_done = fetch.waiters, [], True
                 for waiter in waiters:
                     waiter()
 
-        for _ in range(parts):
+        if not threads:
+            end()
+        for _ in range(threads):
             self._start(run, end)
-        return fetch
 
     def oldest(self) -> list[Hashable]:
         """A token for the oldest unfinished fetch. If it stays the same, the disk has stalled."""

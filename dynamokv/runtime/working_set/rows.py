@@ -26,8 +26,9 @@ from typing import Any, Final, TypeVar
 from dynamokv.errors import StorageError
 from dynamokv.limits import ROW_HEAD_BYTES, MiB
 from dynamokv.ports import Range, Row, WouldBlock
-from dynamokv.runtime.working_set.fetches import DiskFetch, Fetches, StartJob, outcome_of
+from dynamokv.runtime.working_set.fetches import DiskFetch, Fetches, Soon, StartJob, outcome_of
 from dynamokv.runtime.working_set.ranges import FetchedRanges, OpenScan, SnapshotScan
+from dynamokv.runtime.working_set.row_fetch import RowFetch
 from dynamokv.storage.page_cache import this_thread
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.stored import keys as row_keys
@@ -45,9 +46,7 @@ SMALL_BYTES: Final = 2048
 """Beyond this, the large rows of the latest requests are dropped too, and fetched again."""
 
 AHEAD_ROWS: Final = 256
-AHEAD_BYTES: Final = 2 * MiB
-AHEAD_THREADS: Final = 8
-"""The bounds of one fetch of several rows, so that a large batch leaves the disk to others too."""
+"""The rows of one fetch, so that a large batch leaves the disk to others too."""
 
 _TREES: Final = row_keys.TREE_ROWS, row_keys.END_OF_TREES
 _OWN: Final = (row_keys.BALLOTS, row_keys.TREE_ROWS), (row_keys.END_OF_HINTS, b"\xff\xff\xff")
@@ -74,12 +73,12 @@ class DiskWorkingSet:
             here adds one. A miss, a fetch and a check ahead each take one off.
     """
 
-    def __init__(self, store: StoreReads, start: StartJob) -> None:
+    def __init__(self, store: StoreReads, start: StartJob, soon: Soon) -> None:
         self.may_retry = False
         self.pinned: Callable[[], Iterable[bytes]] = tuple
         self.on_wait: Callable[[], object] = tuple
         self.writing: dict[bytes, bytes | None] = {}
-        self.fetches = Fetches(start)
+        self.fetches = Fetches(start, soon)
         self.disk_waits = self.fetches.oldest
         self._store, self._get, self._head = store, store.get, store.head
         self._ranges = FetchedRanges(self.fetches, self._may_wait)
@@ -92,6 +91,8 @@ class DiskWorkingSet:
         # What background tasks have asked for in vain: in this second, and in the last one.
         self._wanted: tuple[dict[bytes, None], dict[bytes, None]] = {}, {}
         self._calls: dict[Hashable, DiskFetch] = {}
+        # Of ``cached``. Its caller makes a request next, which need not miss the row again.
+        self._latest_miss: tuple[bytes | None, tuple[int, ...]] = None, ()
         self._added_bytes = self.extra_reads = 0
 
     def load(self) -> None:
@@ -112,12 +113,16 @@ class DiskWorkingSet:
             if head and key in self._heads:
                 self.extra_reads += 1
                 return self._heads[key]
-        if key not in self._fetching or key in self.writing:
+        latest, missed = self._latest_miss
+        if key == latest and self.may_retry and key not in self.writing:
+            self._latest_miss = None, ()
+        elif key not in self._fetching or key in self.writing:
             try:
                 this_thread.may_wait = False
                 row = self._head(key) if head else self._get(key)
-            except WouldBlock:
+            except WouldBlock as miss:
                 self.extra_reads -= 1
+                missed = miss.args[:1]  # the offset of a ``PageMiss``
             except StorageError as error:
                 self._errors[key] = copy(error)
                 raise
@@ -132,9 +137,9 @@ class DiskWorkingSet:
                 return row
             finally:
                 this_thread.may_wait = True
-        return self._on_miss(key, head)
+        return self._on_miss(key, head, missed)
 
-    def _on_miss(self, key: bytes, head: bool) -> bytes | None:
+    def _on_miss(self, key: bytes, head: bool, missed: tuple[int, ...]) -> bytes | None:
         if key in self._rows:
             return self._rows[key]
         if head and key in self._heads:
@@ -145,7 +150,7 @@ class DiskWorkingSet:
             return self._own.get(key)
         if self._may_wait():
             return self._head(key) if head else self._get(key)
-        raise WouldBlock(self._fetching.get(key) or self._fetch([key], head), key, head)
+        raise WouldBlock(self._fetching.get(key) or self._fetch([key], head, missed), key, head)
 
     def _may_wait(self) -> bool:
         if not self.may_retry:
@@ -158,6 +163,9 @@ class DiskWorkingSet:
         try:
             this_thread.may_wait = False
             return self._get(key)
+        except WouldBlock as miss:
+            self._latest_miss = key, miss.args[:1]
+            raise
         finally:
             this_thread.may_wait = could_wait
 
@@ -208,34 +216,29 @@ class DiskWorkingSet:
             elif not (key in self._rows or key in self._errors or (heads and key in self._heads)):
                 missing[key] = None
         # A task that polls must not get further ahead with each attempt.
-        if missing and all(it.parts == 1 for it in under_way):
+        if missing and not any(it.is_batch for it in under_way):
             self._fetch([*islice(missing, AHEAD_ROWS)], heads)
 
-    def _fetch(self, keys: list[bytes], head: bool) -> DiskFetch | None:
-        read, unread, room = self._head if head else self._get, keys[::-1], AHEAD_BYTES
-        found: dict[bytes, Any] = {}
-
-        def work() -> None:
-            nonlocal room
-            while room > 0:
-                try:
-                    key = unread.pop()
-                except IndexError:
-                    return
-                found[key] = row = outcome_of(read, key)
-                room -= len(row) if type(row) is bytes else 0
-
+    def _fetch(
+        self, keys: list[bytes], head: bool, missed: tuple[int, ...] = ()
+    ) -> DiskFetch | None:
         def finish() -> None:
             self.trim()
-            self.extra_reads -= len(found)
+            self.extra_reads -= len(rows.found) + rows.misses
             for key in keys:
                 if self._fetching.get(key) is fetch:
                     del self._fetching[key]
-                    if key in found:
-                        self._keep(key, found[key], head)
+                    if key in rows.found:
+                        self._keep(key, rows.found[key], head)
 
-        if fetch := self.fetches.begin(work, finish, min(len(keys), AHEAD_THREADS)):
+        if fetch := self.fetches.add(finish):
             self._fetching.update(dict.fromkeys(keys, fetch))
+            fetch.is_batch = len(keys) > 1
+            rows = RowFetch(self.fetches, fetch, self._head if head else self._get)
+            if missed or fetch.is_batch:
+                rows.poll(keys, missed)
+            else:
+                rows.wait(keys)
         return fetch
 
     def _keep(self, key: bytes, row: bytes | Exception | None, head: bool) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 from dynamokv.ports import WouldBlock
 from dynamokv.runtime.working_set.rows import StoreReads
-from dynamokv.storage.page_cache import this_thread
+from dynamokv.storage.page_cache import PageMiss, this_thread
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.util.classes import NamedTuple
 
@@ -18,17 +18,19 @@ class ColdDisk(NamedTuple):
     Attributes:
         is_cold: asked for each row that the event loop reads, and for the end of each range.
         latency: the time before a fetch reads, and again until the event loop has its result.
+        polls: a miss names its page, so that the event loop tries again before a thread does.
     """
 
     is_cold: Callable[[bytes], bool]
     latency: Delay
+    polls: bool = False
 
     def reads(self, store: StoreReads) -> StoreReads:
         """The reads of a store on this disk."""
 
         def check(key: bytes) -> bytes:
             if not this_thread.may_wait and self.is_cold(key):
-                raise WouldBlock
+                raise PageMiss(0, len(key)) if self.polls else WouldBlock
             return key
 
         def rows(found: Iterator[Any], end: bytes) -> Iterator[Any]:

@@ -126,7 +126,8 @@ class Process:
                 durable, machine.durability, machine.commit_latency, later
             )
             if (disk := machine.cold_disk) is not None:
-                rows = DiskWorkingSet(disk.reads(reads_of(durable)), partial(self._fetch, disk))
+                reads, soon = disk.reads(reads_of(durable)), partial(self.later, 0)
+                rows = DiskWorkingSet(reads, partial(self._fetch, disk), soon)
                 rows.load()
                 self.committer.read_through(rows)
             self.committer.release = self._release

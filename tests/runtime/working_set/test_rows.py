@@ -43,7 +43,7 @@ def test_reads_equal_the_store_in_any_order_of_events(seed, monkeypatch):
     monkeypatch.setattr(ranges, "SCAN_ROWS", 3)
     monkeypatch.setattr(ranges, "WALK_ROWS", 2)
     random, checked = Random(seed), 0
-    store = ColdStore(is_cold=lambda _: random.random() < 0.7)
+    store = ColdStore(is_cold=lambda _: random.random() < 0.7, polls=seed % 2)
     store.working_set.pinned = lambda: KEYS[::3]
     for _ in range(400):
         key, draw = random.choice(KEYS), random.random()

@@ -31,4 +31,5 @@ def cold_disk(world: Machines, machine: Machine) -> ColdDisk:
         world.happened.update({"cold reads": 1, "cold reads that hung": int(hangs)})
         return True
 
-    return ColdDisk(is_cold, Delay(random, 0, world.plan.cold_read_ms * MILLISECOND // 2, TAIL))
+    latency = Delay(random, 0, world.plan.cold_read_ms * MILLISECOND // 2, TAIL)
+    return ColdDisk(is_cold, latency, polls=random.random() < 0.5)

@@ -1,0 +1,87 @@
+"""The fetch of some rows: the event loop polls for them, and leaves the late ones to threads.
+
+On most kernels, a miss starts the read (``storage/page_cache.py``). A busy loop comes back so late
+that the bytes are there, and a thread would only compete with it for the GIL. An idle loop comes
+back too early, but then a thread delays nobody.
+
+So there is one rule, and no timer: a look-up is repeated on the loop for as long as each attempt
+gets further, as from the index to the block.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+from dynamokv.limits import MiB
+from dynamokv.ports import WouldBlock
+from dynamokv.runtime.working_set.fetches import DiskFetch, Fetches, outcome_of
+from dynamokv.storage.page_cache import PageMiss, this_thread
+
+AHEAD_BYTES: Final = 2 * MiB
+AHEAD_THREADS: Final = 8
+"""The bounds of one fetch of several rows, so that a large batch leaves the disk to others too."""
+
+
+class RowFetch:
+    """Reads rows until it has all, or ``AHEAD_BYTES`` of them, and then ends its fetch.
+
+    Attributes:
+        found: the rows that were read, or their errors.
+        misses: its look-ups that came too early.
+    """
+
+    def __init__(
+        self, fetches: Fetches, fetch: DiskFetch, read: Callable[[bytes], bytes | None]
+    ) -> None:
+        self._fetches, self._fetch, self._read = fetches, fetch, read
+        self._late: deque[bytes] = deque()
+        self._polled = self._found_bytes = self._missed_bytes = self.misses = 0
+        self.found: dict[bytes, Any] = {}
+
+    def poll(self, keys: Sequence[bytes], missed: tuple[int, ...]) -> None:
+        """Begin on the loop. ``missed``: the file offsets at which look-ups have ended so far."""
+        self._polled = len(keys)
+        for key in keys:
+            self._fetches.soon(partial(self._attempt, key, missed))
+
+    def wait(self, keys: Sequence[bytes] = ()) -> None:
+        """Let threads read these rows, and the late ones."""
+        self._late += keys
+        self._fetches.run(self._fetch, self._work, min(len(self._late), AHEAD_THREADS))
+
+    def _attempt(self, key: bytes, missed: tuple[int, ...]) -> None:
+        if self._found_bytes < AHEAD_BYTES and (missed or self._missed_bytes < AHEAD_BYTES):
+            try:
+                this_thread.may_wait = False
+                self.found[key] = row = self._read(key)
+                self._found_bytes += len(row) if row else 0
+            except PageMiss as miss:
+                self.misses += 1
+                offset, size_bytes = miss.args
+                if offset not in missed:
+                    self._missed_bytes += size_bytes
+                    self._fetches.soon(partial(self._attempt, key, (*missed, offset)))
+                    return
+            except WouldBlock:
+                self.misses += 1
+            except Exception as error:  # raised again by the read that needs the row
+                self.found[key] = error.with_traceback(None)
+            finally:
+                this_thread.may_wait = True
+        if key not in self.found:
+            self._late.append(key)
+        self._polled -= 1
+        if not self._polled:
+            self.wait()
+
+    def _work(self) -> None:
+        while self._found_bytes < AHEAD_BYTES:
+            try:
+                key = self._late.popleft()
+            except IndexError:
+                return
+            self.found[key] = row = outcome_of(self._read, key)
+            self._found_bytes += len(row) if type(row) is bytes else 0
