@@ -4,10 +4,13 @@ It runs under an earlier release, so it imports nothing of the tests. Each line 
 one names ``join`` or ``connect``, and its outcome is the file of the imported package.
 """
 
+import gc
 import json
 import sys
 
 import dynamokv
+from dynamokv.protocol.client import ClientNode
+from dynamokv.runtime.executor import Executor
 
 
 def tell(**outcome):
@@ -15,7 +18,20 @@ def tell(**outcome):
     sys.stdout.flush()
 
 
+def receive(client, peer, message, original=ClientNode.receive):
+    """Members up to 0.5.0 ask a client for a topology that it knows before them. Their own clients
+    drop that question too, but count it as an unexpected message."""
+    return [] if type(message).__name__ == "TopologyRequest" else original(client, peer, message)
+
+
+def own_counters():
+    """Of this process. The ``metrics()`` of a client has those of a member."""
+    (executor,) = [it for it in gc.get_objects() if issubclass(type(it), Executor)]
+    return {**executor.counters, **executor.core.state.counters}
+
+
 def main():
+    ClientNode.receive = receive
     function, arguments, options = json.loads(sys.stdin.readline())
     try:
         handle = getattr(dynamokv, function)(*arguments, **options)
@@ -27,8 +43,9 @@ def main():
         for line in sys.stdin:
             bucket, method, arguments, options = json.loads(line)
             target = kv if bucket is None else kv.atomic(bucket)
+            call = own_counters if method == "own_counters" else getattr(target, method)
             try:
-                tell(result=getattr(target, method)(*arguments, **options))
+                tell(result=call(*arguments, **options))
             except dynamokv.DynamoKVError as error:
                 tell(error=repr(error))
 

@@ -4,7 +4,7 @@ import pytest
 
 import dynamokv
 from tests.upgrade.test_regions import stages
-from tests.upgrade.test_under_load import Ring, assert_understood_all
+from tests.upgrade.test_under_load import Ring, assert_client_understood_all
 from tests.waiting import SECONDS, until
 
 RELEASE_0_5, RELEASE_0_4 = "2b447205", "a8c0bafc"
@@ -73,5 +73,5 @@ def test_a_ring_with_regions_is_upgraded_under_load(old_release, tmp_path):
             old_client.put("regional", number, timeout=SECONDS)
             assert ring.client.get("regional", consistency="each_quorum", timeout=SECONDS) == number
         assert both_serve()
-        assert_understood_all(old_client)
+        assert_client_understood_all(old_client)
         ring.check()

@@ -12,7 +12,9 @@ import pytest
 
 import dynamokv
 from dynamokv.protocol.extensions.leases.state import grants, loans
+from tests.support.handles import runtime_of
 from tests.support.ports import free_addresses
+from tests.upgrade.releases import RemoteHandle
 from tests.upgrade.test_rolling_upgrade import Workload, wait_until_all_are_up
 from tests.waiting import SECONDS, until
 
@@ -142,16 +144,27 @@ class Ring(ExitStack):
 
     def check(self):
         self._workload.check([*self.members.values(), *self._clients])
-        for handle in (*self.members.values(), *self._clients):
-            assert_understood_all(handle)
+        for member in self.members.values():
+            assert_understood_all(member)
         for client in self._clients:
-            assert not client.metrics()["counters"].get("unexpected_messages")
+            assert_client_understood_all(client)
 
 
-def assert_understood_all(handle):
+def assert_understood_all(member):
     """A message of a later release rejects its frame. ``unexpected_messages`` proves nothing for a
     member: it also counts the gossip of one that has just joined or left."""
-    assert handle.metrics()["counters"]["frames_rejected"] == 0
+    assert member.metrics()["counters"]["frames_rejected"] == 0
+
+
+def assert_client_understood_all(client):
+    """By its own counters: its ``metrics()`` has those of a member."""
+    if isinstance(client, RemoteHandle):
+        counters = client.own_counters()
+    else:
+        runtime = runtime_of(client)
+        counters = {**runtime.executor.counters, **runtime.state.counters}
+    assert counters["frames_received"]
+    assert counters.get("frames_rejected", 0) == counters.get("unexpected_messages", 0) == 0
 
 
 @pytest.mark.parametrize(
