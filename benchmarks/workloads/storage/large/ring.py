@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 import shutil
 import tempfile
 import time
@@ -38,7 +39,7 @@ class LargeRing(Processes):
 
     Attributes:
         versions: the current version of each key, by its number.
-        failures: the writes that failed, by the name of their error.
+        failures: the writes that failed, by ``cause_of`` their error.
         doing: what the run waits for, to be shown during a long step.
     """
 
@@ -160,7 +161,7 @@ class LargeRing(Processes):
         while not (result := await call(items)).ok:
             if time.monotonic() > deadline:
                 result.raise_for_errors()
-            self.failures.update(type(error).__name__ for error in result.errors.values())
+            self.failures.update(map(cause_of, result.errors.values()))
             items = {key: items[key] for key in result.errors}
             await asyncio.sleep(POLL_SECONDS)
 
@@ -169,3 +170,8 @@ class LargeRing(Processes):
         versions = {it: self.versions[it] for it in (*suspects, *self.sample(SAMPLED_KEYS))}
         wrong = await self.each(LargeMember.count_wrong, versions, self.values.size_bytes)
         return sum(wrong.values())
+
+
+def cause_of(error: BaseException) -> str:
+    """An error's name and message, without the numbers in which equal failures differ."""
+    return re.sub(r"\d[\d.,:]*", "N", f"{type(error).__name__} ({error})")

@@ -9,7 +9,7 @@ from typing import Final
 import dynamokv
 from benchmarks.harness import calls
 from benchmarks.workloads.storage.large.member import LargeMember
-from benchmarks.workloads.storage.large.ring import LargeRing
+from benchmarks.workloads.storage.large.ring import LargeRing, cause_of
 from benchmarks.workloads.storage.large.values import DELETED
 from dynamokv import backup
 
@@ -88,7 +88,7 @@ class Life:
         try:
             await self._ring.client.put(key, calls.VALUE)
         except dynamokv.DynamoKVError as error:
-            self._ring.failures[type(error).__name__] += 1
+            self._ring.failures[cause_of(error)] += 1
 
     async def overwrite(self) -> None:
         ring = self._ring
