@@ -67,7 +67,8 @@ def write_copies(state: NodeState) -> int:
 
 
 def copies_text(copies: int, n: int) -> str:
-    return f"some keys are down to {copies} of {n} copies"
+    fewer = f"some keys are down to {copies} of {n} copies"
+    return fewer if copies < n else "writes are still sent to all owners"
 
 
 def lacks_copies(state: NodeState) -> bool:

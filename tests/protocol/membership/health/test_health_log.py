@@ -7,6 +7,7 @@ import pytest
 from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.ports import Bound
 from dynamokv.protocol.coordinator.retries import may_recover
+from dynamokv.protocol.membership.health.alerts import copies_text
 from dynamokv.protocol.membership.health.health_log import WARN_SECONDS
 from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.protocol.overload.memory import memory_full
@@ -36,6 +37,10 @@ def test_a_dead_member_is_one_warning_and_a_restart_is_none():
     assert warnings(ring) == []
     ring.kill(third)
     assert warnings(ring, 30) == ["member n3:1 is down: some keys are down to 2 of 3 copies"]
+
+
+def test_a_slow_member_costs_no_copy():
+    assert copies_text(3, 3) == "writes are still sent to all owners"
 
 
 def test_a_lost_majority_is_logged_with_its_cure():
