@@ -1,4 +1,4 @@
-"""Write the tables of ``configuration.md`` from the docstrings in ``dynamokv/config/__init__.py``.
+"""Write the tables of ``configuration.md`` from the docstrings in ``dynamokv/config/settings.py``.
 
 Run it after a change there: ``python docs/configuration_tables.py``. ``tests/test_docs.py`` fails
 while the page says something else.

@@ -22,7 +22,7 @@ from dynamokv.security.secret import Secret
 
 OBJECTS: Final = ("engine", "serializer")
 SETTINGS: Final = {
-    name: parse for name, parse in config._NODE_PARSERS.items() if name not in OBJECTS
+    name: parse for name, parse in config.settings._NODE_PARSERS.items() if name not in OBJECTS
 }
 
 

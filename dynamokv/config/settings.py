@@ -1,0 +1,825 @@
+"""Settings: ``NodeConfig`` for a member and ``ClientConfig`` for a client.
+
+Order of precedence: explicit argument > ``DYNAMOKV_<FIELD>`` in the environment > TOML file >
+default. Each value is parsed alone (``parsing``), and then checked against the other settings.
+
+The tables of ``docs/reference/configuration.md`` show the first paragraph of each field's
+docstring (``docs/configuration_tables.py``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, fields, replace
+from pathlib import Path
+from typing import Any, Final, Literal, Self
+
+from dynamokv import limits
+from dynamokv.config.engines import LSM, MEMORY, EngineSetting, engine, imported_engine
+from dynamokv.config.parsing import (
+    Parser,
+    address,
+    addresses,
+    addresses_to_ask,
+    consistency,
+    durability,
+    flag,
+    have_ports,
+    integer,
+    member,
+    name,
+    number_of_bytes,
+    optional,
+    or_off,
+    path,
+    power_of_two,
+    rate_limit,
+    rate_limits,
+    reachable,
+    region,
+    rollback_release,
+    seconds,
+    secrets,
+    serializer,
+    server,
+    sharing,
+    within,
+    zero_or,
+)
+from dynamokv.config.sources import (
+    Given,
+    advice_for,
+    check_names,
+    config_file,
+    from_environment,
+    from_file,
+    holds_ring,
+    refuse_unknown,
+)
+from dynamokv.errors import ConfigError
+from dynamokv.ports import Serializer
+from dynamokv.security.secret import Secret, masked
+from dynamokv.types import MAJORITIES, Consistency, Durability, RateLimit
+from dynamokv.util.addresses import (
+    AUTO,
+    DEFAULT_PORT,
+    FREE_PORT,
+    is_auto,
+    is_loopback,
+    is_only_for_binding,
+    split_address,
+)
+from dynamokv.util.field_docs import with_field_docs
+from dynamokv.util.interrupts import raise_interrupt
+
+CLUSTER_WIDE = ("partitions", "n")
+"""Settings that are fixed at founding. A joining process with other values is refused."""
+
+SWITCH_SECONDS: Final = 0.001
+"""Default switch interval. Four computing threads lose about 5 % of their work to it, no less at
+2 ms, and more below it (``python -m benchmarks switching``)."""
+
+
+class _NotGiven(str):
+    """The default address, which can be told from the same text as a setting."""
+
+
+class _DefaultBytes(int):
+    """A default size, which can be told from the same number as a setting."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class CommonConfig:
+    """The settings that members and clients both have."""
+
+    cluster: str = "dynamokv"
+    """Name of the ring, checked at join and connect. Give each ring of a network its own."""
+
+    zone: str | None = None
+    """Failure domain, such as a rack. The owners of a key are in distinct zones if there are
+    enough.
+
+    Reads prefer the owners that answer soonest, and among those the ones in this process's zone. A
+    client's atomic reads ignore the zone. Processes measure distances, with or without zones."""
+
+    region: str | None = None
+    """Datacenter of this process. Each region stores ``n`` copies of every key. Default: the ring's
+    first region.
+
+    Upper and lower case are the same name. A member never changes its region."""
+
+    secret: tuple[Secret, ...] = field(default=(), repr=False)
+    """The ring's shared secret, from ``python -m dynamokv keygen``.
+
+    It encrypts traffic, and only processes that have it can connect. During a rotation, give two;
+    this process serves with the first."""
+
+    secret_file: Path | None = None
+    """A file that contains the secret, instead of ``secret``.
+
+    Changes to the file apply without a restart, except that a member serves with the secret that
+    was first in the file when it started."""
+
+    authorized_keys: Path | None = None
+    """A file with the public keys of all members and clients, if each process has its own secret.
+
+    Changes to the file apply without a restart."""
+
+    consistency: int = Consistency.QUORUM
+    """Default consistency level of reads and writes (R and W). Atomic keys ignore it.
+
+    ONE may be stale, and an owner reads it locally; ALL fails while one owner is down. With several
+    regions, LOCAL_QUORUM waits for no other region."""
+
+    request_timeout: float = 10.0
+    """Default timeout of a call, in seconds.
+
+    A longer one rides out a pause of a member."""
+
+    in_flight_max: int = limits.IN_FLIGHT_MAX
+    """Maximum number of requests in flight.
+
+    Above the limit, this process's own calls queue, and a member refuses the requests of others
+    with ``Overloaded``. Requests at ``ONE`` may exceed this limit and the next by an eighth."""
+
+    in_flight_bytes_max: int = field(default=_DefaultBytes(limits.IN_FLIGHT_BYTES_MAX))
+    """Maximum total bytes of the keys, values and replies in flight.
+
+    Above the limit, calls queue or raise ``Overloaded``. Increase the limit for many concurrent
+    large values, if memory allows. A member's default shrinks in a small container."""
+
+    local_copies_max: int = limits.LOCAL_COPIES_MAX
+    """Maximum number of keys that buckets with ``max_stale`` keep in this process; at most 50,000.
+
+    Above the limit, the least recently used copy is evicted. 0 turns copies off."""
+
+    local_copies_bytes_max: int = limits.LOCAL_COPIES_BYTES_MAX
+    """Maximum total bytes of the local copies, as they are stored.
+
+    The decoded values take extra memory: as much again for text and bytes, several times as much
+    for lists and dicts."""
+
+    read_loans: bool = True
+    """Whether this process borrows and lends often-read keys for local reads.
+
+    It borrows keys that it does not own, to read them from its own memory. Only members lend. A
+    write of a lent key waits for its borrowers."""
+
+    switch_interval: float | None = SWITCH_SECONDS
+    """Seconds that a thread waits for the GIL (Python's switch interval) while the handle is open,
+    or ``off``.
+
+    Calls then wait less for threads that compute. The interval (``sys.setswitchinterval``) is never
+    raised, and is restored when the last handle closes. ``None`` means ``off``."""
+
+    serializer: Serializer | None = None
+    """Custom serializer for values: an object with ``dumps`` and ``loads``. Default: CBOR. Every
+    member and client of a ring must use the same serializer."""
+
+    @property
+    def has_keys(self) -> bool:
+        """True if ``secret`` or ``secret_file`` is set, so that connections are encrypted and
+        authenticated."""
+        return bool(self.secret) or self.secret_file is not None
+
+    @classmethod
+    def load(cls, source: Self | str | Path | None = None, **explicit: Any) -> Self:
+        """Build the settings from keyword arguments, ``DYNAMOKV_*`` environment variables and a
+        TOML file, in that order of precedence.
+
+        ``source`` is the path of the TOML file, or an existing object of this class. That is
+        copied with the keyword arguments applied, and the environment is ignored. Raises
+        ``ConfigError`` for an unknown or invalid setting.
+        """
+        known = {f.name for f in fields(cls)}
+        refuse_unknown(explicit, known, "option ", of_members=_NODE_PARSERS)
+        if isinstance(source, cls):
+            return replace(source, **explicit)
+        if not isinstance(source, (str, Path, type(None))):
+            kind = type(source).__name__
+            raise ConfigError(f"config must be a {cls.__name__} or a TOML file's path, not {kind}")
+        values = {
+            name: given for name, given in _external_settings(source).items() if name in known
+        }
+        chosen = _overridden(values, explicit)
+        config = cls(**chosen)
+        check_names(chosen, lambda: _is_new_member(config))
+        return config
+
+
+@with_field_docs
+@dataclass(frozen=True, kw_only=True, slots=True)
+class NodeConfig(CommonConfig):
+    """The settings of a member.
+
+    ``join`` builds a ``NodeConfig`` from its keyword arguments, the environment and a TOML file.
+    You can also create the object yourself, and pass it as ``config=``.
+
+    Raises ``ConfigError`` if a setting is invalid, or two settings contradict each other.
+    """
+
+    address: str = _NotGiven(FREE_PORT)
+    """``host:port`` to bind; port 0 picks a free one. With ``seeds``, the default is usually
+    ``auto``.
+
+    The port is 7401 unless given, and ``Node.address`` has the one that was picked. ``auto`` is the
+    seed that is an address of this host, or else the address from which this host reaches the
+    seeds. The default stays a free port of 127.0.0.1 if every seed is written with a port, and
+    either the seeds are processes of this machine, or neither a secret nor ``insecure`` is set."""
+
+    advertise: str | None = None
+    """``host:port`` that peers connect to, if not ``address``: behind NAT, or when binding 0.0.0.0
+    or an interface such as ``eth0``."""
+
+    seeds: tuple[str, ...] = ()
+    """Addresses of members to contact when joining, the same on every member. Default: start a ring
+    of one.
+
+    The port is 7401 unless given, and the order does not matter. The seed that sorts first as a
+    string founds the ring.
+
+    A seed may be one DNS name for all hosts. The host whose address sorts first then founds the
+    ring, once the name's addresses have been stable for 5 seconds, or 20 if some hosts are silent.
+    A host with several addresses of one IP version counts as several hosts, so list it by address.
+
+    Each address of a host name is tried for 1.5 seconds, and ``localhost`` is never looked up.
+    Names are resolved again every 30 seconds, and when a connection breaks."""
+
+    data_dir: Path | None = None
+    """Directory for the member's identity and data. Default: memory only, so each start creates a
+    new, empty member."""
+
+    shared: bool | Literal["attach"] = False
+    """Whether the processes of this host share one member. With ``attach``, this process uses that
+    member but never runs it.
+
+    Processes share a member if they use the same ``data_dir`` (or the same ``address``, without a
+    directory): one runs it, and the others send their calls to it. Choose ``attach`` for shells and
+    cron jobs.
+
+    The member uses the settings of the process that runs it. A process with a different
+    ``cluster``, ``n`` or ``partitions`` raises ``ClusterMismatch``. If the member runs at a free
+    port, a process that asks for a fixed port takes it over.
+
+    Blocking calls for single keys go straight to the member over a Unix socket. Calls under asyncio
+    or gevent, large batches and writes over 64 KiB pass through the worker's event loop, and take a
+    little longer. In an asyncio process, ``status()`` and ``metrics()`` may be a second old, but
+    probes are current.
+
+    Files that root creates belong to the directory's owner, so ``sudo`` does not lock the service
+    out."""
+
+    weight: int = 1
+    """Relative share of the data, 1 to 100.
+
+    A member of weight 2 stores about twice as much as one of weight 1, but at most one copy of each
+    key. Spreading a key's copies evenly over the zones takes priority over weights."""
+
+    insecure: bool = False
+    """Allow binding a non-loopback address without a secret: every process that can reach the port
+    can then read and write all data."""
+
+    durability: Durability = Durability.FSYNC
+    """When writes are synced to disk: ``fsync``, ``interval`` or ``os``.
+
+    ``fsync`` syncs before each acknowledgement, ``interval`` periodically, and ``os`` when the
+    operating system decides. The last two are faster, but can lose recent writes in a power cut."""
+
+    fsync_interval: float = 0.1
+    """Seconds between two fsyncs at durability ``interval``.
+
+    A power cut can lose this many seconds of writes on this member."""
+
+    hedge_after: float = 0.03
+    """Maximum seconds that a read waits for a near owner before it also asks another (a hedged
+    read).
+
+    The delay is shorter if the owners usually answer sooner. At most a tenth of the reads are
+    hedged, fewer with a higher value.
+
+    An owner is near if its round trip is at most 10 ms. For a farther one, twice its round trip is
+    added to the delay."""
+
+    read_lease: float = limits.READ_LEASE_SECONDS
+    """Seconds that a lease for local reads lasts; longer between distant members. 0 turns this
+    member's leases and loans off.
+
+    Under leases, a member answers reads by itself. When a member dies, writes wait once for a
+    little more than a lease lasts. Keep it above four round trips between the members.
+
+    Between distant members, a lease lasts six of the longest round trips if that is more, but at
+    most three times this setting, and at most half of ``request_timeout``. So at 150 ms, it lasts
+    0.9 s."""
+
+    read_table_bytes: int = field(default=_DefaultBytes(limits.READ_TABLE_BYTES))
+    """Bytes of memory in which a member keeps values for local reads.
+
+    Its workers share them. The default shrinks in a small container."""
+
+    partitions: int = limits.PARTITIONS_DEFAULT
+    """Number of equal parts of the key space: a power of two, fixed when the ring is founded. Use
+    more for rings that may exceed 100 members."""
+
+    n: int = 3
+    """Replication factor: the number of owners of each key in each region, fixed when the ring is
+    founded. At ``QUORUM``, 3 tolerate one failed member, and 5 tolerate two."""
+
+    expect_members: int | None = None
+    """Number of members to wait for before a new ring is founded.
+
+    Default: the first seed (in string order) founds the ring once more than half of the seeds are
+    running. With 1, the first seed does not wait for other seeds. With a majority of the seeds,
+    such as 2 of 3, the ring can be founded without the first seed."""
+
+    replace: str | None = None
+    """Address or id of a permanently lost member, which this member replaces at its first start.
+
+    Default: replace the member that last had this address, if that member is gone."""
+
+    wait: bool = True
+    """Whether ``join`` waits until a new member has copied its share of the data.
+
+    If false, the member serves calls immediately, using the current owners until the copy is
+    complete."""
+
+    remove_after: float | None = None
+    """Seconds after which the ring removes a member that stays away, if no write that a quorum has
+    acknowledged can be lost, and ``n`` members remain.
+
+    If that member returns, it sets its old data aside and joins as a new one. Give all members the
+    same value, longer than a reboot takes. Default: never."""
+
+    leave_on_exit: bool = False
+    """If true, the member hands over its data and leaves the ring when its application shuts down.
+
+    It stays if only workers are replaced, or if no other member stays. At its next start, it joins
+    as a new member.
+
+    If the only member that would stay has just crashed, the leaving ones wait for its restart.
+
+    A member that is stopped during its join leaves even without this setting, if others joined at
+    the same time. A member that joined alone keeps its place, and resumes copying at its next
+    start."""
+
+    grace_period: float = 30.0
+    """Seconds that your platform or web server allows between the signal to stop and the kill.
+
+    Under ``leave_on_exit``, a hand-over that would not end in time leaves fewer copies, and then
+    evicts cache entries. It goes on beyond this time while it makes progress.
+
+    The steps of that hand-over are:
+
+    - At first, other members copy all partitions of this one.
+    - After an eighth of the period, they copy only partitions whose owners are all leaving. The
+      other partitions get their missing copies later.
+    - After a quarter, if time is short, cache entries of 2 KiB or more are evicted from the
+      partitions that are left. Sessions and counters are still copied.
+    - The member goes on until it is killed, or has made no progress for two thirds of the period.
+
+    So a partition in a larger ring may have only two owners for a while. If one of them fails, the
+    other serves alone, because it has every ``QUORUM`` write."""
+
+    server: str | None = None
+    """The program that runs this process, if dynamokv detects it wrongly: a web server's name,
+    ``other``, ``manual`` or ``command``.
+
+    The servers are ``gunicorn``, ``uvicorn``, ``uwsgi``, ``granian``, ``hypercorn`` and ``celery``.
+    ``other`` is for a server that ends with its last process, ``manual`` for one that hands over
+    only at the command ``drain``, and ``command`` for a shell or a script.
+
+    ``status()["server"]`` shows what was detected. To correct it, set ``DYNAMOKV_SERVER`` for that
+    one program: in the URL, the setting would also apply to shells.
+
+    Without ``drain``, a member has to guess whether its server stops, and may guess wrongly:
+
+    - Under uvicorn, granian, and gunicorn with ``--user`` or ``--reuse-port``, SIGTERM to the only
+      worker looks like a shutdown. So do a reload of hypercorn, and ``W`` to the master FIFO of a
+      uWSGI with one worker.
+    - Under uWSGI, SIGINT, ``uwsgi --stop`` and ``--die-on-term`` start a hand-over only if a worker
+      is idle. Other shutdowns, such as ``q`` to the master FIFO or a signal to all processes, may
+      skip Python's exit handlers, or look like a reload."""
+
+    sibling_cap: int = limits.SIBLINGS_MAX
+    """Maximum number of siblings (concurrent values) of one key.
+
+    A put with an outdated context that would exceed the cap raises ``TooManySiblings``."""
+
+    max_clock_drift: float = limits.CLOCK_DRIFT_MAX_MS / 1000
+    """Seconds that a peer's timestamp may be ahead of this member's clock.
+
+    Writes with later timestamps are refused."""
+
+    rate_limit: RateLimit | None = None
+    """Maximum calls and bytes per second for this member's process and its clients together, such
+    as ``1000/s 50MiB/s``.
+
+    Above the limit, calls raise ``RateLimited``. Default: no limit."""
+
+    client_rate_limit: RateLimit | None = None
+    """Rate limit for each client, in the format of ``rate_limit``."""
+
+    bucket_rate_limits: tuple[tuple[str, RateLimit], ...] = ()
+    """Rate limits for individual buckets, such as ``carts=100/s; sessions=500/s``."""
+
+    background_bytes_per_second: int | None = None
+    """Maximum bytes per second for repair, hinted handoff and data transfers.
+
+    A row counts as its size plus 2 KiB, or plus 128 bytes in a stream. Default: no limit. With or
+    without one, the rate drops while requests or the event loop are slow.
+
+    It never drops below a minimum, which depends on the work and on this limit:
+
+    - A hand-over, or restoring lost copies: 16 MiB/s, or 1/8 of the limit if that is higher. Only a
+      hand-over may exceed the limit.
+    - Other streams: 8 MiB/s, or 1/32 of the limit if that is higher, but at most half of the limit.
+    - Repair and hints: 2 MiB/s without a limit, or else 1/8 of it.
+    - Other moves: 0.5 MiB/s without a limit, or else 1/32 of it.
+
+    Streams need the engine ``lsm``, a disk of at least 256 MiB, and no ``data_bytes_max``.
+    Otherwise partitions move row by row."""
+
+    tree_check_interval: float = limits.TREE_CHECK_SECONDS
+    """Seconds between two scrubs, each of which checks one partition for damage.
+
+    A scrub reads the whole partition, and compares it with its Merkle tree. A shorter interval
+    finds disk corruption sooner, but reads more."""
+
+    hint_bytes: int = limits.HINT_BYTES
+    """Maximum disk bytes for hints: writes that this member stores for members that are down.
+
+    More space covers longer outages."""
+
+    hint_bytes_per_target: int = limits.HINT_BYTES_PER_TARGET
+    """Maximum disk bytes of hints for any single member that is down.
+
+    Anti-entropy repairs the writes that do not fit."""
+
+    tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
+    """Seconds before a tombstone or an expired value may be collected. Keep it above any clock skew
+    and request timeout.
+
+    All members must agree to the collection. A shorter period frees space sooner."""
+
+    rollback_to: str | None = None
+    """An earlier release, ``"0.5.0"``, ``"0.4.0"`` or ``"0.3.0"``, to keep a rollback possible.
+
+    While any member has this setting, the ring stores nothing which that release would misread, and
+    refuses the calls that it lacks."""
+
+    memtable_bytes: int = field(default=_DefaultBytes(32 * limits.MiB))
+    """Bytes of new rows in memory before they are written to an SSTable; up to three memtables of
+    this size are held.
+
+    A smaller one restarts faster, and a larger one writes less to disk.
+
+    The default shrinks in a small container."""
+
+    cache_bytes: int = field(default=_DefaultBytes(64 * limits.MiB))
+    """Bytes of memory for rows and blocks read from disk, and for table indexes.
+
+    Raise it when ``cache_hit_rate`` is low.
+
+    The default shrinks in a small container."""
+
+    memory_bytes_max: int | None = None
+    """Maximum bytes of memory for the data of a member without ``data_dir``; if unset, half of a
+    container's memory limit.
+
+    At the limit, new data is refused; reads and deletes go on. That half also replaces a value that
+    the container could not hold. It also applies to a shared member in ``/dev/shm``, and to a
+    ``data_dir`` on tmpfs.
+
+    Hints may take an eighth of the limit. Repair and tombstones may exceed the limit by an eighth.
+    """
+
+    data_bytes_max: int | None = None
+    """Maximum bytes of the files in ``data_dir``, including room for compactions; at least 8 MiB.
+
+    When the data takes two thirds of it (up to four fifths of a bound above 3 GiB), new data is
+    refused; reads and deletes go on. Default: what the disk can hold.
+
+    The files exceed the bound by at most a tenth, provided that no value is larger than a twentieth
+    of the bound. Concurrent writes that do not fit together raise ``Indeterminate``. Deletes make
+    room at once, but the freed space is estimated from samples, so deleting under 1 % of the data
+    may make none. Partitions move row by row, and slowly near the bound.
+
+    To find a user's or group's quota on Linux, a growing store briefly allocates an unnamed file:
+    at most three times its own size, and at most 512 MiB (1 GiB with this setting), or 32 MiB where
+    Linux reports that quotas are off. When it has just found a quota, it may refuse writes for
+    about a second."""
+
+    engine: EngineSetting = None
+    """``lsm``, ``memory``, ``rocksdb``, or your own storage engine. Default: ``lsm`` with
+    ``data_dir``, or else ``memory``.
+
+    Your own is a path such as ``myapp.store.MyEngine`` or ``myapp.store:MyEngine``, the name of an
+    entry point in the group ``dynamokv.engines``, or a class or function that takes the data
+    directory and returns a ``StorageEngine``. A directory remembers its engine, and refuses
+    another. With ``memory``, it holds no data, which ends with the process that runs the member.
+
+    A member notices that the files of your own engine were taken away only if the directory, or a
+    file ``LOCK`` in it, is gone. When it gives way to a rival, it moves all files of the directory
+    to the folder ``removed``."""
+
+    def __post_init__(self) -> None:
+        address, seeds = self.address, _listed(self, "seeds")
+        sources = _parse_fields(self, _NODE_PARSERS)
+        if self.shared != "attach":  # otherwise this process never opens the store
+            _parse_fields(self, {"engine": optional(imported_engine)}, sources)
+        if type(address) is _NotGiven:
+            object.__setattr__(self, "address", _default_address(self, have_ports(seeds)))
+        for names, text in (*_secret_conflicts(self), *_member_conflicts(self)):
+            raise ConfigError(_prefix(sources, names) + text)
+
+
+@with_field_docs
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ClientConfig(CommonConfig):
+    """The settings of a client: a process that connects to a ring but stores no data. Raises
+    ``ConfigError`` if a setting is invalid, or ``nodes`` is empty."""
+
+    nodes: tuple[str, ...] = ()
+    """Addresses of members to connect to. List two or more, in case one is down.
+
+    The client discovers the other members, and keeps these addresses as a fallback."""
+
+    def __post_init__(self) -> None:
+        sources = _parse_fields(self, _CLIENT_PARSERS)
+        if not self.nodes:
+            raise ConfigError(
+                _prefix(sources, ["nodes"])
+                + "nodes is empty: give the address of at least one member, as 'host:port'"
+            )
+        for names, text in _secret_conflicts(self):
+            raise ConfigError(_prefix(sources, names) + text)
+
+
+def _is_new_member(config: CommonConfig) -> bool:
+    """Whether these settings may start a member that has no stored data."""
+    if not isinstance(config, NodeConfig) or config.shared == "attach":
+        return False
+    return not holds_ring(config.data_dir)
+
+
+def _external_settings(source: str | Path | None) -> dict[str, Given]:
+    """The settings in the file and the environment, not yet converted."""
+    file = config_file(source)
+    return _overridden(from_file(file, _ALL_FIELDS) if file else {}, from_environment(_ALL_FIELDS))
+
+
+def setting(name: str, source: str | Path | None = None) -> Any:
+    """One setting from the environment or the TOML file, converted. Returns None if it is not set.
+
+    Raises:
+        ConfigError: the value is invalid, or the file cannot be read.
+    """
+    given = _external_settings(source).get(name)
+    try:
+        return None if given is None else (_NODE_PARSERS | _CLIENT_PARSERS)[name](given.value)
+    except ValueError as error:
+        raise_interrupt(error)
+        assert given is not None
+        text = f"{given.source}: {name} {error}{advice_for(given.value)}"
+        raise ConfigError(masked(text)) from None
+
+
+def ring_addresses(source: str | Path | None = None) -> tuple[str, ...]:
+    """The ring's addresses according to the environment and the TOML file: ``nodes`` if set,
+    otherwise the configured member's own address and its seeds. May be empty."""
+    if nodes := setting("nodes", source):
+        return tuple(nodes)
+    found = list(setting("seeds", source) or ())
+    if own := setting("advertise", source) or setting("address", source):
+        host, port = split_address(own)
+        if port and not is_auto(own) and not is_only_for_binding(host):
+            found.insert(0, own)
+    return tuple(dict.fromkeys(found))
+
+
+def is_private(member: NodeConfig) -> bool:
+    """Whether no setting says who else may connect to this member, so that no other user may."""
+    return type(member.address) is _NotGiven and not (member.has_keys or member.insecure)
+
+
+def is_default(size_bytes: int) -> bool:
+    """Whether this value of a buffer's size comes from no setting, so that it may shrink."""
+    return type(size_bytes) is _DefaultBytes
+
+
+def has_files(member: NodeConfig) -> bool:
+    """Whether a member keeps its rows in its data directory."""
+    return member.data_dir is not None and member.engine != MEMORY
+
+
+def client_of(member: NodeConfig) -> ClientConfig:
+    """The settings of a client of a member's ring. Raises ``ConfigError`` if it has no seeds."""
+    names = [field.name for field in fields(ClientConfig) if field.name != "nodes"]
+    return ClientConfig(nodes=member.seeds, **{name: getattr(member, name) for name in names})
+
+
+def _overridden(values: dict[str, Any], later: Mapping[str, Any]) -> dict[str, Any]:
+    """``values`` updated with ``later``. ``secret`` and ``secret_file`` override each other."""
+    if not _SECRETS.isdisjoint(later):
+        values = {name: value for name, value in values.items() if name not in _SECRETS}
+    return {**values, **later}
+
+
+def _parse_fields(
+    config: CommonConfig, parsers: Mapping[str, Parser], known: Mapping[str, str] | None = None
+) -> dict[str, str]:
+    """Convert and check every field. Returns the source of each field that was set by a file or an
+    environment variable. ``known`` has the sources from an earlier call."""
+    sources = dict(known or {})
+    for option, parse in parsers.items():
+        value = getattr(config, option)
+        if is_default(value):
+            continue
+        if type(value) is Given:
+            sources[option], value = value.source, value.value
+        try:
+            object.__setattr__(config, option, parse(value))
+        except ValueError as error:
+            raise_interrupt(error)
+            text = masked(f"{_prefix(sources, [option])}{option} {error}{advice_for(value)}")
+            raise ConfigError(text) from None
+    return sources
+
+
+def _listed(config: NodeConfig, option: str) -> Any:
+    """The value of a list option as it was written. An iterator is replaced by its items, so that
+    it can be read twice."""
+    value = getattr(config, option)
+    if isinstance(value, Iterator):
+        object.__setattr__(config, option, value := tuple(value))
+    return value.value if type(value) is Given else value
+
+
+def _default_address(config: NodeConfig, seeds_have_ports: bool) -> str:
+    """The address of a member that is given none. Seeds with ports may be other processes of this
+    machine, so they lead to ``auto`` only if the member could serve other machines."""
+    if not seeds_have_ports:
+        return f"{AUTO}:{DEFAULT_PORT}"
+    if (config.has_keys or config.insecure) and _remote_seeds(config):
+        return f"{AUTO}:0"
+    return _NotGiven(FREE_PORT)
+
+
+def _remote_seeds(config: NodeConfig) -> list[str]:
+    return [seed for seed in config.seeds if not is_loopback(split_address(seed)[0])]
+
+
+def _prefix(sources: Mapping[str, str], names: list[str]) -> str:
+    """The sources of these settings, as the beginning of an error text."""
+    found = [sources[name] for name in names if name in sources]
+    return f"{', '.join(found)}: " if found else ""
+
+
+_SECRETS: Final = frozenset({"secret", "secret_file"})
+
+_REQUEST_SECONDS: Final = within(seconds, 0.001, 3600.0)
+_ANY_BYTES: Final = within(number_of_bytes, 0, 1 << 40)
+
+_SHARED_PARSERS: Final[dict[str, Parser]] = {
+    "cluster": name,
+    "consistency": consistency,
+    "request_timeout": _REQUEST_SECONDS,
+    "in_flight_max": within(integer, 1, 1_000_000),
+    "in_flight_bytes_max": within(number_of_bytes, limits.MiB, 1 << 40),
+    "local_copies_max": within(integer, 0, 50_000),
+    "local_copies_bytes_max": _ANY_BYTES,
+    "read_loans": flag,
+    "switch_interval": or_off(within(seconds, 0.00001, 1.0)),
+    "serializer": optional(serializer),
+    "secret": secrets,
+    "secret_file": optional(path),
+    "authorized_keys": optional(path),
+    "zone": optional(name),
+    "region": optional(region),
+}
+_CLIENT_PARSERS: Final[dict[str, Parser]] = {**_SHARED_PARSERS, "nodes": addresses_to_ask}
+_NODE_PARSERS: Final[dict[str, Parser]] = {
+    **_SHARED_PARSERS,
+    "address": address,
+    "advertise": optional(reachable),
+    "seeds": addresses,
+    "data_dir": optional(path),
+    "weight": within(integer, 1, 100),
+    "insecure": flag,
+    "shared": sharing,
+    "durability": durability,
+    "fsync_interval": within(seconds, 0.001, 60.0),
+    "hedge_after": _REQUEST_SECONDS,
+    "read_lease": zero_or(within(seconds, 0.05, 60.0)),
+    "read_table_bytes": within(number_of_bytes, limits.MiB, 2 << 30),
+    "partitions": within(power_of_two, 1, limits.PARTITIONS_MAX),
+    "n": within(integer, 1, limits.REPLICAS_MAX),
+    "expect_members": optional(within(integer, 1, limits.MEMBERS_MAX)),
+    "replace": optional(member),
+    "wait": flag,
+    "remove_after": or_off(within(seconds, 1.0, 1_000_000_000.0)),
+    "leave_on_exit": flag,
+    "grace_period": within(seconds, 1.0, 1_000_000_000.0),
+    "server": optional(server),
+    "sibling_cap": within(integer, 1, 10_000),
+    "tree_check_interval": within(seconds, 0.001, 1_000_000.0),
+    "tombstone_grace": within(seconds, 0.1, 1_000_000_000.0),
+    "rollback_to": optional(rollback_release),
+    "max_clock_drift": within(seconds, 0.1, 3600.0),
+    "rate_limit": optional(rate_limit),
+    "client_rate_limit": optional(rate_limit),
+    "bucket_rate_limits": rate_limits,
+    "background_bytes_per_second": optional(within(number_of_bytes, 1024, 1 << 40)),
+    "hint_bytes": _ANY_BYTES,
+    "hint_bytes_per_target": _ANY_BYTES,
+    "memtable_bytes": within(number_of_bytes, 64 * limits.KiB, 1 << 40),
+    "cache_bytes": _ANY_BYTES,
+    "memory_bytes_max": optional(within(number_of_bytes, limits.MiB, 1 << 40)),
+    "data_bytes_max": optional(within(number_of_bytes, 8 * limits.MiB, 1 << 50)),
+    "engine": optional(engine),
+}
+BOUND_WITH_DIRECTORY: Final = (
+    "memory_bytes_max is for a member without data_dir: remove one of them; with data_dir, "
+    "cache_bytes and memtable_bytes bound the memory, and data_bytes_max the files"
+)
+_ALL_FIELDS: Final = {f.name for cls in (NodeConfig, ClientConfig) for f in fields(cls)}
+"""One file or environment may configure both a member and a client of an application. Each ignores
+all but the fields that it knows."""
+
+
+def _secret_conflicts(config: CommonConfig) -> Iterator[tuple[list[str], str]]:
+    """Contradictions among the secret settings: the settings involved, and the error text."""
+    if config.secret and config.secret_file is not None:
+        yield ["secret", "secret_file"], "secret and secret_file are both given: remove one of them"
+    if config.authorized_keys is not None and not config.has_keys:
+        yield (
+            ["authorized_keys"],
+            "authorized_keys needs a secret of this process: set secret_file to a file with the "
+            "output of 'python -m dynamokv keygen'",
+        )
+
+
+def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
+    """Contradictions among a member's other settings, in the same form."""
+    if config.shared == "attach":
+        return  # the process that runs the member has these settings
+    if config.rollback_to == "0.3.0" and config.region:
+        yield (
+            ["rollback_to", "region"],
+            f"release {config.rollback_to} has no regions: remove either region or rollback_to",
+        )
+    copies = config.n * (limits.REPLICAS_MAX // config.n if config.region else 1)
+    if (
+        config.consistency not in (*MAJORITIES, Consistency.ANY, Consistency.ALL)
+        and config.consistency > copies
+    ):
+        each = f" in each region, and at most {copies} in all" if config.region else ""
+        yield (
+            ["consistency", "n"],
+            f"consistency={config.consistency} cannot be met: the ring keeps n={config.n} "
+            f"copies{each}",
+        )
+    host = split_address(config.address)[0]
+    is_open = not (config.insecure or config.has_keys)
+    if host == AUTO and not config.seeds:
+        yield ["address"], "address 'auto' needs seeds, from which the member finds its address"
+    if host == AUTO and is_open and (remote := _remote_seeds(config)):
+        yield (
+            ["seeds"],
+            f"the seed {remote[0]} is on the network, and this member has no secret: set "
+            "secret_file to a file with the output of 'python -m dynamokv keygen', the same on "
+            "every host, or pass insecure=True if everyone on that network may read and write "
+            "everything",
+        )
+    if host != AUTO and is_open and not is_loopback(host):
+        yield (
+            ["address"],
+            f"address {config.address} is reachable from other machines and this member has no "
+            "secret: bind 127.0.0.1, or set secret_file to a file with the output of "
+            "'python -m dynamokv keygen', or pass insecure=True if everyone on that network may "
+            "read and write everything",
+        )
+    if config.engine not in (None, MEMORY) and config.data_dir is None:
+        yield (
+            ["engine"],
+            "engine needs data_dir for its files, unless it is 'memory'",
+        )
+    # A shared member in memory gets a directory in /dev/shm, so ``SharedDirectory`` checks it.
+    if config.memory_bytes_max is not None and has_files(config) and not config.shared:
+        yield ["memory_bytes_max", "data_dir"], BOUND_WITH_DIRECTORY
+    if config.data_bytes_max is not None and config.data_dir is None:
+        yield (
+            ["data_bytes_max"],
+            "data_bytes_max needs data_dir: without one, set memory_bytes_max instead",
+        )
+    if config.data_bytes_max is not None and config.engine not in (None, LSM):
+        yield (
+            ["data_bytes_max", "engine"],
+            "only the engine 'lsm' can keep its files within data_bytes_max: remove engine or "
+            "data_bytes_max",
+        )
+    if config.advertise is None and is_only_for_binding(host):
+        yield (
+            ["address"],
+            f"address {config.address} can be bound, but other members cannot connect to it: also "
+            "pass advertise='host:port'",
+        )
