@@ -1,0 +1,278 @@
+"""The requests that an application's calls become, and their replies.
+
+A client sends them to a member. A member that does not own the key forwards them to an owner.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final, TypeAlias
+
+from dynamokv.types import NODE_ID_BYTES
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, Trait, message
+from dynamokv.wire.fields import (
+    Cursor,
+    Duration,
+    Label,
+    Level,
+    MemberId,
+    Name,
+    Names,
+    PartitionNumber,
+    Position,
+    RowKeys,
+    Value,
+)
+from dynamokv.wire.messages.atomic import AtomicBatch, AtomicRequest
+from dynamokv.wire.messages.channels import Publish
+from dynamokv.wire.messages.clears import ClearRequest
+from dynamokv.wire.messages.features import RaiseLevel
+from dynamokv.wire.messages.inspection import Inspect
+from dynamokv.wire.messages.membership import ManageRequest
+from dynamokv.wire.messages.pages import ReadPage
+from dynamokv.wire.messages.polls import Poll
+from dynamokv.wire.messages.ranges import ListRange
+from dynamokv.wire.stored.keys import partition_of
+
+
+@message(8, Trait.OWNER_WRITE)
+class PutRequest(NamedTuple):
+    """Write these names, which all have the same owners. ``delete`` writes tombstones; the values
+    are then empty.
+
+    ``contexts`` are tokens, ``b""`` for none; the list is empty if there is none at all. The values
+    expire ``ttl_ms`` after the put by the coordinator's wall clock, or at ``expires_ms``, which
+    keeps the expiry of an earlier write. 0 means no expiry. For a counter, the context names a
+    change instead (``stored/counters.py``).
+    """
+
+    id: int
+    version: int
+    budget_ms: Duration
+    level: Level
+    sloppy: bool
+    delete: bool
+    ttl_ms: Duration
+    names: Names
+    values: Parallel[list[Value]]
+    contexts: ParallelOrEmpty[list[Label]]
+    expires_ms: int = 0
+
+    def validate(self) -> None:
+        """A tombstone with a value would be a record that cannot be decoded."""
+        if self.delete and any(self.values):
+            raise ValueError("malformed message: PutRequest.values must be empty for a delete")
+
+
+class PutError(IntEnum):
+    """Why one name of a write was refused while others were written. Append only."""
+
+    CONTEXT = 1
+    SIBLINGS = 2
+
+
+@message(9, Trait.CALL_ANSWER)
+class PutDone(NamedTuple):
+    """The write has reached its consistency level. ``errors`` is empty, or has one ``PutError`` for
+    each name, 0 for a written one."""
+
+    id: int
+    epoch: int
+    needed: int
+    replicas: list[MemberId]
+    sloppy: bool
+    hinted: list[MemberId]
+    contexts: list[Label]
+    errors: list[int]
+
+
+@message(10, Trait.KEY_CALL | Trait.HEDGED | Trait.BY_NAMES)
+class GetRequest(NamedTuple):
+    """Read these names, which all have the same owners. ``sealed`` requests contexts too; a plain
+    ``get`` does not need them."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    level: Level
+    sealed: bool
+    names: Names
+
+
+FALLBACKS_FOLLOW: Final = bytes(NODE_ID_BYTES)
+"""In the ``replicas`` of a sloppy read, between the owners and the fallback members. It is no field
+of its own, because clients of earlier releases would refuse every answer with one."""
+
+
+@message(11, Trait.CALL_ANSWER | Trait.HEAVY)
+class GetDone(NamedTuple):
+    """The merged records, ``b""`` for none, and if requested the checksums of their contexts. If
+    they do not fit in one answer, only the first ones; the client asks again for the rest."""
+
+    id: int
+    epoch: int
+    needed: int
+    replicas: list[MemberId]
+    records: list[bytes]
+    seals: ParallelOrEmpty[list[bytes]]
+
+    @property
+    def sloppy(self) -> bool:
+        """Whether too few owners have answered for a strict quorum."""
+        return FALLBACKS_FOLLOW in self.replicas
+
+    @property
+    def has_owner(self) -> bool:
+        """Whether an owner has answered. If not, the records hold only what hints know."""
+        return self.replicas[:1] != [FALLBACKS_FOLLOW]
+
+    @property
+    def members(self) -> list[bytes]:
+        """The ids of the members that have answered."""
+        return [it for it in self.replicas if it != FALLBACKS_FOLLOW]
+
+
+class FailedCode(IntEnum):
+    """The error with which a request ended. Append only."""
+
+    UNAVAILABLE = 1
+    INDETERMINATE = 2
+    READ_FAILED = 3
+    OVERLOADED = 4
+    USAGE = 5
+    REGROUP = 6
+    """Not applied: the sender groups the names again, because they have other owners now."""
+    REPEAT = 7
+    """Perhaps applied. Sent again, the request is recognised by its token."""
+    RATE_LIMITED = 8
+    """Not applied. ``detail`` is the time after which to try again, in seconds."""
+    UNSUPPORTED = 9
+    """Not applied: a member of the ring is of a release that does not know the request."""
+    NO_COPY = 10
+    """Not applied: no owner answers, and fallback members do not know enough of one of the names.
+    Other names may succeed alone. Only calls at sloppy levels end like this, and batches of writes
+    that keep too large siblings. The sender repeats each name alone."""
+
+    @property
+    def if_uncertain(self) -> FailedCode:
+        """The code instead of one that means "not applied", if that is not certain."""
+        can_repeat = self in (FailedCode.REGROUP, FailedCode.REPEAT)
+        return FailedCode.REPEAT if can_repeat else FailedCode.INDETERMINATE
+
+
+@message(12, Trait.CALL_ANSWER)
+class Failed(NamedTuple):
+    """The request did not reach its consistency level, or was refused as a whole. ``no_room``: an
+    owner had no room for it. ``code`` still says whether it may have been applied."""
+
+    id: int
+    code: int
+    needed: int
+    got: int
+    failed: list[str]
+    detail: str
+    no_room: bool = False
+
+    @classmethod
+    def because(cls, id: int, code: int, detail: str, *, no_room: bool = False) -> Failed:
+        """The failure of a request for which no replica was counted."""
+        return cls(id, code, 0, 0, [], detail, no_room)
+
+
+@message(59, Trait.KEY_CALL | Trait.WRITE | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
+class Touch(NamedTuple):
+    """Extend the expiry of this name's values to ``ttl_ms`` from now, by the coordinator's wall
+    clock. Answered by ``GetDone`` with the record, without its values."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    level: Level
+    ttl_ms: Duration
+    name: Name
+
+    @property
+    def names(self) -> tuple[bytes, ...]:
+        """It shares no request with others, and any member takes it."""
+        return ()
+
+
+@message(57, Trait.DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
+class Scan(NamedTuple):
+    """List the rows from ``start`` on, in partitions below ``until``, whose names begin with
+    ``prefix``. With ``own``, the receiver shows its own copies. Otherwise it coordinates, and asks
+    a quorum of the owners."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    own: bool
+    start: Position
+    until: PartitionNumber
+    prefix: Cursor
+
+    @property
+    def names(self) -> tuple[bytes, ...]:
+        """It names no keys, unlike the other requests of applications."""
+        return ()
+
+    @property
+    def partitions(self) -> range:
+        """The partitions whose owners have to be the same for both sides."""
+        return range(partition_of(self.start) if self.own else self.until, self.until)
+
+
+@message(58, Trait.CALL_ANSWER)
+class Scanned(NamedTuple):
+    """The first of these rows, in order, whose records are without their values. ``following`` is
+    where the rest begins."""
+
+    id: int
+    following: Position
+    keys: RowKeys
+    records: Parallel[list[bytes]]
+
+
+def scan_of(request: Scan | ReadPage) -> Scan:
+    """The ``Scan`` for the same rows."""
+    if isinstance(request, Scan):
+        return request
+    return Scan(*request[:3], False, request.start, request.until, request.prefix)
+
+
+@message(22, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
+class StatusRequest(NamedTuple):
+    """Request for the status of a member; answered at any epoch."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+
+
+@message(23, Trait.CALL_ANSWER | Trait.HEAVY)
+class StatusReply(NamedTuple):
+    """A CBOR map with the contents of ``status()`` and ``metrics()``."""
+
+    id: int
+    document: bytes
+
+
+CallRequest: TypeAlias = (
+    PutRequest
+    | GetRequest
+    | ListRange
+    | Scan
+    | ReadPage
+    | ClearRequest
+    | Touch
+    | StatusRequest
+    | Inspect
+    | ManageRequest
+    | RaiseLevel
+    | AtomicRequest
+    | AtomicBatch
+    | Poll
+    | Publish
+)
+"""The requests that applications make."""

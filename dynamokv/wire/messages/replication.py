@@ -1,0 +1,175 @@
+"""The messages between a coordinator and the replicas of a key: writes, reads and hints."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, Trait, message
+from dynamokv.wire.fields import (
+    Duration,
+    MemberId,
+    RowKeys,
+)
+
+
+class Purpose(IntEnum):
+    """Why records are sent to an owner, or fetched from it (``implied_fields.py``)."""
+
+    CALL = 1
+    """The sender relies on the answer: for a quorum, to drop a hint, or to delete in a resync."""
+    REPAIR = 2
+    """Anti-entropy or read repair. A member that is full or in doubt serves it too."""
+    REGIONAL = 3
+    """As ``CALL``, for a write that reads at ``QUORUM`` need not see. So its acknowledgement waits
+    for no leased or borrowed copy, which may be in another region. Only a ``Relay`` carries this
+    purpose; any other message arrives as a ``CALL``."""
+
+
+CALL: Final = Purpose.CALL
+
+
+REPAIR: Final = Purpose.REPAIR
+
+
+@message(1, Trait.TO_REPLICA | Trait.WRITE)
+class Replicate(NamedTuple):
+    """Merge these records into the store; answered by ``Replicated`` or ``Siblings`` when they are
+    durable. ``id`` 0: no answer."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    keys: RowKeys
+    records: Parallel[list[bytes]]
+    purpose: Purpose = CALL
+
+
+@message(2, Trait.REPLICA_ANSWER)
+class Replicated(NamedTuple):
+    """The records are durable."""
+
+    id: int
+
+
+@message(42, Trait.REPLICA_ANSWER)
+class Siblings(NamedTuple):
+    """The records are durable, but some have siblings that they do not cover. For these,
+    ``contexts`` has the context of all that the replica holds of the key; ``b""`` for the
+    others."""
+
+    id: int
+    contexts: list[bytes]
+
+
+@message(3, Trait.TO_REPLICA)
+class Fetch(NamedTuple):
+    """Request for records. ``digests`` are those of the sender's copies; empty without copies."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    keys: RowKeys
+    digests: ParallelOrEmpty[list[int]]
+    purpose: Purpose = CALL
+
+
+@message(4, Trait.REPLICA_ANSWER | Trait.HEAVY)
+class Fetched(NamedTuple):
+    """The requested records, ``b""`` for a missing one. If they do not fit in one answer, only the
+    first ones."""
+
+    id: int
+    records: list[bytes]
+
+
+@message(5, Trait.REPLICA_ANSWER)
+class DigestMatch(NamedTuple):
+    """Answer to ``Fetch``: the replica's digests equal those in the request."""
+
+    id: int
+
+
+class RefusedReason(IntEnum):
+    """Why a replica refused a request. Append only."""
+
+    STORAGE = 1
+    CLOCK_DRIFT = 2
+    NOT_READY = 3
+    EXPIRED = 4
+    OUTDATED = 5
+    LATER = 6
+    DIFFERS = 7
+
+
+@message(6)
+class Refused(NamedTuple):
+    """The request was refused and not applied. ``OUTDATED`` concerns only the outdated records.
+    ``no_room``: the sender is full, or its disk has refused the write."""
+
+    id: int
+    reason: int
+    detail: str
+    no_room: bool = False
+
+
+CLOSING: Final = "closing"
+"""The detail of a refusal by a member that stops. With the id 0 it concerns no request: the member
+says so before it is asked."""
+
+
+@message(7)
+class Refresh(NamedTuple):
+    """The request was refused, because owners of its keys have changed up to this epoch."""
+
+    id: int
+    epoch: int
+
+
+@message(38)
+class Stamp(NamedTuple):
+    """The sender's clock when the frame was sent. Only stamps with the same ``life``, a random id
+    of the process, can be compared."""
+
+    life: int
+    sent_ms: int
+
+
+@message(34, Trait.TO_REPLICA | Trait.WRITE)
+class Hint(NamedTuple):
+    """Store these records as hints for the unreachable member ``target``; answered by
+    ``Replicated`` when they are durable. If the target is the receiver, they are hints that another
+    region delivers: it merges them as repair."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    target: MemberId
+    keys: RowKeys
+    records: Parallel[list[bytes]]
+
+
+@message(147, Trait.TO_REPLICA | Trait.WRITE)
+class Renewal(NamedTuple):
+    """A ``Hint`` of records whose expiry is extended. Their versions may be of any age, because an
+    owner has found them alive at the hybrid time ``read_at``. It needs ``Feature.CUSTODY``."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    target: MemberId
+    keys: RowKeys
+    records: Parallel[list[bytes]]
+    read_at: int
+
+
+@message(142, Trait.TO_REPLICA)
+class FetchHints(NamedTuple):
+    """Request for what a fallback member's hints hold of these keys; answered by ``Fetched``. It
+    needs ``Feature.SLOPPY_LEVELS``."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    keys: RowKeys
