@@ -116,7 +116,7 @@ class Reader(Protocol):
     row. They return the whole record, or its first ``ROW_HEAD_BYTES`` if those have the head.
 
     Attributes:
-        can_stream: the store reads and takes in blocks (``wire.blocks``).
+        can_stream: the store reads and takes in blocks (``wire.messages.blocks``).
         on_stage: if set, it gets the rows of each ``stage``.
         extender: if set, it adds rows to each batch.
     """
@@ -203,7 +203,7 @@ class CopyReader(Protocol):
     """A reader's view of a member's copies under read leases. Any thread may use it."""
 
     def get(self, name: bytes) -> bytes | None:
-        """The copy of a key (``wire.read_leases``), if there is one, and the table is open."""
+        """The copy of a key (``messages.read_leases``), if there is one, and the table is open."""
 
 
 class CopyTable(CopyReader, Protocol):
@@ -233,7 +233,7 @@ class CopyTable(CopyReader, Protocol):
         """Let readers note when they get each copy, in this many slots if they fit, or more."""
 
     def last_use(self, name: bytes) -> int:
-        """The stamp (``wire.uses``) of the last such read of a key; 0 for none. Its count of
+        """The stamp (``messages.uses``) of the last such read of a key; 0 for none. Its count of
         reads begins again."""
 
 

@@ -40,7 +40,7 @@ LABEL_BYTES: Final = 64
 
 locked_directories: set[str] = set()
 """Data directories that engines of this process use or have used. A forked child closes its copies
-of their files (``runtime.forked``)."""
+of their files (``runtime.system.forked``)."""
 
 _held: Final[dict[DirectoryLock, str]] = {}
 """The directory of each lock that this process holds. The pid in a label does not show that,

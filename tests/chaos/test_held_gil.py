@@ -40,7 +40,7 @@ def slow_verdicts(member: Member) -> int:
 
 @pytest.mark.slow
 def test_it_is_routed_around_and_soon_as_good_as_before(tmp_path: Path) -> None:
-    """Row 49 of the failure catalogue: a held GIL is no death. No data moves, no request waits."""
+    """A held GIL is no death. No data moves, no request waits."""
     with Ring(tmp_path) as ring:
         first, held, second = ring.members
         others = [first, second]

@@ -54,7 +54,9 @@ def test_a_value_is_refused_with_its_line(toml: Path) -> None:
 @pytest.mark.parametrize("kind", [NodeConfig, ClientConfig])
 def test_every_field_is_parsed(kind: type[NodeConfig | ClientConfig]) -> None:
     """A field without a parser would hold the unparsed value from the environment."""
-    parsers = config.settings._NODE_PARSERS if kind is NodeConfig else config.settings._CLIENT_PARSERS
+    parsers = (
+        config.settings._NODE_PARSERS if kind is NodeConfig else config.settings._CLIENT_PARSERS
+    )
     assert set(parsers) == {field.name for field in fields(kind)}
 
 

@@ -43,7 +43,7 @@ def stored(process: Process) -> bytes | None:
 
 @pytest.mark.slow
 def test_the_eleven_steps_of_a_hint_that_outlives_its_tombstone() -> None:
-    """Scylla issue 23712 (row 19), by its numbers."""
+    """Scylla issue 23712, by its numbers."""
     cluster, (n1, n2, n3) = ring()  # 1) collected by repair
     cluster.stop(n2)  # 2) node 2 goes down
     cluster.run(5.0)
@@ -64,7 +64,7 @@ def test_the_eleven_steps_of_a_hint_that_outlives_its_tombstone() -> None:
 
 @pytest.mark.slow
 def test_an_owner_that_was_cut_off_has_not_kept_what_was_deleted() -> None:
-    """Row 18."""
+    """Its old value would come back once the others have collected the tombstone."""
     cluster, members = ring()
     n1, n2, n3 = members
     put(cluster, n1, b"old", level=Consistency.ALL)
@@ -82,7 +82,7 @@ def test_an_owner_that_was_cut_off_has_not_kept_what_was_deleted() -> None:
 
 @pytest.mark.slow
 def test_a_member_that_comes_from_a_backup_does_not_bring_back_what_was_deleted() -> None:
-    """Row 27: its copy is older than the delete, which all others have forgotten."""
+    """Its copy is older than the delete, which all others have forgotten."""
     cluster, members = ring()
     n1, n2, n3 = members
     put(cluster, n1, b"old", level=Consistency.ALL)
@@ -101,7 +101,7 @@ def test_a_member_that_comes_from_a_backup_does_not_bring_back_what_was_deleted(
 
 @pytest.mark.slow
 def test_nothing_is_sent_back_and_forth_afterwards() -> None:
-    """Row 22: no read repairs anything, and no row is left."""
+    """No read repairs anything, and no row is left."""
     cluster, members = ring()
     put(cluster, members[0], b"old", level=Consistency.ALL)
     put(cluster, members[0], b"", level=Consistency.ALL)
@@ -116,7 +116,7 @@ def test_nothing_is_sent_back_and_forth_afterwards() -> None:
 
 
 def test_a_key_that_is_made_anew_stays() -> None:
-    """Row 4: whatever comes late of its old life."""
+    """Whatever comes late of its old life."""
     cluster, members = ring()
     n1, _, n3 = members
     put(cluster, n1, b"old", level=Consistency.ALL)

@@ -76,7 +76,7 @@ class _Channel(SharedName):
 
 class Channels(SharedNames):
     """The subscribed channels of one process. A listener's ``on_state`` gets each record of
-    ``wire.channels``: ``SUBSCRIBED`` when the subscription stands, and then each message."""
+    ``messages.channels``: ``SUBSCRIBED`` when the subscription stands, and then each message."""
 
     _FEED = Feed.CHANNELS
     _KIND = _Channel

@@ -5,7 +5,7 @@
     table = gate | run | clock | counters of hits | uses | index | log
     gate  = end by the monotonic clock | end by the wall clock | seed | rate-limited
             | slots of uses | checksum
-    uses  = when copies were got (``wire.uses``), noted only for eviction and for loans
+    uses  = when copies were got (``wire.messages.uses``), noted only for eviction and for loans
     index = buckets of ``WAYS`` slots
     slot  = tag | checksum | start and end of the entry | serial number
     entry = name | copy

@@ -8,7 +8,7 @@
 
 The highest bit of ``previous`` is ``ELSEWHERE``.
 
-Rules: those of ``wire.polls``.
+Rules: those of ``wire.messages.polls``.
 """
 
 from __future__ import annotations

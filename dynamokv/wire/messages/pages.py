@@ -3,7 +3,7 @@
 A *fingerprint* identifies all that a partition holds: the versions of its keys, with their expiry
 times, and its tombstones. It is a keyed hash of the root of the partition's Merkle tree.
 
-Rules: those of ``wire.polls``. A member without ``Feature.PAGES`` gets a ``Scan`` in
+Rules: those of ``wire.messages.polls``. A member without ``Feature.PAGES`` gets a ``Scan`` in
 place of a ``ReadPage``.
 """
 

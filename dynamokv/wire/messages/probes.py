@@ -1,7 +1,7 @@
 """Messages of the failure detector: SWIM probes, with updates about members attached.
 
 Each message ends with six parallel lists, one item for each update. The update about the sender
-comes first, so every message has at least one. ``protocol.failure_detector.gossip`` defines their
+comes first, so every message has at least one. ``membership.failure_detector.gossip`` defines their
 meaning.
 
 Rules: those of ``wire.messages``.

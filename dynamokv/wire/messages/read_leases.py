@@ -3,7 +3,7 @@
 ::
 
     copy of an ordinary key = checksum of the context, 8 bytes | record, nothing if there is none
-    copy of an atomic key   = the outcome of a read (``wire.atomic``)
+    copy of an atomic key   = the outcome of a read (``wire.messages.atomic``)
 
 Rules: those of ``wire.messages``. The messages are sent only to members with
 ``Feature.READ_LEASES``. A ``run`` tells the runs of one member apart.

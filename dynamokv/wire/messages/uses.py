@@ -1,4 +1,4 @@
-"""When and how often keys were read: the messages and the timestamps of ``protocol.eviction``.
+"""When and how often keys were read: the messages and the timestamps of ``extensions.eviction``.
 
 Members exchange ages, not times, so their clocks need not agree. The messages are sent only to
 members with ``Feature.USE_TIMES``.

@@ -65,7 +65,7 @@ class Member(SingleNode):
 
 
 def test_an_old_write_that_is_not_known_was_deleted() -> None:
-    """It is refused, and its sender, which may have it in a hint, may forget it (rows 19, 21).
+    """It is refused, and its sender, which may have it in a hint, may forget it.
     A coordinator that has just made it must not acknowledge it."""
     member = Member()
     member.replicate(OLD)
@@ -117,7 +117,7 @@ def test_an_old_write_that_is_known_is_joined_as_ever() -> None:
 
 
 def test_an_old_tombstone_cannot_touch_what_was_made_anew() -> None:
-    """The doomstone (row 4): the new value is not among what the old delete had seen."""
+    """The doomstone: the new value is not among what the old delete had seen."""
     member = Member()
     member.put(b"again", delete=False)
     (version,) = member.held().versions
@@ -139,7 +139,7 @@ def test_other_partitions_have_their_own_horizons() -> None:
 
 
 def test_a_read_does_not_believe_an_owner_that_comes_from_a_backup() -> None:
-    """It shows what was deleted, until it is brought up to date (row 27)."""
+    """It shows what was deleted, until it is brought up to date."""
     member = Member()
     assert member.shown(OLD) == b""
 

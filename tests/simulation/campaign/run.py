@@ -209,7 +209,7 @@ class _Run:
         Applications are left out of both, and so are locks, whose waiters watch. Any step on the
         general path may also answer or repeat a poll that is due, which would otherwise wait for
         its timer. Atomic writes are forwarded in both: one round trip has other messages than the
-        general path, so ``test_roles.py`` compares its records and answers instead.
+        general path, so ``test_submitted.py`` compares its records and answers instead.
         """
         findings = self.history.findings
         left_out = {it.name: 0 for it in self.world.applications}

@@ -23,7 +23,7 @@ from typing import Final
 from dynamokv.protocol.base.process_state import ProcessState
 
 CALL_SECONDS: Final = 3.0
-"""Time for the members of an existing ring to call a seed that has started (``seed_check.py``)."""
+"""Time for the members of an existing ring to call a seed that has started."""
 
 RECYCLE_SECONDS: Final = 8.0
 """The same while a seed is silent: it may be the only member, whose worker is being replaced."""

@@ -1,4 +1,4 @@
-"""The rules of ``protocol.detector``, one at a time."""
+"""The rules of ``failure_detector.detector``, one at a time."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ def test_strangers_are_answered_but_not_believed() -> None:
 
 
 def test_news_holds_in_any_order() -> None:
-    """Row 43 of the failure catalogue: an old update brings no member back."""
+    """An old update brings no member back."""
     items = [
         word(A),
         accusation(A, B),

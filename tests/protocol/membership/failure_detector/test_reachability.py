@@ -311,7 +311,7 @@ def test_a_forward_prefers_owners_that_are_not_slow() -> None:
 
 
 def test_a_life_starts_after_everything_that_the_one_before_can_have_used() -> None:
-    """Row 43 of the failure catalogue."""
+    """Otherwise old gossip could overrule what the restarted member says."""
     lone = SingleNode()
     boot_ms = lone.node.reach.detector.member_table.own.boot_ms
     assert boot_ms == START_MS

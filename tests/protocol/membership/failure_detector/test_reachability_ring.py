@@ -50,7 +50,7 @@ def test_without_faults_no_member_is_suspected(seed: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_a_full_restart_converges_within_ten_rounds(seed: int) -> None:
-    """Row 42 of the failure catalogue: no member stays down because of an earlier incarnation."""
+    """No member stays down because of an earlier incarnation."""
     cluster = Cluster(seed, memory=True)
     members = cluster.ring(7)
     for _ in range(4):
@@ -62,7 +62,7 @@ def test_a_full_restart_converges_within_ten_rounds(seed: int) -> None:
 
 
 def test_a_rolling_restart_after_400_days_is_one_like_any_other() -> None:
-    """Row 45: a boot time may be as far ahead of the last one as it likes."""
+    """A boot time may be as far ahead of the last one as it likes."""
     cluster = Cluster(1, memory=True)
     members = cluster.ring(5)
     for machine in cluster.machines.values():
@@ -76,7 +76,7 @@ def test_a_rolling_restart_after_400_days_is_one_like_any_other() -> None:
 
 @pytest.mark.slow
 def test_a_member_that_stalls_repeatedly_suspects_no_other() -> None:
-    """Row 48: a slow observer tells no member that others are slow, let alone down."""
+    """A slow observer tells no member that others are slow, let alone down."""
     cluster = Cluster(2, memory=True)
     members = cluster.ring(5)
     stalling = members[2]

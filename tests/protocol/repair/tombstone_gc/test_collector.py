@@ -116,7 +116,7 @@ def test_a_young_tombstone_waits_for_its_grace() -> None:
 
 
 def test_a_tombstone_that_one_owner_lacks_stays() -> None:
-    """Else that owner's value would come back (row 18)."""
+    """Else that owner's value would come back."""
     council = Council()
     council.everywhere(GONE)
     council.others[1].hold(BEFORE)
@@ -141,7 +141,7 @@ def test_no_round_ends_while_a_member_is_away(away: int) -> None:
 
 @pytest.mark.parametrize("number", range(4))
 def test_a_hint_that_waits_anywhere_keeps_its_partition(number: int) -> None:
-    """It may be older than the tombstone, and there may be no other copy of it (row 20)."""
+    """It may be older than the tombstone, and there may be no other copy of it."""
     council = Council(count=4)
     council.everywhere(GONE)
     council.seats[number].hints.partitions = {council.partition}

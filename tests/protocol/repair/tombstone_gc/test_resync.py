@@ -1,4 +1,4 @@
-"""A member that was away across a collection, or comes from a backup, is rebuilt (rows 18, 27)."""
+"""A member that was away across a collection, or comes from a backup, is rebuilt."""
 
 from __future__ import annotations
 
