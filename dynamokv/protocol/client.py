@@ -49,8 +49,6 @@ from dynamokv.wire.messages.features import ASKS_FEATURES, RaiseLevel
 from dynamokv.wire.messages.inspection import Inspect, SampleReads
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_regional, is_sloppy
 
-_new: Final = tuple.__new__
-
 _CALLS: Final = having(Trait.CALL)
 
 _SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS | {ClearRequest, Inspect, RaiseLevel}
@@ -84,8 +82,7 @@ class Attempt:
         self.id = id
         self.request = request
         self.epoch = state.ring.epoch
-        # A copy of the request, with new values in its first two fields: id and topology version.
-        self.message = _new(type(request), (id, state.ring.version, *request[2:]))
+        self.message = request._replace(id=id, version=state.ring.version)
         self.began = now = state.clock.monotonic()
         self.deadline = now + request.budget_ms / 1000
         # ``route`` orders the owners. ``late`` is the seconds until hedging, or 0 for never.
@@ -174,7 +171,7 @@ class ClientNode:
             m.JoinAnswer: self._on_join_answer,
             m.WrongCluster: lambda peer, _: self._on_other_ring(peer),
             m.Identified: lambda peer, it: self._on_moved(it.node_id, self._seeds.get(peer)),
-            SampleReads: lambda peer, it: [e.Observe(Origin(peer, 0), it)],
+            SampleReads: lambda peer, it: [e.Observe(Origin(peer, id=0), it)],
             **(self.borrower.handlers if self.borrower else {}),
         }
 
@@ -213,7 +210,7 @@ class ClientNode:
         if self.borrower and type(message) in READS and may_be_local(self.state, message):
             # Keys that are read often get borrowed.
             self.borrower.demand.note(message.names)
-        return self.pending.forward(_new(Origin, (e.LOCAL, ticket)), message)
+        return self.pending.forward(Origin(e.LOCAL, ticket), message)
 
     def _special_request(self, ticket: int, message: Any) -> list[Effect]:
         if type(message) in FEED_REQUESTS:

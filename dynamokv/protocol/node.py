@@ -73,8 +73,6 @@ from dynamokv.wire.messages.features import ASKS_FEATURES
 from dynamokv.wire.messages.inspection import Inspect, ReadSample, SlowCall
 from dynamokv.wire.messages.votes import VoteRequest
 
-_new: Final = tuple.__new__
-
 _DUE: Final = attrgetter("due")
 
 
@@ -245,7 +243,7 @@ class MemberNode:
         router = self.router
         if type(event) is e.Written:
             # The own disk's write counts like the acknowledgement of any other replica.
-            me, stored = self.state.node_id, _new(m.Replicated, event)
+            me, stored = self.state.node_id, m.Replicated(event.id)
             if router.uses_fast_path and (done := self.fast_path.on_stored(me, stored)) is not None:
                 return done
             return router.after_request(self.pending.reply(event.id, me, stored))
@@ -417,7 +415,7 @@ class MemberNode:
         if not state.ring.is_member(peer):
             return self.life.on_link_up(peer)
         # Addresses are reused: the executor drops the link if another process answers.
-        greeting = [Send(peer, m.Identify(0)), Send(peer, m.KnownEpoch(state.ring.epoch))]
+        greeting = [Send(peer, m.Identify(id=0)), Send(peer, m.KnownEpoch(state.ring.epoch))]
         question = self._pings.time(state.features.on_peer_up(peer))
         effects = [*greeting, *question, *self.collector.gossip.greet(peer)]
         return effects + self.reach.on_link(peer, up=True) + self.stale_disk.on_peer_up(peer)

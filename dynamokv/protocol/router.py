@@ -76,7 +76,6 @@ from dynamokv.wire.schema import (
     is_write,
 )
 
-_new: Final = tuple.__new__
 """Makes a named tuple without the cost of calling its constructor."""
 
 _QUORUM_REQUESTS: Final = frozenset({m.GetRequest, m.ListRange, m.PutRequest, m.Touch})
@@ -187,7 +186,7 @@ class RequestRouter:
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """Route a request of this process. Its reply will carry the ticket."""
         node, state, kind = self._node, self._state, type(message)
-        origin = _new(Origin, (LOCAL, ticket))
+        origin = Origin(LOCAL, ticket)
         if state.features.strict and is_sloppy(message):
             return [e.answer(origin, state.upgrade_needed(ticket))]
         no_time = kind in _WRITES and state.health.why_no_time
@@ -218,7 +217,7 @@ class RequestRouter:
         if state.store.note_reads and (held := self._make_room(peer, None, message)) is not None:
             return held
         is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
-        if is_read and (effects := self._read_leased(_new(Origin, (peer, message.id)), message)):
+        if is_read and (effects := self._read_leased(Origin(peer, message.id), message)):
             has_turns = state.load.large_records.turns
             return self._end_turn(Origin(peer, message.id), effects) if has_turns else effects
         fast = self.uses_fast_path and self._fast.get(kind)

@@ -28,8 +28,6 @@ from dynamokv.wire.messages.blocks import Block, BlockSummary
 from dynamokv.wire.messages.read_leases import LeaseGranted
 from dynamokv.wire.messages.votes import RingPrepare, VoteAnswer
 
-_new: Final = tuple.__new__
-
 LOCAL = b""
 """The origin of requests made by this process."""
 
@@ -61,7 +59,7 @@ class AcknowledgedRecords(NamedTuple):
     is_new: bool = False
 
 
-NO_RECORDS: Final = AcknowledgedRecords((), (), (), ())
+NO_RECORDS: Final = AcknowledgedRecords(keys=(), records=(), confirmed=(), awaited=())
 
 
 class Coordinated:
@@ -603,7 +601,7 @@ Effect: TypeAlias = (
 def answer(origin: Origin, message: Message) -> Send | Reply:
     """The reply to a request, by the route it came. ``message`` already carries the origin's id."""
     peer, id = origin
-    return _new(Reply, (id, message)) if peer == LOCAL else _new(Send, (peer, message))
+    return Reply(id, message) if peer == LOCAL else Send(peer, message)
 
 
 def refuse(

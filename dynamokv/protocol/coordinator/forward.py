@@ -46,8 +46,6 @@ from dynamokv.wire.schema import (
     needs_no_owner,
 )
 
-_new: Final = tuple.__new__  # builds a named tuple faster than its constructor
-
 MILLISECOND: Final = 0.001
 """The unit of budgets on the wire. By rounding, an owner may see a budget as spent up to this much
 early."""
@@ -217,8 +215,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         if kind is m.AtomicDone:
             # Under a read lease, a member may cache what it has read.
             state.after_forward(self.began, self.request, message)
-        # Copy the answer, with the caller's request id as its first field.
-        return [answer(self.origin, _new(kind, (self.origin.id, *message[1:])))]
+        return [answer(self.origin, message._replace(id=self.origin.id))]
 
     def _may_try_another(self, state: ProcessState, refusal: Failed) -> bool:
         # If one owner's memory or disk is full (``no_room``), the others may still have room.
@@ -338,9 +335,8 @@ class ForwardOp(PendingOperation[ProcessState]):
                     # Members of earlier releases do not know the regional levels. Replace those for
                     # this attempt only: the next one may be in a ring with regions.
                     request = state.for_any_release(request)
-                # Copy the request, with new values for the three fields that all begin with.
-                fields = (self.id, self.version, budget_ms, *request[3:])
-                return [_new(Send, (owner, _new(type(request), fields)))]
+                request = request._replace(id=self.id, version=self.version, budget_ms=budget_ms)
+                return [Send(owner, request)]
         if self.asked:
             return []
         if left > MILLISECOND and (effects := self._fall_back(state, now)):
@@ -388,5 +384,5 @@ class ForwardOp(PendingOperation[ProcessState]):
             # An earlier attempt may have been applied, so this must not say "not applied".
             code = code_if_applied(request, code)
         lines = [f"{state.ring.address_of(owner)} ({why})" for owner, why in self.failures]
-        failed = refusal or Failed(0, code, 1, 0, lines, detail)
+        failed = refusal or Failed(id=0, code=code, needed=1, got=0, failed=lines, detail=detail)
         return [answer(self.origin, failed._replace(id=self.origin.id, code=code))]

@@ -55,8 +55,6 @@ from dynamokv.wire.stored.context import (
 from dynamokv.wire.stored.keys import partition_of
 from dynamokv.wire.stored.record import ENTRY_COUNT, SHORT
 
-_new: Final = tuple.__new__  # builds a named tuple faster than its constructor
-
 CONTEXT_ENTRIES_MAX: Final = 4096
 """A longer context gets no entry for a fallback replica's actor id, or for the write of a receipt.
 A record can encode only 65,535. The rest is room for merging the writes of other coordinators."""
@@ -160,7 +158,7 @@ def _make_counter(
     if held and token == counters.INCREMENT and not counters.is_long(held):
         time = state.hybrid.tick(wall_ms, records.time_of(held, actor))
         if record := counters.with_raised_share(held, actor, time, amount, wall_ms):
-            return _new(NewVersion, (record, b""))
+            return NewVersion(record, token=b"")
     versions, known = records.decode(held) if held else EMPTY
     try:
         seen = open_token(token[1:] or NOTHING_SEEN, key, _context_key(state))
@@ -185,7 +183,7 @@ def _make_counter(
     record = records.encode(write.state)
     if not fallback and counters.is_long(record):
         record = with_floor(state, key, record)
-    return NewVersion(record, b"")
+    return NewVersion(record, token=b"")
 
 
 def _make_over(
@@ -215,7 +213,7 @@ def _make_over(
         actor = state.dots.actor
     wall_ms = state.clock.wall_ms()
     above = max(known_until(key_state.context, actor), known_until(claimed, actor))
-    dot = _new(Dot, (actor, state.hybrid.tick(wall_ms, above)))
+    dot = Dot(actor, state.hybrid.tick(wall_ms, above))
     expires_ms = _expires_ms(request, wall_ms)
     version = Version(dot, b"" if request.delete else value, request.delete, expires_ms)
     updated = update(key_state, seen, version, own)
@@ -248,7 +246,8 @@ def make_plain(
         )
         if record[ENTRY_COUNT] > SHORT:
             record = with_floor(state, key, record)
-        made.append(_new(NewVersion, (record, sealed_context(record, key, context_key))))
+        # This runs for each row of a batch, so it saves the call of the constructor.
+        made.append(tuple.__new__(NewVersion, (record, sealed_context(record, key, context_key))))
     return made
 
 
@@ -300,14 +299,14 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     state.hybrid.observe(max(context.values()), state.clock.wall_ms())
     version = version._replace(dot=Dot(state.dots.actor, state.dots.mint(context)))
     if not replaced:
-        record = records.encode(update(KeyState((), context), None, version))
+        record = records.encode(update(KeyState(versions=(), context=context), None, version))
         return NewVersion(record, sealed_context(record, key, _context_key(state)))
     # Replace only the first version and what was shown, so that the concurrent write stays.
     seen = join_contexts(records.context_of(made.record), shown)
     after = records.encode(update(records.decode(held), seen, version))
     # The writer gets ``seen`` and the new dot, so its next put also keeps the concurrent write. The
     # zeros are a placeholder for the checksum, which ``token_after`` computes.
-    token = token_of(records.encode(KeyState((), seen)), bytes(SEAL_BYTES))
+    token = token_of(records.encode(KeyState(versions=(), context=seen)), bytes(SEAL_BYTES))
     return NewVersion(after, token_after(token, version.dot, key, _context_key(state)))
 
 

@@ -90,7 +90,7 @@ class FastOperation(Coordinated):
     is_light = reads = False
 
     asked: Sequence[NodeId]
-    yes: list[NodeId]
+    yes: list[Any]  # node ids; the reply shares this list, and declares them as bytes
 
     def __init__(
         self,

@@ -292,8 +292,16 @@ class PutOp(QuorumOperation):
 
     def _receipt(self) -> m.Message:
         quorum, writes = self.quorum, self.writes
-        stored_by = quorum.needed, quorum.replicas(), quorum.sloppy, [*self.fallbacks.hinted]
-        return m.PutDone(self.origin.id, self.epoch, *stored_by, writes.contexts, writes.errors)
+        return m.PutDone(
+            id=self.origin.id,
+            epoch=self.epoch,
+            needed=quorum.needed,
+            replicas=quorum.replicas(),
+            sloppy=quorum.sloppy,
+            hinted=[*self.fallbacks.hinted],
+            contexts=writes.contexts,
+            errors=writes.errors,
+        )
 
     def _give_up(self, detail: str = "") -> list[Effect]:
         return self._end(FailedCode.INDETERMINATE, detail)

@@ -11,7 +11,7 @@ from cached copies, so a write has to invalidate those before it is acknowledged
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Any
 
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import (
@@ -32,9 +32,6 @@ from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import grows
 from dynamokv.wire.messages import Message
 from dynamokv.wire.stored.keys import partition_of
-
-_new: Final = tuple.__new__
-"""Makes a named tuple without the cost of its constructor, which is a Python function."""
 
 
 def admit(
@@ -64,13 +61,10 @@ def replicate(
     Once the rows are durable, the runtime reports ``Written`` with this request id."""
     effects: list[Effect] = []
     if rows is not None:
-        # WriteFailed(id, reason="", no_room=False); the runtime fills in the cause.
-        # Write(rows, then=written, otherwise=failed, synced=False); ``stage`` makes the rows
-        # visible to later writes before they are durable.
-        written, failed = _new(Written, (id,)), _new(WriteFailed, (id, "", False))
-        effects.append(_new(Write, (state.reader.stage(rows), written, failed, False)))
-    for peer in peers:
-        effects.append(_new(Send, (peer, message)))
+        staged = state.reader.stage(rows)  # Later writes see the rows before they are durable.
+        failed = WriteFailed(id, reason="")  # The runtime fills in the reason.
+        effects.append(Write(staged, then=Written(id), otherwise=failed))
+    effects += [Send(peer, message) for peer in peers]
     if state.leases.unsent or state.leases.untold:
         # Messages about leases that wait for these peers travel in the same frames.
         effects += state.leases.messages_with_write(peers)

@@ -16,8 +16,6 @@ holder of such a lease has an older one.
 
 from __future__ import annotations
 
-from typing import Final
-
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Send
 from dynamokv.protocol.coordinator.pending import PendingRequests
@@ -31,11 +29,9 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.protocol.replica import eligibility
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.messages.atomic import AtomicDone, Prepare, PrepareAll
+from dynamokv.wire.messages.atomic import Prepare, PrepareAll
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
 from dynamokv.wire.stored.record import ABSENT, digest
-
-_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 
 
 class FastAtomicRead(FastRead):
@@ -59,12 +55,14 @@ class FastAtomicRead(FastRead):
             return None
         ballot, record, _ = self.found = found
         id = state.requests.last_id + 1  # the one that ``pending.enter`` gives it
-        header = id, state.ring.version, self.request.budget_ms
+        version, budget_ms, digests = state.ring.version, self.request.budget_ms, [digest(record)]
         # Send the same message as the general operation would, so that it can take over midway.
         if not self.origin.peer:
-            self.prepare = _new(PrepareAll, (*header, [ballot], [key], [digest(record)]))
+            self.prepare = PrepareAll(
+                id, version, budget_ms, ballots=[ballot], keys=[key], digests=digests
+            )
         elif ballot == state.proposer.ballot(partition) and _is_newest(state, key, record):
-            self.prepare = _new(Prepare, (*header, ballot, [key], [digest(record)]))
+            self.prepare = Prepare(id, version, budget_ms, ballot, keys=[key], digests=digests)
         else:
             return None
 
@@ -80,7 +78,7 @@ class FastAtomicRead(FastRead):
         pending.enter(self, asked, message_bytes(self.prepare))
         if len(record) > LARGE_RECORDS_BYTES:
             state.load.large_records.hold(id, len(record))
-        self.sent = [_new(Send, (owner, self.prepare)) for owner in asked]
+        self.sent = [Send(owner, self.prepare) for owner in asked]
         return self.sent
 
     def finish(self, state: NodeState) -> list[Effect] | None:
@@ -91,9 +89,10 @@ class FastAtomicRead(FastRead):
             return None  # the value has expired, which takes a write, or the topology has changed
         if self.origin.peer and not _is_newest(state, self.keys[0], record):
             return None
-        # The fields are: keys, records, confirmed, awaited, is_read, is_new.
-        held = _new(AcknowledgedRecords, (self.keys, [record], self.yes, self.asked, True, False))
-        return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *outcome)), held)
+        held = AcknowledgedRecords(
+            keys=self.keys, records=[record], confirmed=self.yes, awaited=self.asked, is_read=True
+        )
+        return acknowledge(state, self, outcome.reply(self.origin.id), held)
 
     def full(self, state: NodeState) -> AtomicOp | AtomicReadsOp:
         """The general operation that takes over."""

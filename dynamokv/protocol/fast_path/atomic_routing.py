@@ -28,7 +28,6 @@ from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.submissions import Submit, request_of
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
 
-_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 _ONE_ROUND_TRIP: Final = int(Feature.ONE_ROUND_TRIP)
 
 _OWN, _FORWARDED, _SUBMITTED = range(3)
@@ -92,7 +91,7 @@ class AtomicRouting:
         """Coordinate what a peer has forwarded or submitted."""
         if not state.health.writable:
             return None
-        general, origin = self._general, _new(Origin, (peer, message.id))
+        general, origin = self._general, Origin(peer, message.id)
         request = request_of(message) if isinstance(message, Submit) else message
         if state.load.queue_delay.late_since is not None:
             return general.begin(origin, request)  # messages queue up: it may have to shed load
@@ -142,7 +141,6 @@ class AtomicRouting:
         state.load.retries.earn()  # each request pays for a fraction of a retry
         # Flow control counts the message as in flight until it is answered.
         state.load.credit.take_from((first,), id, (size, now, operation.deadline), fetches=False)
-        # The same request, with this member's id for it and its topology version.
-        send: Effect = _new(Send, (first, _new(type(request), (id, ring.version, *request[2:]))))
+        send = Send(first, request._replace(id=id, version=ring.version))
         operation.sent = [send]  # for retransmission
         return [send]

@@ -30,9 +30,7 @@ from dynamokv.wire.messages.atomic import Accept, AcceptAll, calls_of, encode_ou
 from dynamokv.wire.messages.submissions import SubmittedAccept, brief
 from dynamokv.wire.stored.keys import is_lock_row
 
-_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
-_NOT_STORED: Final = m.Failed.because(0, m.FailedCode.REPEAT, DISK_REFUSED)[1:]  # without the id
-_WRITE_FAILED: Final = e.WriteFailed(0, "")
+_WRITE_FAILED: Final = e.WriteFailed(id=0, reason="")  # of no request; the runtime adds the reason
 
 
 class FastAtomicWrite(FastWrite):
@@ -50,21 +48,22 @@ class FastAtomicWrite(FastWrite):
             return None
         ballots, keys, made, self.outcomes = proposed  # ``made``: the new record of each key
         id = pending.enter(self, others, sum(map(len, keys + made), MESSAGE_BYTES))
-        header, cached = (id, state.ring.version, request.budget_ms), keys
+        version, budget_ms, cached = state.ring.version, request.budget_ms, keys
         if type(request) is m.AtomicRequest:
-            self.accept = _new(Accept, (*header, ballots[0], keys, made))
-            self.reply = _new(m.AtomicDone, (self.origin.id, *self.outcomes[0]))
+            self.accept = Accept(id, version, budget_ms, ballot=ballots[0], keys=keys, records=made)
+            self.reply = self.outcomes[0].reply(self.origin.id)
             cached = [] if is_lock_row(keys[0]) else keys  # nobody caches a lock
         else:
-            self.accept = _new(AcceptAll, (*header, ballots, keys, made))
+            self.accept = AcceptAll(id, version, budget_ms, ballots, keys, records=made)
             encoded = [encode_outcome(*outcome) for outcome in self.outcomes]
             self.reply = m.AtomicBatchDone(self.origin.id, encoded)
         self.updater, self.coordinator = updater, state.node_id
         self.asked, self.yes = self.owners, []
         # The reply waits until no holder of a read lease, which serves reads from its own copy, has
-        # older records. The fields are: keys, records, confirmed, awaited, is_read, is_new.
-        written = cached, made, self.yes, self.owners, False, True
-        self.written = _new(e.AcknowledgedRecords, written)
+        # older records.
+        self.written = e.AcknowledgedRecords(
+            keys=cached, records=made, confirmed=self.yes, awaited=self.owners, is_new=True
+        )
         self.sent = replicate(state, id, zip(keys, made, strict=True), self.accept, others)
         return self.sent
 
@@ -89,17 +88,24 @@ def coordinate_for(
         return None
     ballots, keys, made, outcomes = proposed
     # The Accept carries the outcomes of the calls, from which the submitter makes its reply.
-    fields = submitter, ballots, keys, made, [*map(brief, calls, outcomes)]
-    accept = _new(SubmittedAccept, (id, state.ring.version, request.budget_ms, *fields))
+    accept = SubmittedAccept(
+        id=id,
+        version=state.ring.version,
+        budget_ms=request.budget_ms,
+        caller=submitter,
+        ballots=ballots,
+        keys=keys,
+        records=made,
+        outcomes=[*map(brief, calls, outcomes)],
+    )
     rows = state.reader.stage(zip(keys, made, strict=True))
-    stored = _new(e.Send, (submitter, _new(m.Replicated, (id,))))
-    not_stored = _new(e.Send, (submitter, _new(m.Failed, (id, *_NOT_STORED))))
-    # The fields of a ``Write`` are: rows, what follows success, what follows failure, and whether
-    # to force an fsync. A failure has to reach both this member and the submitter, but a ``Write``
-    # names only one. So a second one without rows joins the same commit, and fails with it.
+    stored = e.Send(submitter, m.Replicated(id))
+    not_stored = e.Send(submitter, m.Failed.because(id, m.FailedCode.REPEAT, DISK_REFUSED))
+    # A failure has to reach both this member and the submitter, but a ``Write`` names only one. So
+    # a second one without rows joins the same commit, and fails with it.
     effects: list[e.Effect] = [
-        _new(e.Write, (rows, stored, _WRITE_FAILED, False)),
-        _new(e.Write, (e.NO_ROWS, None, not_stored, False)),
+        e.Write(rows, then=stored, otherwise=_WRITE_FAILED),
+        e.Write(e.NO_ROWS, otherwise=not_stored),
         *replicate(state, id, None, accept, others),  # without rows, this only sends
     ]
     # The submitter waits for the holders of read leases that it knows of. If this member knows of

@@ -23,8 +23,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Nack, Promise
 from dynamokv.wire.messages.submissions import Submit
 
-_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
-
 FastStart: TypeAlias = Callable[[Origin, Any], "list[Effect] | None"]
 """Called with (origin, request). The origin is the peer or the local call that gets the reply."""
 
@@ -81,7 +79,7 @@ def _start_for_peer(state: NodeState, start: FastStart) -> FastHandler:
             return None  # it has timed out in the queue, or this member is overloaded
         if request.version != state.ring.version:
             return None  # the sender has another topology, so the owners may differ
-        return start(_new(Origin, (peer, request.id)), request)
+        return start(Origin(peer, request.id), request)
 
     return handle
 

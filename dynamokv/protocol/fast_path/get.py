@@ -8,8 +8,6 @@ repairs.
 
 from __future__ import annotations
 
-from typing import Final
-
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.coordinator.get import GetOp, seals_of
@@ -18,10 +16,8 @@ from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuor
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import SLOPPY
 from dynamokv.wire.message_size import MESSAGE_BYTES
-from dynamokv.wire.messages import CALL, Fetch, GetDone, GetRequest
+from dynamokv.wire.messages import Fetch, GetDone, GetRequest
 from dynamokv.wire.stored.record import digest, fitting
-
-_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 
 
 def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Effect] | None:
@@ -59,9 +55,14 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     state.requests.read_turn = rotation + 1
     load.hedging.budget.earn()  # hedged requests are limited to a share of all reads
     id = quorums.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
-    # ``CALL`` marks it as an application's read, as opposed to a repair.
-    fetch = _new(Fetch, (id, get.version, request.budget_ms, keys, [*map(digest, found)], CALL))
-    get.sent = [_new(Send, (peer, fetch))]
+    fetch = Fetch(
+        id=id,
+        version=get.version,
+        budget_ms=request.budget_ms,
+        keys=keys,
+        digests=[*map(digest, found)],
+    )
+    get.sent = [Send(peer, fetch)]
     return get.sent
 
 
@@ -91,8 +92,14 @@ class FastGet(FastRead):
             state.leases.after_read(self.began, self.keys, found, self.yes)
         # A caller that means to write back asks for *seals*: checksums of the causal contexts.
         seals = seals_of(state, self.keys, found) if self.request.sealed else []
-        # The fields are: id, epoch, needed, replicas (those that agree), records, seals.
-        done = _new(GetDone, (self.origin.id, self.epoch, MAJORITY, self.yes, found, seals))
+        done = GetDone(
+            id=self.origin.id,
+            epoch=self.epoch,
+            needed=MAJORITY,
+            replicas=self.yes,
+            records=found,
+            seals=seals,
+        )
         return [answer(self.origin, done)]
 
     def full(self, state: NodeState) -> GetOp:

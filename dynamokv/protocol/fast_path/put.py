@@ -11,7 +11,7 @@ fails, is late or reports siblings, the general ``PutOp`` takes over.
 from __future__ import annotations
 
 from operator import attrgetter
-from typing import Any, Final, cast
+from typing import Any, cast
 
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make_all, make_plain
@@ -25,11 +25,10 @@ from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import SLOPPY
 from dynamokv.wire.message_size import MESSAGE_BYTES
-from dynamokv.wire.messages import CALL, PutDone, PutError, PutRequest, Replicate
+from dynamokv.wire.messages import PutDone, PutError, PutRequest, Replicate
 from dynamokv.wire.schema import needs_no_owner
 from dynamokv.wire.stored.keys import partition_of
 
-_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 _RECORD, _CONTEXT = attrgetter("record"), attrgetter("token")
 
 
@@ -65,13 +64,22 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         state.load.large_records.hold(id, sent_bytes - size)  # the siblings that it keeps
     # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.
     put.coordinator, put.asked, put.yes = state.node_id, owners, []
-    # The fields are: id, epoch, needed, replicas, sloppy, hinted, contexts, errors.
-    put.reply = _new(PutDone, (origin.id, put.epoch, MAJORITY, put.yes, False, [], contexts, []))
+    put.reply = PutDone(
+        id=origin.id,
+        epoch=put.epoch,
+        needed=MAJORITY,
+        replicas=put.yes,
+        sloppy=False,
+        hinted=[],
+        contexts=contexts,
+        errors=[],
+    )
     # The reply waits until no holder of a read lease, which serves reads from its own copy, has
-    # older records. The fields are: keys, records, confirmed, awaited, is_read, is_new.
-    put.written = _new(AcknowledgedRecords, (keys, records, put.yes, owners, False, True))
-    # ``CALL`` marks it as an application's write, as opposed to a repair.
-    message = _new(Replicate, (id, state.ring.version, request.budget_ms, keys, records, CALL))
+    # older records.
+    put.written = AcknowledgedRecords(keys, records, confirmed=put.yes, awaited=owners, is_new=True)
+    message = Replicate(
+        id=id, version=state.ring.version, budget_ms=request.budget_ms, keys=keys, records=records
+    )
     put.sent = effects = replicate(state, id, zip(keys, records, strict=True), message, others)
 
     # ``make_plain`` may have found a stored record damaged. The sign of that is a new actor id

@@ -38,8 +38,6 @@ from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack
 from dynamokv.wire.messages.submissions import SubmittedAccept, answer_to, submit_of
 from dynamokv.wire.stored.keys import is_lock_row
 
-_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
-
 OWN_DISK_SECONDS: Final = 0.02
 """How long a decided write waits for this member's disk, if this member holds read leases. Once the
 write is stored here, the next read of the key needs no message."""
@@ -62,7 +60,7 @@ class FastSubmission(FastWrite):
         id = pending.enter(self, (coordinator,), self.size)
         self.coordinator, self.version, self.yes = coordinator, state.ring.version, []
         state.load.retries.earn()  # each request pays for a fraction of a retry
-        submit: Effect = _new(Send, (coordinator, submit_of(id, self.version, self.request)))
+        submit = Send(coordinator, submit_of(id, self.version, self.request))
         # Queued notices about read leases travel in the same frame.
         notices = state.leases.messages_with_write((coordinator,)) if state.leases.untold else ()
         return [submit, *notices]
@@ -90,9 +88,13 @@ def on_proposal(
         write.sent = _await_owners(state, write, accept, others)
         write.reply = answer_to(write.origin.id, write.request, proposal)
         cached = () if is_lock_row(proposal.keys[0]) else proposal.keys  # nobody caches a lock
-        # The fields are: keys, records, confirmed, awaited, is_read, is_new.
-        written = cached, proposal.records, write.yes, write.owners, False, True
-        write.written = _new(AcknowledgedRecords, written)
+        write.written = AcknowledgedRecords(
+            keys=cached,
+            records=proposal.records,
+            confirmed=write.yes,
+            awaited=write.owners,
+            is_new=True,
+        )
     elif type(write := quorums.pending.full_operation(proposal.id)) is SubmittedWrite:
         write.on_proposal(state, proposal, accept)
 
@@ -111,10 +113,7 @@ def _await_owners(
     # third owner, which must not count as unresponsive for that. Any later answer from that owner
     # returns the credit.
     state.load.credit.take_from(others, write.id, (size, sent_at, -inf), fetches=False)
-    sent: list[Effect] = []
-    for owner in (write.coordinator, *others):
-        sent.append(_new(Send, (owner, accept)))
-    return sent
+    return [Send(owner, accept) for owner in (write.coordinator, *others)]
 
 
 class SubmittedWrite(ForwardOp):

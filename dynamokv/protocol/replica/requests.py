@@ -71,9 +71,6 @@ from dynamokv.wire.stored.keys import is_atomic_row, partition_of, partition_ran
 from dynamokv.wire.stored.record import is_passing, last_expiry_ms, time_over
 from dynamokv.wire.stored.registers import EMPTIED_BYTES_MAX, is_emptied
 
-_new: Final = tuple.__new__  # makes a named tuple without the cost of calling its constructor
-_STORAGE: Final = RefusedReason.STORAGE
-
 DISK_REFUSED = "the disk refused the write"
 
 MERGE_STEP_BYTES: Final = 2 * limits.MiB
@@ -146,10 +143,9 @@ def supersede(
         return None  # repair from another region has to be passed on
     # The write may be this member's own request, for which another owner was the Paxos proposer.
     is_own = peer == state.node_id
-    done = _new(Written, (id,)) if is_own else _new(Send, (peer, _new(Replicated, (id,))))
-    # Refused(id, reason, detail, no_room), and Write(rows, then, otherwise, synced).
-    refused = _new(Send, (peer, _new(Refused, (id, _STORAGE, DISK_REFUSED, True))))
-    return [_new(Write, (reader.stage(zip(keys, found, strict=True)), done, refused, False))]
+    done = Written(id) if is_own else Send(peer, Replicated(id))
+    refused = Send(peer, Refused(id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
+    return [Write(reader.stage(zip(keys, found, strict=True)), then=done, otherwise=refused)]
 
 
 def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
@@ -189,7 +185,14 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                     # Its id and its time budget are 0, because it expects no answer.
                     later = at >= first and (merged or store.read_for_write(key))
                     if later:
-                        repair = Replicate(0, ring.version, 0, [key], [later], REPAIR)
+                        repair = Replicate(
+                            id=0,
+                            version=ring.version,
+                            budget_ms=0,
+                            keys=[key],
+                            records=[later],
+                            purpose=REPAIR,
+                        )
                         repairs.append(Send(peer, repair))
                         room -= len(later)
             if merged is None and message.id:
@@ -294,7 +297,7 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
             return _fetch_page(state, peer, message)
         heads = map(state.reader.visible_head, message.keys)
         if message.digests and [*map(records.digest, heads)] == message.digests:
-            return [_new(Send, (peer, _new(DigestMatch, (message.id,))))]
+            return [Send(peer, DigestMatch(message.id))]
         # If the records are too large for one answer, only the first ones are sent.
         shown = records.fitting(map(state.reader.visible, message.keys))
     except StorageError as error:
@@ -431,4 +434,4 @@ def _with_tombstone(key: bytes, record: bytes) -> bytes:
     if not is_whole_register or not is_emptied(records.only_value(record) or b""):
         return record
     (version,), context = records.decode(record)
-    return records.encode(KeyState((Version(version.dot, b"", True, 0),), context))
+    return records.encode(KeyState((Version(version.dot, value=b"", tombstone=True),), context))

@@ -256,7 +256,6 @@ ALONE: Final = b""
 """The outcome of a call that has to be repeated by itself."""
 
 _LAST_ACTION: Final = max(Action)
-_new: Final = tuple.__new__
 
 
 @message(66, Trait.OWNER_WRITE | Trait.ATOMIC)
@@ -314,10 +313,25 @@ def encode_call(request: AtomicRequest) -> bytes:
     return _CALL.pack(action, keeps_expiry, expected, ttl_ms, token) + content
 
 
-def decode_call(name: bytes, call: bytes) -> AtomicRequest:
+def decode_call(
+    name: bytes, call: bytes, id: int = 0, version: int = 0, budget_ms: int = 0
+) -> AtomicRequest:
+    """The request that ``encode_call`` has packed. Within a batch, it needs no header."""
     action, keeps_expiry, expected, ttl_ms, token = _CALL.unpack_from(call)
-    options = (action, call[CALL_BYTES:], expected, ttl_ms, keeps_expiry, token, False)
-    return _new(AtomicRequest, (0, 0, 0, [name], *options))
+    names, content = [name], call[CALL_BYTES:]
+    return AtomicRequest(
+        id,
+        version,
+        budget_ms,
+        names,
+        action,
+        content,
+        expected,
+        ttl_ms,
+        keeps_expiry,
+        token,
+        again=False,
+    )
 
 
 def calls_of(request: AtomicRequest | AtomicBatch) -> list[AtomicRequest]:
@@ -333,7 +347,8 @@ def encode_outcome(applied: bool, version: int, content: bytes, expires_ms: int)
 
 def decode_outcome(id: int, outcome: bytes) -> AtomicDone:
     applied, version, expires_ms = _OUTCOME.unpack_from(outcome)
-    return _new(AtomicDone, (id, applied, version, outcome[_OUTCOME.size :], expires_ms))
+    # A local hit of an atomic key ends here, so this saves the call of the constructor.
+    return tuple.__new__(AtomicDone, (id, applied, version, outcome[_OUTCOME.size :], expires_ms))
 
 
 def is_call(call: bytes) -> bool:

@@ -14,8 +14,6 @@ from dynamokv.wire.fields import NOT_EMPTY, Duration, MemberId
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import AtomicBatch, AtomicBatchDone, AtomicDone, AtomicRequest
 
-_new: Final = tuple.__new__
-
 _TO_COORDINATOR: Final = Trait.TAKES_CREDIT | Trait.ANSWERED_AT_CLOSE | Trait.HANDED_OVER
 
 
@@ -51,21 +49,21 @@ class SubmittedAccept(NamedTuple):
 
 def submit_of(id: int, version: int, request: Any) -> Submit:
     calls = [atomic.encode_call(request)] if type(request) is AtomicRequest else request.calls
-    return _new(Submit, (id, version, request.budget_ms, request.names, calls))
+    return Submit(id, version, request.budget_ms, request.names, calls)
 
 
 def request_of(submit: Submit) -> AtomicRequest | AtomicBatch:
-    _, _, _, names, calls = submit
+    id, version, budget_ms, names, calls = submit
     if len(names) > 1:
-        return AtomicBatch(*submit, [])
-    return _new(AtomicRequest, submit[:3] + atomic.decode_call(names[0], calls[0])[3:])
+        return AtomicBatch(id, version, budget_ms, names, calls, confirmed=[])
+    return atomic.decode_call(names[0], calls[0], id, version, budget_ms)
 
 
 def accept_of(proposal: SubmittedAccept) -> atomic.Accept | atomic.AcceptAll:
     id, version, budget_ms, _, ballots, keys, records, _ = proposal
     if len(keys) > 1:
-        return _new(atomic.AcceptAll, (id, version, budget_ms, ballots, keys, records))
-    return _new(atomic.Accept, (id, version, budget_ms, ballots[0], keys, records))
+        return atomic.AcceptAll(id, version, budget_ms, ballots, keys, records)
+    return atomic.Accept(id, version, budget_ms, ballots[0], keys, records)
 
 
 def brief(call: AtomicRequest, outcome: tuple[bool, int, bytes, int]) -> bytes:

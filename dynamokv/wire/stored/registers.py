@@ -29,7 +29,6 @@ FORMAT: Final = 1
 _HEAD: Final = struct.Struct(">B24sQQQB")
 _APPLIED: Final = struct.Struct(">16sQq")
 _APPLIED_BYTES: Final = _APPLIED.size
-_new: Final = tuple.__new__
 
 EMPTIED_BYTES_MAX: Final = _HEAD.size + 255 * _APPLIED_BYTES
 """A longer register has content."""
@@ -118,7 +117,7 @@ def decode(value: bytes) -> Register:
             f"is {form}, and this release reads {FORMAT}"
         )
     fields = (ballot, version, expires_ms, crowded_ms, value[_HEAD.size : end], value[end:])
-    return _new(Register, fields)
+    return tuple.__new__(Register, fields)  # saves a call for each row of a batch or a listing
 
 
 def is_emptied(value: bytes) -> bool:

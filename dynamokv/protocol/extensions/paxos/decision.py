@@ -34,9 +34,9 @@ KEPT_MS: Final = 60_000
 _IDEMPOTENT: Final = (READ, TOUCH)
 """Requests that may be applied twice."""
 
-_NOTHING: Final = Register(b"", 0, 0, 0, b"", b"")
-
-_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
+_NOTHING: Final = Register(
+    ballot=b"", version=0, expires_ms=0, crowded_ms=0, applied=b"", content=b""
+)
 
 
 class Outcome(NamedTuple):
@@ -47,6 +47,10 @@ class Outcome(NamedTuple):
     version: int
     content: bytes
     expires_ms: int
+
+    def reply(self, id: int) -> atomic.AtomicDone:
+        """The message that tells it to the sender of this request."""
+        return atomic.AtomicDone(id, self.applied, self.version, self.content, self.expires_ms)
 
 
 class Decision(NamedTuple):
@@ -102,7 +106,7 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
             if held.content.startswith(HEAD_KINDS) and not _fits(request, held):
                 return Decision(_shown(held, applied=False))
             held = rewritten = held._replace(expires_ms=expires_ms)
-        return _new(Decision, (_shown(held, applied=bool(held.content)), rewritten))
+        return Decision(_shown(held, applied=bool(held.content)), rewritten)
     # What remains is a write or an increment. ``requests_with`` adds its token to the register's
     # list (``applied``), and drops the tokens from before ``oldest`` or beyond ``REQUESTS_KEPT``.
     content, number, oldest = request.content, 0, time_at(wall_ms - KEPT_MS)
@@ -128,8 +132,10 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
     elif not content:
         expires_ms = 0
     crowded_ms, applied = held.requests_with(request.token, version, number, oldest, REQUESTS_KEPT)
-    after = _new(Register, (held.ballot, version, expires_ms, crowded_ms, applied, content))
-    return _new(Decision, (_new(Outcome, (True, version, content, expires_ms)), after))
+    after = Register(held.ballot, version, expires_ms, crowded_ms, applied, content)
+    return Decision(
+        Outcome(applied=True, version=version, content=content, expires_ms=expires_ms), after
+    )
 
 
 def may_be_forgotten(
@@ -174,8 +180,13 @@ def _incremented(held: bytes, content: bytes) -> int:
 def _repeated(register: Register, request: AtomicRequest, version: int, number: int) -> Outcome:
     """What the caller of a repeated request was told the first time, or would have been."""
     if number == REFUSED:
-        return Outcome(False, register.version, register.content, register.expires_ms)
+        return Outcome(
+            applied=False,
+            version=register.version,
+            content=register.content,
+            expires_ms=register.expires_ms,
+        )
     content = request.content
     if request.action == INCREMENT:
         content = atomic.integer(number)
-    return Outcome(True, version, content, 0)
+    return Outcome(applied=True, version=version, content=content, expires_ms=0)

@@ -32,7 +32,7 @@ from dynamokv.protocol.extensions.paxos.round import PaxosRound, RoundStage
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.horizons import KeptOut, has_ended
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import AtomicDone, FailedCode, Message
+from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.messages.atomic import READ, Accept, AtomicRequest, Nack, Prepare, Promise
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.schema import is_repeated_write
@@ -206,7 +206,7 @@ class AtomicOp(PaxosRound):
         # Nothing changes. The caller may see the value only if it is chosen, and still current.
         if not has_promises:
             return self._prepare(state, record, RoundStage.PREPARING)
-        done = AtomicDone(self.origin.id, *self.outcome)
+        done = self.outcome.reply(self.origin.id)
         # No Accept is needed if a majority has no value, or this very record. ``is_covered`` says
         # that the owners that have promised are known to hold the record.
         if register is None or self._all_hold(record):
@@ -230,7 +230,7 @@ class AtomicOp(PaxosRound):
         )
 
     def _on_accepted(self, state: NodeState) -> list[Effect]:
-        done = AtomicDone(self.origin.id, *self.outcome)
+        done = self.outcome.reply(self.origin.id)
         return self._answer(state, done, {self.key: self.record}, is_covered=True)
 
     # --- answers, timers and failures -------------------------------------------------------------

@@ -9,7 +9,6 @@ the ballot, the new version, the timers of locks, and the time at which the reco
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
@@ -28,8 +27,6 @@ from dynamokv.wire.messages.atomic import READ, AtomicRequest
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
 from dynamokv.wire.stored.registers import Register, latest
-
-_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 
 
 class RegisterUpdater:
@@ -87,7 +84,7 @@ class RegisterUpdater:
         if change is None:
             return outcome, b""
         if change.ballot != ballot:
-            change = _new(Register, (ballot, *change[1:]))
+            change = change._replace(ballot=ballot)
 
         # When garbage collection may remove the record; 0 for never. A register without a value
         # stands for a delete, so it counts as expired from the start.

@@ -49,7 +49,6 @@ That needs no disk."""
 OVERDUE_SHARE: Final = 1 / 10
 """After this share, its lease is not renewed."""
 
-_new: Final = tuple.__new__
 
 TIME_IS_OVER: Final = (
     "a process that holds a read lease or a loan did not answer, and that outlasted the timeout: "
@@ -103,13 +102,15 @@ class HeldAnswers:
         leases = self._grants.unconfirmed(owners, shown.confirmed, now)
         effects: list[Effect] = []
         if self._loans.recalls and (recalls := self._loans.awaited(shown.keys)):
-            leases[state.node_id] = GrantedLease(ASSUMED, 0, inf)
+            leases[state.node_id] = GrantedLease(ASSUMED, generation=0, until=inf)
             effects = self._loans.after(recalls, partial(self._on_recalled, operation.id))
             if type(operation) is _Confirmation:
                 effects += self.excuse(*operation.origin)
         if not leases:
             return self._release(operation, message, shown)
-        held = self.held[operation.id] = _new(_Held, (operation, message, shown, leases, now, []))
+        held = self.held[operation.id] = _Held(
+            operation, message, shown, leases, since=now, asked=[]
+        )
         for holder, lease in leases.items():
             self.due = min(self.due, now + self._late, lease.until, operation.deadline)
             if holder not in shown.awaited:
@@ -129,7 +130,7 @@ class HeldAnswers:
             return e.refuse(peer, request.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
         now, origin = self._state.clock.monotonic(), Origin(peer, request.id)
         operation = e.Coordinated(id, origin, request, now)
-        shown = e.AcknowledgedRecords(request.keys, request.records, (), ())
+        shown = e.AcknowledgedRecords(request.keys, request.records, confirmed=(), awaited=())
         return self.answer(operation, m.Replicated(request.id), shown)
 
     def confirm(self, request: Any, peer: bytes, message: m.Message) -> list[Effect]:
@@ -137,7 +138,9 @@ class HeldAnswers:
         state, origin = self._state, Origin(peer, request.id)
         operation = _Confirmation(state.new_id(), origin, request, state.clock.monotonic())
         known = [holder for holder, it in self._grants.leases.items() if peer not in it.without]
-        shown = e.AcknowledgedRecords(request.keys, getattr(request, "records", ()), known, ())
+        shown = e.AcknowledgedRecords(
+            request.keys, getattr(request, "records", ()), confirmed=known, awaited=()
+        )
         return self.answer(operation, message, shown)
 
     def _on_recalled(self, id: int) -> list[Effect]:

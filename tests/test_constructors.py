@@ -1,0 +1,26 @@
+"""Messages and effects are built by their constructors, whose fields a type checker can check.
+
+``tuple.__new__`` saves a function call, but takes any values in any order. That pays only in a
+local hit, and in a loop over rows.
+"""
+
+import re
+from pathlib import Path
+
+PACKAGE = Path(__file__).resolve().parents[1] / "dynamokv"
+
+UNCHECKED = {
+    "protocol/coordinator/new_versions.py": 1,  # each row of a put
+    "wire/generated.py": 1,  # decoders, which are generated from the fields
+    "wire/messages/atomic.py": 1,  # a local hit of an atomic key
+    "wire/stored/registers.py": 1,  # each row of a batch or a listing
+}
+
+
+def test_only_local_hits_and_loops_over_rows_bypass_a_constructor() -> None:
+    paths = [*PACKAGE.glob("protocol/**/*.py"), *PACKAGE.glob("wire/**/*.py")]
+    texts = {path.relative_to(PACKAGE).as_posix(): path.read_text("utf-8") for path in paths}
+    uses = {name: count for name, text in texts.items() if (count := text.count("tuple.__new__"))}
+    assert uses == UNCHECKED
+    # An alias would hide further uses from this count.
+    assert [name for name in uses if re.search(r"= tuple\.__new__(?!\()", texts[name])] == []
