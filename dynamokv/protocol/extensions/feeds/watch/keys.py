@@ -4,6 +4,17 @@ application, its workers and its clients. All of them share its sessions at the 
 A key is *confirmed* up to a time if its state includes every write that was acknowledged at
 ``QUORUM`` before then. Each answer of an owner confirms all its unchanged keys at once.
 
+For example, a key has the owners A, B and C, which all hold version 1. This member long-polls each
+of them, and their answers arrive at ``on_news``:
+
+1. At time 10, a client subscribes. It is a *newcomer* until it gets its first state.
+2. A reports version 1 as of time 11, and B as of 12. A write that was acknowledged before 11 would
+   be on one of these two, so version 1 is confirmed up to 11. The client gets it (``_welcome``).
+3. A reports version 2. It is *ahead*: a quorum read of B and C could still return version 1. So
+   nothing new is shown, and the key is *unsettled* (``_judge``).
+4. B reports version 2 as well. Now every quorum has it, and the client gets it (``_show``). If no
+   second owner had reported it within 50 ms, ``_repair`` would have sent them A's record.
+
 Rules:
     - A new subscriber gets a state that is confirmed up to its arrival, even if the key is watched
       already. So it sees the writes that it has made, or has heard of.

@@ -1,6 +1,21 @@
-"""The loans that one member has granted, their recalls, and what waits for those.
+"""Cache invalidation for lent copies: who has borrowed which key, and what waits for its recall.
 
-::
+A member that holds read leases may read its records without a quorum. As a *lender*, it lets a
+*borrower*, such as a client, cache them too. A *loan* is one borrower's permission to do so until a
+certain time, and a *recall* tells it to drop some keys. A borrower is known by its *run*, an id
+that is new at each start. ``Lender`` grants loans, and ``LeasedCopies`` calls ``recall``.
+
+For example, a client has a loan until 10.0 s, and has borrowed the keys ``a`` and ``b``:
+
+1. At 9.2 s, a write of ``a`` reaches the lender. ``recall`` takes ``a`` out of the loan, and queues
+   a ``Recall``, which ``flush`` sends. The client goes on reading ``b`` locally.
+2. The write is stored, but the client could still show the old value. So ``awaited`` finds the open
+   recall, and ``after`` puts off the lender's answer.
+3. Usually the client drops ``a``, and says so. ``on_recalled`` then releases the answer.
+4. A frozen client says nothing. ``tick`` releases the answer at 10.0 s, when the loan has run out:
+   it was *outwaited*. The client is then *paused*, which means that it gets no loan for a while.
+
+Loans are kept in memory. One stored row tells the next run that there may be some::
 
     lending row = version u8 = 1             there while the member may have a loan running
 
@@ -102,8 +117,9 @@ class Loans:
 
     def assume(self, until: float) -> None:
         """The earlier run may have lent any key, until then."""
-        loan = self.running[NEWCOMERS] = Loan(NEWCOMERS, 0, until)
-        self.recalls[0], self.due = _Recall(loan, b"", None, until, True), until
+        loan = self.running[NEWCOMERS] = Loan(NEWCOMERS, generation=0, until=until)
+        self.recalls[0] = _Recall(loan, peer=b"", keys=None, since=until, is_total=True)
+        self.due = until
 
     def lend(self, loan: Loan, key: bytes) -> None:
         if key not in loan.keys:
