@@ -1,7 +1,7 @@
 """Another git revision of dynamokv, to be measured by today's benchmarks and interpreter.
 
 Such a benchmark may use only those names of dynamokv that both revisions have, or that
-``NAMES_IN_0_4`` translates.
+``NAMES_IN_0_5`` and ``NAMES_IN_0_4`` translate.
 """
 
 from __future__ import annotations
@@ -17,6 +17,12 @@ from typing import Final
 
 from benchmarks.harness.figures import progress
 from dynamokv.bench.child import ROOT
+
+NAMES_IN_0_5: Final = {
+    "dynamokv.protocol.extensions.state": "dynamokv.protocol.node_state",
+    "ExtendedState": "NodeState",
+}
+"""The internal names that workloads use, and what release 0.5 and earlier ones call them."""
 
 NAMES_IN_0_4: Final = {
     "dynamokv.protocol.base": "dynamokv.protocol",
@@ -60,16 +66,17 @@ def unpacked(revision: str) -> Iterator[Path]:
         shutil.unpack_archive(archive, root)
         shutil.copytree(ROOT / "benchmarks", root / "benchmarks")
         shutil.copytree(ROOT / "dynamokv/bench", root / "dynamokv/bench", dirs_exist_ok=True)
+        if not (root / "dynamokv/protocol/extensions/state.py").exists():
+            _use_names(NAMES_IN_0_5, root / "benchmarks")
         if not (root / "dynamokv/protocol/base").exists():
-            _use_names_of_0_4(root / "benchmarks/workloads")
-            _use_names_of_0_4(root / "benchmarks/micro")
+            _use_names(NAMES_IN_0_4, root / "benchmarks")
         compileall.compile_dir(root, quiet=1)  # Otherwise each child might compile it.
         yield root
 
 
-def _use_names_of_0_4(folder: Path) -> None:
-    for path in folder.rglob("*.py"):
+def _use_names(names: dict[str, str], folder: Path) -> None:
+    for path in *folder.glob("workloads/**/*.py"), *folder.glob("micro/**/*.py"):
         text = path.read_text("utf-8")
-        for name, earlier in NAMES_IN_0_4.items():
+        for name, earlier in names.items():
             text = text.replace(name, earlier)
         path.write_text(text, "utf-8")

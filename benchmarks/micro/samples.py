@@ -13,8 +13,8 @@ from dynamokv.limits import CLOCK_DRIFT_MAX_MS
 from dynamokv.ports import Clock, CopyTable, Reader, Staged, WholeStore, WorkingSet
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import Settings
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.node import MemberNode
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.legacy.conversion import convert
 from dynamokv.ring.legacy.topology import Member, Topology
 from dynamokv.ring.record import RingRecord
@@ -166,7 +166,7 @@ def node(
     ``store``, that row holds ``PLAIN``."""
     ring, clock, rows = topology(NODES), clock or SystemClock(), Rows()
     address = ring.members[number].address
-    state = NodeState(
+    state = ExtendedState(
         node_id=NODES[number],
         actor=ACTORS[number],
         settings=Settings(address=address, has_witnesses=False, read_lease=read_lease),

@@ -39,6 +39,7 @@ from dynamokv.protocol.extensions.leases.dispatch import ReadLeases
 from dynamokv.protocol.extensions.paxos.acceptor_requests import on_promise_stored
 from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.dispatch import FastPath
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
@@ -50,7 +51,6 @@ from dynamokv.protocol.membership.leaving import shutdown
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.phase import ENDED, SERVING
 from dynamokv.protocol.membership.request_gate import RequestGate, take_due
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.repair.anti_entropy.tree_builder import TreeBuilder
 from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
@@ -102,7 +102,7 @@ class MemberNode:
 
     def __init__(
         self,
-        state: NodeState,
+        state: ExtendedState,
         stored_topology: RingRecord | None,
         votes: AcceptorState | None = None,
     ) -> None:

@@ -1,24 +1,25 @@
-"""The state that a member's mechanisms share: its replica, its Paxos roles and its read leases.
+"""The state that the Dynamo's mechanisms share on one member: its replica, hints and Merkle trees.
 
 It extends ``ProcessState``, which clients have too: ``ring`` holds the *topology*, the agreed
 record of each partition's owners, and ``peers`` says who is up. What only one mechanism needs is
 not here: ``node.py`` passes it to constructors. No other module assigns an attribute of the state.
+
+The class ends with the *extension points*: the calls by which the Dynamo reaches what is built on
+it. Each states its promise, and does here what a plain Dynamo needs. A subclass overrides them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, TypeAlias
+from collections.abc import Callable, Iterable
+from typing import TypeAlias, TypeVar
 
 from dynamokv.causality.hlc import HybridClock
 from dynamokv.errors import StorageError
-from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng, WouldBlock
+from dynamokv.ports import Bounded, Clock, Reader, Rng, Row, WouldBlock
+from dynamokv.protocol.base.effects import AcknowledgedRecords, Coordinated, Effect, answer
 from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.protocol.base.rpc import RpcTable
-from dynamokv.protocol.extensions.leases.state.leases import Leases
-from dynamokv.protocol.extensions.paxos.acceptor import Acceptor
-from dynamokv.protocol.extensions.paxos.proposer import Proposer
 from dynamokv.protocol.replica.custody import Custody
 from dynamokv.protocol.replica.dots import DotSource
 from dynamokv.protocol.replica.eligibility import READ_ALONE
@@ -32,9 +33,12 @@ from dynamokv.ring.consistent_hashing import position_of
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import home_of
 from dynamokv.types import Actor, NodeId
-from dynamokv.wire.messages.atomic import READ, AtomicDone
+from dynamokv.wire.messages import Message
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored.key_kinds import ITEM_BYTE, hashed_part
+
+MemberState = TypeVar("MemberState", bound="NodeState")
+"""``NodeState``, or the subclass on which the member runs."""
 
 TopologyListener: TypeAlias = Callable[[frozenset[int]], None]
 """Gets the partitions whose owners or moves have changed."""
@@ -48,7 +52,6 @@ class NodeState(ProcessState):
         forgot: the store found data missing when it was opened.
         was_clean: the last run ended with a clean shutdown, or there was none.
         damaged: the store may have lost synced writes, and does not know of which keys.
-        table: holds the copies that may be read without a quorum, under a read lease.
         bounded: the storage engine, if its size has a limit.
 
     Attributes:
@@ -58,8 +61,6 @@ class NodeState(ProcessState):
         hybrid: the hybrid logical clock.
         trees, hints, horizons: what anti-entropy, hinted handoff and tombstone collection store.
         custody: the rows and hints that may not be deleted, because the owners may lack them.
-        acceptor, proposer: the Paxos ballots of atomic keys that it has promised, and its own.
-        leases: the read leases that it holds and has granted, and the copies that it has lent.
         calls: the background requests that await an answer.
         is_arriving: this member owns nothing yet, or is new and has still to get a partition that
             has fewer than ``n`` owners in its region.
@@ -79,7 +80,6 @@ class NodeState(ProcessState):
         forgot: bool = False,
         was_clean: bool = True,
         damaged: bool = False,
-        table: CopyTable | None = None,
         bounded: Bounded | None = None,
     ) -> None:
         super().__init__(settings, clock, rng, node_id)
@@ -101,12 +101,9 @@ class NodeState(ProcessState):
             is_damaged=damaged,
         )
         self.horizons = HorizonTable(reader, clock, counters)
-        self.health = health = ReplicaHealth(reader, ring, self.trees, self._on_damage)
+        self.health = health = ReplicaHealth(reader, ring, self.trees, self.on_damage)
         health.on_opened(was_clean=was_clean, forgot=forgot, damaged=damaged)
         self.store = ReplicaStore(reader, ring, dots, self.horizons, health, counters, bounded)
-        self.acceptor = Acceptor(reader, ring)
-        self.proposer = Proposer(self.acceptor, ring, self.peers, dots)
-        self.leases = Leases(self, reader, table)
         self.calls = RpcTable(clock, self.deadlines)
         self.topology_listeners: list[TopologyListener] = [health.on_topology_changed]
         self.hints = HintStore(
@@ -186,20 +183,51 @@ class NodeState(ProcessState):
             # A request fetches a cold row, or asks another owner. The store has logged any damage.
             return None
 
-    def after_forward(self, began: float, request: Any, done: AtomicDone) -> None:
-        """Show the read leases what another owner has answered to a read of an atomic key."""
-        if self.leases.leased and request.action == READ:
-            self.leases.after_forwarded_read(began, self.ring.locate(request.names[0])[0], done)
-
     def can_store(self) -> bool:
         return self.health.writable
 
-    def _on_damage(self, partitions: set[int], is_new: bool) -> None:
-        """Called by ``health`` after a failed read. ``is_new``: a partition was intact so far."""
+    # --- extension points -------------------------------------------------------------------------
+    # An extension may answer reads without a quorum, from *cached* records, in any process. It may
+    # also keep rows of its own in the store.
+
+    def sent_with_write(self, peers: Iterable[bytes]) -> list[Effect]:
+        """Further messages to send now that a write goes to these owners. They share its frames."""
+        return []
+
+    def acknowledge(
+        self, operation: Coordinated, done: Message, records: AcknowledgedRecords
+    ) -> list[Effect]:
+        """Answer a request that has its quorum. ``done`` is sent, now or in a later step, once no
+        cached record is older than ``records``. If its deadline comes first, the request fails."""
+        return [answer(operation.origin, done)]
+
+    def after_read(
+        self, began: float, keys: list[bytes], records: list[bytes], owners: Iterable[bytes]
+    ) -> None:
+        """These owners, a majority, have answered a read. Its result includes every write that was
+        acknowledged at ``QUORUM`` before ``began``, so it may be cached."""
+
+    def has_outdated_caches(self) -> bool:
+        """Whether a process may still read what it has cached under an earlier topology. Until this
+        is false, a move or a ``clear()`` must not count on this member."""
+        return False
+
+    def owes_answers(self) -> bool:
+        """Whether a peer may still wait for an answer that is held back, as by ``acknowledge``. A
+        clean shutdown waits for those."""
+        return False
+
+    def rows_to_restore(self) -> list[Row]:
+        """All rows of the extensions, made from memory. They replace those that are damaged."""
+        return []
+
+    def rows_at_shutdown(self) -> list[Row]:
+        """The rows that have to be durable together with the record of a clean shutdown, because
+        the next run then trusts the store."""
+        return []
+
+    def on_damage(self, partitions: set[int], is_new: bool) -> None:
+        """A read of these partitions has failed, and repair may restore older records than they
+        had. Afterwards nothing relies on what they held. ``is_new``: one was intact so far."""
         self.counters["damaged_reads"] += 1
-        if is_new:
-            # Repair may restore an older record than this Paxos acceptor has accepted, so it
-            # refuses all ballots up to the present time.
-            self.acceptor.on_data_loss(self.dots.unused_counter())
-        self.leases.on_damage(partitions, is_new=is_new)
         self.deadlines.report()  # their trees are built again

@@ -45,6 +45,7 @@ from dynamokv.protocol.extensions.leases import confirmations
 from dynamokv.protocol.extensions.leases.dispatch import ReadLeases
 from dynamokv.protocol.extensions.leases.replies import is_nearer
 from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.dispatch import FastPath
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
@@ -52,7 +53,6 @@ from dynamokv.protocol.membership.leaving import shutdown
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.phase import ENDED, SERVING, Phase
 from dynamokv.protocol.membership.request_gate import RequestGate
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.stale_disk import StaleDiskDetection
 from dynamokv.protocol.replica.ranges import serve_range
 from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
@@ -110,8 +110,8 @@ def _refuse_write(origin: Origin, request: Any, why: str) -> list[Effect]:
 class MemberParts(Protocol):
     """What the router uses of ``MemberNode``."""
 
-    state: NodeState
-    pending: PendingRequests[NodeState]  # the requests under way
+    state: ExtendedState
+    pending: PendingRequests[ExtendedState]  # the requests under way
     fast_path: FastPath
     atomic: AtomicCoordinator  # runs Paxos for atomic keys
     scans: Scans
@@ -291,7 +291,7 @@ class RequestRouter:
                 return [e.answer(origin, m.Failed.because(origin.id, m.FailedCode.USAGE, text))]
         return self._requests[kind](origin, request)
 
-    def _coordinate_for(self, state: NodeState, peer: bytes, request: Any) -> list[Effect]:
+    def _coordinate_for(self, state: ExtendedState, peer: bytes, request: Any) -> list[Effect]:
         """Coordinate a request that a client or another member has forwarded."""
         is_able = type(request) in (m.GetRequest, m.ListRange) or state.health.writable
         if is_able and (self._node.life.phase is SERVING or self._node.life.could_serve):

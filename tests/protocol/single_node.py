@@ -13,8 +13,8 @@ from dynamokv.merkle.messages import Question
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.base.process_state import Settings
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.node import MemberNode
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
@@ -80,7 +80,7 @@ class Bench:
         # They are about one attempt, too.
         settings.setdefault("restart_seconds", 0.0)
         clock = NodeClock(self.schedule)
-        self.state = NodeState(
+        self.state = ExtendedState(
             node_id=node_id,
             actor=ACTOR,
             settings=Settings(**{"cluster": "test", "partitions": 8, **settings}),

@@ -32,7 +32,7 @@ from dynamokv.ring.record import JointOwners, RingRecord, replicas_of
 from dynamokv.ring.regions import Group, groups_at
 from dynamokv.types import SLOPPY, Consistency, NodeId, replicas_needed
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.messages import AtomicDone, Failed, FailedCode
+from dynamokv.wire.messages import Failed, FailedCode, Message
 from dynamokv.wire.messages.channels import MessageNumbers
 from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
 from dynamokv.wire.schema import is_regional, is_sloppy
@@ -320,9 +320,9 @@ class ProcessState:
         """Whether this process has a disk that takes writes."""
         return False
 
-    def after_forward(self, began: float, request: Any, done: AtomicDone) -> None:
-        """Called when an owner has answered a forwarded request for an atomic (Paxos) key. A member
-        overrides it to update its read leases."""
+    def after_forward(self, began: float, request: Any, done: Message) -> None:
+        """An extension point: an owner has answered a request that this process began to forward
+        at ``began``. The caller gets ``done`` afterwards, so an extension can cache it first."""
 
     def forget_member(self, peer: NodeId) -> None:
         """Drop what is known of a former member."""

@@ -212,9 +212,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         if kind not in CALL_ANSWERS:
             return self.on_failure(state, peer, "sent an unexpected reply", untouched=False)
         self.done = True
-        if kind is m.AtomicDone:
-            # Under a read lease, a member may cache what it has read.
-            state.after_forward(self.began, self.request, message)
+        state.after_forward(self.began, self.request, message)
         return [answer(self.origin, message._replace(id=self.origin.id))]
 
     def _may_try_another(self, state: ProcessState, refusal: Failed) -> bool:

@@ -54,7 +54,7 @@ class GetStage(Enum):
 COLLECT, REPAIR, GRACE = GetStage
 
 
-class GetOp(QuorumOperation):
+class GetOp(QuorumOperation[NodeState]):
     """One ``GetRequest``. All of its keys have the same owners, unless these change meanwhile.
 
     Attributes:
@@ -263,9 +263,8 @@ class GetOp(QuorumOperation):
         if self.origin.peer != LOCAL:
             merged = records.fitting(merged)  # into one message; the client asks for the rest
         is_regional = self.request.level in state.ring.regional
-        if state.leases.leased and quorum.is_majority and not is_regional:
-            # Under a read lease, this node may cache what a majority has confirmed.
-            state.leases.after_read(self.began, keys, merged, quorum.yes)
+        if quorum.is_majority and not is_regional:
+            state.after_read(self.began, keys, merged, quorum.yes)
         seals = seals_of(state, keys, merged) if self.request.sealed else []
         done = GetDone(self.origin.id, self.epoch, quorum.needed, [*quorum.yes], merged, seals)
         return [answer(self.origin, done)]

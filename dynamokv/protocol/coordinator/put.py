@@ -28,7 +28,7 @@ from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.quorum import LOST, WON, Quorum, QuorumOperation, quorum_of
 from dynamokv.protocol.coordinator.retries import next_attempt
 from dynamokv.protocol.coordinator.sloppy_quorum import NO_FALLBACKS, Fallbacks, prefer_owners_until
-from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
+from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.hinted_handoff.delivery import fallback_replicas
@@ -53,7 +53,7 @@ class PutStage(Enum):
 CREATE, REPLICATE, REPLY, PAUSE, INVALIDATE = PutStage
 
 
-class PutOp(QuorumOperation):
+class PutOp(QuorumOperation[NodeState]):
     """One ``PutRequest``. All of its keys have the same owners, unless these change meanwhile.
 
     Attributes:
@@ -288,7 +288,7 @@ class PutOp(QuorumOperation):
             stored = [it for it in quorum.yes if it not in quorum.fallbacks]
             asked = {*quorum.owners}.difference(quorum.failed, self.fallbacks.unreachable)
             written = AcknowledgedRecords(writes.keys, writes.records, stored, asked, is_new=True)
-        return acknowledge(state, self, self._receipt(), written)
+        return state.acknowledge(self, self._receipt(), written)
 
     def _receipt(self) -> m.Message:
         quorum, writes = self.quorum, self.writes

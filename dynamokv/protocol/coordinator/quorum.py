@@ -19,7 +19,7 @@ from dynamokv.protocol.base.effects import Effect, answer
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.base.ring_map import NO_OWNERS, RingMap
 from dynamokv.protocol.coordinator.operation import PendingOperation
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.node_state import MemberState, NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.ring.record import JointOwners, replicas_of
 from dynamokv.ring.regions import CUT_OFF, Group, no_copies_in
@@ -258,7 +258,7 @@ def quorum_of(
     return Quorum(*groups[0], groups[1:], state.ring.address_of)
 
 
-class QuorumOperation(PendingOperation[NodeState]):
+class QuorumOperation(PendingOperation[MemberState]):
     """A request that this node coordinates: a get, a put, or a round of Paxos."""
 
     quorum = Quorum(NO_OWNERS, 0)  # before and between steps; no answer changes it

@@ -14,7 +14,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.mechanism import MessageHandler
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.node_state import MemberState, NodeState
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import Trait, having
 
@@ -31,7 +31,7 @@ class RequestDrain:
 
     Args:
         refuse: tells a sender that its request was not started.
-        return_leases: stops reads from cached copies, and returns the leases that allowed them.
+        stop_caching: ends reads from cached records, so that no later write waits for this member.
         handlers: the node's dispatch tables, by message type. ``begin`` overwrites the entries
             of client requests, so that those are refused.
     """
@@ -39,24 +39,24 @@ class RequestDrain:
     def __init__(
         self,
         state: NodeState,
-        pending: PendingRequests[NodeState],
+        pending: PendingRequests[MemberState],
         refuse: MessageHandler,
-        return_leases: Callable[[], list[Effect]],
+        stop_caching: Callable[[], list[Effect]],
         *handlers: dict[type[Any], Any],
     ) -> None:
         self._state = state
         self._pending = pending
         self._refuse = refuse
-        self._return_leases = return_leases
+        self._stop_caching = stop_caching
         self._handlers = handlers
         self._polls_left = 0
 
     def begin(self) -> list[Effect]:
         """Refuse new requests, and say so. A lone member has no other to hand over to."""
-        returned = self._return_leases()
+        effects = self._stop_caching()
         others = self._state.member_ids_up() - {self._state.node_id}
         if not others:
-            return returned
+            return effects
         self._polls_left = QUIET_POLLS
         for handlers in self._handlers:
             handlers.update(dict.fromkeys(HANDED_OVER, self._decline))
@@ -65,7 +65,7 @@ class RequestDrain:
         # ``senders`` are all processes that have lately sent this member a message, which includes
         # its active clients. Idle members need the notice too, to tell this stop from a crash.
         told = dict.fromkeys([*self._state.load.queue_delay.senders, *sorted(others)])
-        return returned + [Send(peer, notice) for peer in told]
+        return effects + [Send(peer, notice) for peer in told]
 
     def poll_done(self) -> bool:
         """Whether no client asks any more, and each has its answer. Call it again and again, with a
@@ -73,12 +73,10 @@ class RequestDrain:
         if self._polls_left:
             self._polls_left -= 1
             return False
-        # Cached copies are still being invalidated, and answers may be held back until they are.
-        if self._state.leases.recalls:
-            return False
-        held = [operation for operation, _ in self._state.leases.waiting()]
-        operations = [*self._pending.operations.values(), *held]
-        return all(o.origin.peer == e.LOCAL or getattr(o, "replied", False) for o in operations)
+        return not self._state.owes_answers() and all(
+            operation.origin.peer == e.LOCAL or getattr(operation, "replied", False)
+            for operation in self._pending.operations.values()
+        )
 
     def _decline(self, peer: bytes, request: Any) -> list[Effect]:
         self._polls_left = QUIET_POLLS

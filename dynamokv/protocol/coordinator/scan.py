@@ -211,9 +211,9 @@ class Scans(Mechanism):
 
     def _pay_for_attempt(self, page: _Page, now: float) -> bool:
         """Whether the background rate allows an attempt now. If so, the attempt is paid for."""
-        if self._state.ring.clears and self._state.leases.has_outdated_copies:
+        if self._state.ring.clears and self._state.has_outdated_caches():
             # A ``clear()`` is in progress. The page would omit the cleared keys, while a get may
-            # still return them from a copy that some process has cached under a read lease.
+            # still return them from a copy that some process has cached.
             return False
         rate = self._state.load.background_rate
         if rate.is_resting(now, LISTINGS):

@@ -15,7 +15,7 @@ from typing import Final
 from dynamokv.protocol.base.effects import Effect, Received, Request, Requeue, answer, refuse
 from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.node_state import MemberState, NodeState
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.wire.messages import Failed, Message, PutRequest, RefusedReason, Replicate
@@ -35,8 +35,10 @@ _TOO_LATE: Final = Refusal(
 
 
 def in_turn(
-    state: NodeState, operation: PendingOperation[NodeState], on_turn: Callable[[], object] = tuple
-) -> PendingOperation[NodeState]:
+    state: NodeState,
+    operation: PendingOperation[MemberState],
+    on_turn: Callable[[], object] = tuple,
+) -> PendingOperation[MemberState]:
     """What to start while the member is busy: this put or round of Paxos, or its wait."""
     large, origin, request = state.load.large_records, operation.origin, operation.request
     if origin in large.turns or origin.id < BACKGROUND_TICKETS:
@@ -70,7 +72,10 @@ class WaitingOp(PendingOperation[NodeState]):
     is_paced = True
 
     def __init__(
-        self, operation: PendingOperation[NodeState], size_bytes: int, on_turn: Callable[[], object]
+        self,
+        operation: PendingOperation[MemberState],
+        size_bytes: int,
+        on_turn: Callable[[], object],
     ) -> None:
         super().__init__(operation.id, operation.origin, operation.request, operation.began)
         self._size_bytes, self._on_turn = size_bytes, on_turn

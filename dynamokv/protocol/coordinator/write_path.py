@@ -1,11 +1,11 @@
-"""The steps of every write at its coordinator: admit, replicate, acknowledge.
+"""The first steps of every write at its coordinator: admit it, and replicate it.
 
 Writes of ordinary keys, of sets and of atomic (Paxos) keys all use these functions, on the fast
 path and on the general one. They differ only in how they make their records, and in whose answers
 count. A rule for all writes belongs here.
 
-A key's *owners* are the N members that store it. A member that holds a *read lease* answers reads
-from cached copies, so a write has to invalidate those before it is acknowledged.
+A key's *owners* are the N members that store it. Once enough of them have stored a write,
+``NodeState.acknowledge`` answers it.
 """
 
 from __future__ import annotations
@@ -16,18 +16,15 @@ from typing import Any
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import (
     LOCAL,
-    AcknowledgedRecords,
-    Coordinated,
     Effect,
     Origin,
     Send,
     Write,
     WriteFailed,
     Written,
-    answer,
 )
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.node_state import MemberState, NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import grows
 from dynamokv.wire.messages import Message
@@ -35,7 +32,7 @@ from dynamokv.wire.stored.keys import partition_of
 
 
 def admit(
-    pending: PendingRequests[NodeState], origin: Origin, request: Any, *, is_first: bool = True
+    pending: PendingRequests[MemberState], origin: Origin, request: Any, *, is_first: bool = True
 ) -> list[Effect] | None:
     """``None`` if this node may coordinate a write: it owns the key, its replica is healthy, and it
     has room. Otherwise, the effects that forward or refuse the request.
@@ -65,19 +62,4 @@ def replicate(
         failed = WriteFailed(id, reason="")  # The runtime fills in the reason.
         effects.append(Write(staged, then=Written(id), otherwise=failed))
     effects += [Send(peer, message) for peer in peers]
-    if state.leases.unsent or state.leases.untold:
-        # Messages about leases that wait for these peers travel in the same frames.
-        effects += state.leases.messages_with_write(peers)
-    return effects
-
-
-def acknowledge(
-    state: NodeState, operation: Coordinated, done: Message, records: AcknowledgedRecords
-) -> list[Effect]:
-    """Answer a request that has its quorum, once no holder of a read lease can show anything older
-    than ``records``. Without keys, it waits for none."""
-    leases = state.leases
-    # This node has granted leases, holds some itself, or is still invalidating cached copies.
-    if (leases.granted or leases.leased or leases.recalls) and records.keys:
-        return leases.hold_answer(operation, done, records)
-    return [answer(operation.origin, done)]
+    return effects + state.sent_with_write(peers)

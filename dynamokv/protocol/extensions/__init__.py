@@ -4,4 +4,7 @@
 - ``leases`` lets a member answer quorum reads from its own copy.
 - ``eviction`` and ``clearing`` remove the entries of caches.
 - ``feeds`` tells subscribers of changed keys and of published messages.
+
+``state`` adds their parts to the state of a member, and overrides the extension points of
+``NodeState``. The Dynamo imports nothing from here.
 """

@@ -19,13 +19,12 @@ from __future__ import annotations
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Send
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.coordinator.write_path import acknowledge
 from dynamokv.protocol.extensions.paxos.decision import read
 from dynamokv.protocol.extensions.paxos.operation import AtomicOp
 from dynamokv.protocol.extensions.paxos.reads import AtomicReadsOp, may_be_decided
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import FastRead, Owners
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.protocol.replica import eligibility
 from dynamokv.wire.message_size import message_bytes
@@ -40,7 +39,7 @@ class FastAtomicRead(FastRead):
     prepare: Prepare | PrepareAll
 
     def start(
-        self, pending: PendingRequests[NodeState], updater: RegisterUpdater, others: Owners
+        self, pending: PendingRequests[ExtendedState], updater: RegisterUpdater, others: Owners
     ) -> list[Effect] | None:
         """Send the Prepare. ``None`` leaves the read to the general path, without any effect."""
         state, [key], partition = pending.state, self.keys, partition_of(self.keys[0])
@@ -81,7 +80,7 @@ class FastAtomicRead(FastRead):
         self.sent = [Send(owner, self.prepare) for owner in asked]
         return self.sent
 
-    def finish(self, state: NodeState) -> list[Effect] | None:
+    def finish(self, state: ExtendedState) -> list[Effect] | None:
         """Reply with the value. ``FastQuorums`` calls this when a peer's digest has matched."""
         _, record, register = self.found
         outcome = read(register, state.clock.wall_ms())
@@ -92,15 +91,15 @@ class FastAtomicRead(FastRead):
         held = AcknowledgedRecords(
             keys=self.keys, records=[record], confirmed=self.yes, awaited=self.asked, is_read=True
         )
-        return acknowledge(state, self, outcome.reply(self.origin.id), held)
+        return state.acknowledge(self, outcome.reply(self.origin.id), held)
 
-    def full(self, state: NodeState) -> AtomicOp | AtomicReadsOp:
+    def full(self, state: ExtendedState) -> AtomicOp | AtomicReadsOp:
         """The general operation that takes over."""
         kind = AtomicOp if self.origin.peer else AtomicReadsOp
         return kind.take_over(self, self.updater, self.quorum(state), self.prepare, self.found)
 
 
-def _is_newest(state: NodeState, key: bytes, record: bytes) -> bool:
+def _is_newest(state: ExtendedState, key: bytes, record: bytes) -> bool:
     """Whether this member has proposed nothing after this record, and has lost nothing."""
     unfit = state.health.why_not(eligibility.PROMISE, (partition_of(key),))
     try:

@@ -17,9 +17,9 @@ from typing import Any, Final
 from dynamokv.protocol.base.effects import Effect, Origin, Send
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator, passes_on
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path import atomic_read, atomic_write, submitted
 from dynamokv.protocol.fast_path.quorum_of_two import FastQuorums, Owners
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
@@ -86,7 +86,7 @@ class AtomicRouting:
         return kind(state, origin, request, keys, owners, size).start(pending, updater, others)
 
     def on_request(
-        self, state: NodeState, peer: bytes, message: AtomicRequest | AtomicBatch | Submit
+        self, state: ExtendedState, peer: bytes, message: AtomicRequest | AtomicBatch | Submit
     ) -> list[Effect] | None:
         """Coordinate what a peer has forwarded or submitted."""
         if not state.health.writable:

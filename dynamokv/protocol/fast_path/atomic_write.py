@@ -21,8 +21,8 @@ from dynamokv.protocol.extensions.leases.confirmations import delayed
 from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
 from dynamokv.protocol.extensions.paxos.operation import AtomicOp
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import FastWrite, Owners
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.requests import DISK_REFUSED
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import MESSAGE_BYTES
@@ -40,7 +40,7 @@ class FastAtomicWrite(FastWrite):
     accept: Accept | AcceptAll
 
     def start(
-        self, pending: PendingRequests[NodeState], updater: RegisterUpdater, others: Owners
+        self, pending: PendingRequests[ExtendedState], updater: RegisterUpdater, others: Owners
     ) -> list[e.Effect] | None:
         """Compute the new records, log them, and send them to the other owners."""
         state, request = pending.state, self.request
@@ -67,14 +67,14 @@ class FastAtomicWrite(FastWrite):
         self.sent = replicate(state, id, zip(keys, made, strict=True), self.accept, others)
         return self.sent
 
-    def full(self, state: NodeState) -> AtomicOp | AtomicBatchOp:
+    def full(self, state: ExtendedState) -> AtomicOp | AtomicBatchOp:
         """The general operation that takes over if an owner refuses, fails or is late."""
         kind = AtomicOp if type(self.accept) is Accept else AtomicBatchOp
         return kind.take_over(self, self.updater, self.quorum(state), self.accept, self.outcomes)
 
 
 def coordinate_for(
-    state: NodeState,
+    state: ExtendedState,
     updater: RegisterUpdater,
     origin: e.Origin,
     request: m.AtomicRequest | m.AtomicBatch,

@@ -15,9 +15,9 @@ from typing import Any, Final, TypeAlias
 from dynamokv.protocol.base.effects import Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.extensions.paxos.dispatch import REQUESTS, AtomicCoordinator
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path import atomic_routing, get, put, submitted
 from dynamokv.protocol.fast_path.quorum_of_two import FastQuorums
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Nack, Promise
@@ -46,7 +46,7 @@ class FastPath:
             any event that may change a peer's health.
     """
 
-    def __init__(self, pending: PendingRequests[NodeState], general: AtomicCoordinator) -> None:
+    def __init__(self, pending: PendingRequests[ExtendedState], general: AtomicCoordinator) -> None:
         state, quorums = pending.state, FastQuorums(pending)
         atomic = atomic_routing.AtomicRouting(quorums, general)
         ordinary: dict[type[Any], FastStart] = {
@@ -69,7 +69,7 @@ class FastPath:
         self.submit_for = atomic.submit_for
 
 
-def _start_for_peer(state: NodeState, start: FastStart) -> FastHandler:
+def _start_for_peer(state: ExtendedState, start: FastStart) -> FastHandler:
     """The handler of a get or put that a client, or a member without a copy, sends to this one."""
     queue_delay = state.load.queue_delay
 
@@ -85,8 +85,8 @@ def _start_for_peer(state: NodeState, start: FastStart) -> FastHandler:
 
 
 def _if_current(
-    state: NodeState,
-    serve: Callable[[NodeState, bytes, Any], list[Effect] | None],
+    state: ExtendedState,
+    serve: Callable[[ExtendedState, bytes, Any], list[Effect] | None],
     *,
     members_only: bool = False,
 ) -> FastHandler:

@@ -12,8 +12,8 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.coordinator.get import GetOp, seals_of
 from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastRead
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import SLOPPY
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import Fetch, GetDone, GetRequest
@@ -82,14 +82,13 @@ class FastGet(FastRead):
     collections: int
     hedge_delay: float
 
-    def finish(self, state: NodeState) -> list[Effect] | None:
+    def finish(self, state: ExtendedState) -> list[Effect] | None:
         """Reply with this member's records, which the peer has confirmed."""
         if self.collections != state.horizons.raised:
             return None  # tombstones may have been collected since: the general path reads again
         found = self.found
-        if state.leases.leased:
-            # Under a read lease, this member may serve the next reads of these records alone.
-            state.leases.after_read(self.began, self.keys, found, self.yes)
+        # Under a read lease, this member may serve the next reads of these records alone.
+        state.after_read(self.began, self.keys, found, self.yes)
         # A caller that means to write back asks for *seals*: checksums of the causal contexts.
         seals = seals_of(state, self.keys, found) if self.request.sealed else []
         done = GetDone(
@@ -102,7 +101,7 @@ class FastGet(FastRead):
         )
         return [answer(self.origin, done)]
 
-    def full(self, state: NodeState) -> GetOp:
+    def full(self, state: ExtendedState) -> GetOp:
         """The general operation that takes over."""
         kind = SloppyGet if self.request.level in SLOPPY else GetOp
         return kind.take_over(

@@ -19,8 +19,8 @@ from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.sloppy_quorum import silent_at
 from dynamokv.protocol.coordinator.write_path import replicate
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastWrite
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import SLOPPY
@@ -96,7 +96,7 @@ class FastPut(FastWrite):
 
     versions: list[NewVersion]
 
-    def full(self, state: NodeState) -> PutOp:
+    def full(self, state: ExtendedState) -> PutOp:
         """The general operation that takes over."""
         kind = SloppyPut if needs_no_owner(self.request) else PutOp
         return kind.take_over(state, self, self.quorum(state), self.versions)

@@ -17,8 +17,7 @@ from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect
 from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.quorum import Quorum
-from dynamokv.protocol.coordinator.write_path import acknowledge
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import MAJORITIES, NodeId
 from dynamokv.wire import messages as m
@@ -39,7 +38,7 @@ class HealthyOthers(dict[Owners, Owners]):
     the fast path cannot use them. The router clears it after any event that may change a peer's
     health."""
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: ExtendedState) -> None:
         self._state = state
 
     def __missing__(self, owners: Owners) -> Owners:
@@ -59,7 +58,7 @@ class HealthyOthers(dict[Owners, Owners]):
 class _Counted(FastOperation):
     """A request that awaits the owners in ``asked``. Those in ``yes`` have confirmed it."""
 
-    def quorum(self, state: NodeState) -> Quorum:
+    def quorum(self, state: ExtendedState) -> Quorum:
         """The answers so far, for the general operation that takes over."""
         quorum = Quorum(self.owners, MAJORITY, (), state.ring.address_of)
         quorum.yes = self.yes
@@ -70,7 +69,7 @@ class FastRead(_Counted):
     """A read that has sent digests of this member's records to the owners in ``asked``."""
 
     @abstractmethod
-    def finish(self, state: NodeState) -> list[Effect] | None:
+    def finish(self, state: ExtendedState) -> list[Effect] | None:
         """Reply, since the digests match. ``None`` if the general path has to."""
 
 
@@ -93,7 +92,7 @@ class FastQuorums:
     """Counts the answers to one member's fast requests, which wait in the table ``pending``. The
     router calls ``on_stored`` and ``on_answer`` before it tries the general path."""
 
-    def __init__(self, pending: PendingRequests[NodeState]) -> None:
+    def __init__(self, pending: PendingRequests[ExtendedState]) -> None:
         self.state, self.pending = pending.state, pending
         self.healthy_others = HealthyOthers(pending.state)
 
@@ -118,7 +117,7 @@ class FastQuorums:
         if not has_quorum:
             return []
         self.pending.end(id, now)
-        return acknowledge(state, write, write.reply, write.written)
+        return state.acknowledge(write, write.reply, write.written)
 
     def on_answer(self, peer: Any, answer: Any) -> list[Effect] | None:
         """Handle any other answer. Usually it completes a read, or its request has ended."""

@@ -28,9 +28,8 @@ from typing import Any, Final
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Send
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.coordinator.write_path import acknowledge
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import MAJORITY, FastQuorums, FastWrite, Owners
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import FailedCode, Message, Replicated, Siblings
@@ -54,7 +53,7 @@ class FastSubmission(FastWrite):
     is_light = True  # no answer to it causes background work
     proposal: SubmittedAccept | None = None
 
-    def start(self, pending: PendingRequests[NodeState], coordinator: NodeId) -> list[Effect]:
+    def start(self, pending: PendingRequests[ExtendedState], coordinator: NodeId) -> list[Effect]:
         """Send the write to its coordinator."""
         state = pending.state
         id = pending.enter(self, (coordinator,), self.size)
@@ -62,10 +61,10 @@ class FastSubmission(FastWrite):
         state.load.retries.earn()  # each request pays for a fraction of a retry
         submit = Send(coordinator, submit_of(id, self.version, self.request))
         # Queued notices about read leases travel in the same frame.
-        notices = state.leases.messages_with_write((coordinator,)) if state.leases.untold else ()
+        notices = state.sent_with_write((coordinator,)) if state.leases.untold else ()
         return [submit, *notices]
 
-    def full(self, state: NodeState) -> SubmittedWrite:
+    def full(self, state: ExtendedState) -> SubmittedWrite:
         """The general operation that takes over."""
         return SubmittedWrite.from_fast(self)
 
@@ -100,7 +99,7 @@ def on_proposal(
 
 
 def _await_owners(
-    state: NodeState,
+    state: ExtendedState,
     write: FastSubmission | SubmittedWrite,
     accept: Accept | AcceptAll,
     others: Sequence[NodeId],
@@ -154,7 +153,7 @@ class SubmittedWrite(ForwardOp):
         return super().start(state)
 
     def on_proposal(
-        self, state: NodeState, proposal: SubmittedAccept, accept: Accept | AcceptAll
+        self, state: ExtendedState, proposal: SubmittedAccept, accept: Accept | AcceptAll
     ) -> None:
         """The coordinator has proposed the write. Await the owners that can still answer."""
         silent = [it for it in self.untried if it not in (state.node_id, *self.yes, *self.no)]
@@ -199,7 +198,7 @@ class SubmittedWrite(ForwardOp):
         is_proposed = self.proposal is not None and peer in self.owners
         return peer in self.asked or (is_proposed and peer not in (*self.yes, *self.no))
 
-    def _settle(self, state: NodeState) -> list[Effect]:
+    def _settle(self, state: ExtendedState) -> list[Effect]:
         """Reply, give up or wait, according to the answers so far."""
         yes, me = self.yes, state.node_id
         if self.coordinator not in yes:
@@ -221,7 +220,7 @@ class SubmittedWrite(ForwardOp):
             return []
         return self._finish(state, self.proposal)
 
-    def _finish(self, state: NodeState, proposal: SubmittedAccept) -> list[Effect]:
+    def _finish(self, state: ExtendedState, proposal: SubmittedAccept) -> list[Effect]:
         self.done = True
         if state.node_id not in self.yes:
             # This member has not stored the write, so it must stop serving its cached copies.
@@ -232,7 +231,7 @@ class SubmittedWrite(ForwardOp):
         keys = () if is_lock_row(proposal.keys[0]) else proposal.keys  # nobody caches a lock
         written = AcknowledgedRecords(keys, proposal.records, self.yes, awaited, is_new=True)
         # ``acknowledge`` sends the reply once no holder of a read lease has an older value.
-        return acknowledge(state, self, done, written)
+        return state.acknowledge(self, done, written)
 
-    def _repeat(self, state: NodeState, reason: str) -> list[Effect]:
+    def _repeat(self, state: ExtendedState, reason: str) -> list[Effect]:
         return self._end(state, FailedCode.REPEAT, reason)

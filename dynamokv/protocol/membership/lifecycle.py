@@ -130,11 +130,8 @@ class IdentityRows:
         state = self.state
         if state.saved_trees.stop():
             return [e.Write(e.NO_ROWS, event, event)]
-        identity, rows = self.write(clean=True), list[Row]()
-        if state.acceptor.refused_counter and state.ring.topology is not None:
-            # The next run trusts the stored promises.
-            rows += state.acceptor.rows()
-        kept = state.reader.stage(rows)
+        identity = self.write(clean=True)
+        kept = state.reader.stage(state.rows_at_shutdown())
         return [identity._replace(rows=Staged([*identity.rows, *kept]))]
 
     def on_amnesia(self) -> list[Effect]:

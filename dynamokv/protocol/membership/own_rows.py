@@ -6,16 +6,16 @@ holds a safe substitute:
 
 ::
 
-    ballots    refusal of all ballots so far (``extensions/paxos/acceptor.py``)
     votes      none, and no new vote until the other voters have ended the epoch (``ballots.py``)
     topology   that of another member (``joining/seeker.py``)
     horizons   none; the other owners bring them back (``tombstone_gc/resync.py``)
     copies     none; moves to this member begin again (``range_transfer/leftovers.py``)
     doubt      all partitions are in doubt (``replica/doubt.py``)
     marks      none; a witness that remembers one puts the member in doubt (``high_water.py``)
-    lending    loans of all keys, for one lease time (``extensions/leases/state/loans.py``)
     trees      built from the data
     hints      given up; anti-entropy brings their targets what any owner has
+
+Extensions supply their own rows (``NodeState.rows_to_restore``).
 
 Rules:
     - The rows are durable before the quarantine is lifted. Until then, a restart finds them
@@ -115,12 +115,11 @@ class OwnRowRepair:
         """The own rows as they are in memory, without the identity."""
         state = self.state
         return [
-            *state.acceptor.rows(),
+            *state.rows_to_restore(),
             *self._leftovers.rows(topology.partitions),
             *state.horizons.rows(topology.partitions),
             *state.health.doubt.rows(),
             *[self._marks.row(peer) for peer in state.ring.member_ids if peer != state.node_id],
-            state.leases.lending_row(),
             topology_row(topology),
             self._ballots.row(),
         ]

@@ -13,7 +13,7 @@ Rules:
     - A partition is compared with others only when the topology is on the disk. It is there behind
       all earlier writes, so the comparison cannot miss one that is acknowledged later.
     - So is a vote. It replaces the vote for the present topology, which may be the only copy.
-    - Both also wait for the end of read leases that were granted before a move.
+    - Both also wait until no process reads what it has cached before a move.
     - Only members send records. Tombstones are collected without a member that was removed, so its
       records could bring deleted values back, or be taken for deleted themselves.
 """
@@ -41,7 +41,7 @@ from dynamokv.wire.stored.keys import partition_of
 Parked: TypeAlias = list[tuple[bytes, Any, float]]
 """For each request: its sender, the message, and when it expires."""
 
-Handler: TypeAlias = Callable[[NodeState, bytes, Any], list[Effect]]
+Handler: TypeAlias = Callable[[Any, bytes, Any], list[Effect]]  # (state, sender, request)
 
 EXPIRED: Final = "the request expired in a queue before this member read it"
 NO_MEMBER: Final = "the sender is no member of the ring, so its records are not taken"
@@ -118,7 +118,7 @@ def has_to_wait(state: NodeState, message: Any) -> bool:
     """Whether this node has to know more, or to have it on the disk, before it can answer."""
     known = state.ring.epoch
     if type(message) in NEED_DISK:
-        if state.leases.has_outdated_copies:
+        if state.has_outdated_caches():
             return True
         known = state.ring.stored_epoch
     return known < version_of(message) or known < state.ring.epoch

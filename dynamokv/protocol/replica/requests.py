@@ -315,7 +315,7 @@ def _fetch_page(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
 
 def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
     """Answer with one page of a listing."""
-    if state.ring.clears and state.leases.has_outdated_copies:
+    if state.ring.clears and state.has_outdated_caches():
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
     try:

@@ -22,7 +22,7 @@ from zlib import crc32
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.protocol.coordinator.operation import FastOperation
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.ring.record import replicas_of
 from dynamokv.runtime.calls.observer import SHARE_MIN, SLOW_SECONDS, names_of
 from dynamokv.runtime.process.loop import Runtime
@@ -187,7 +187,7 @@ def _waits(runtime: Runtime) -> Iterator[_Sighting]:
         yield None, Blame("queue", here), None
 
 
-def _awaited(state: NodeState, operation: Any) -> tuple[bytes, ...]:
+def _awaited(state: ExtendedState, operation: Any) -> tuple[bytes, ...]:
     """The members whose answers the caller of an operation waits for, this one included."""
     if isinstance(operation, FastOperation):
         return tuple([it for it in operation.asked if it not in operation.yes])

@@ -18,8 +18,8 @@ from dynamokv.runtime.reports.owners import RunningProcess
 from dynamokv.wire.stored.keys import END_OF_DATA, is_lock_row, partition_of
 
 if TYPE_CHECKING:
+    from dynamokv.protocol.extensions.state import ExtendedState
     from dynamokv.protocol.node import MemberNode
-    from dynamokv.protocol.node_state import NodeState
 
 NO_LOANS: Final = "has read_loans=False"
 
@@ -137,7 +137,7 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
     }
 
 
-def _settled_share(state: NodeState) -> float:
+def _settled_share(state: ExtendedState) -> float:
     """Of the branches of this member's partitions: those whose keys its store may answer."""
     settled = state.leases.copies.settled
     owned = sum(state.node_id in it for it in state.ring.owners)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from dynamokv.config import NodeConfig
 from dynamokv.ports import Bounded, Stat, StorageEngine
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.runtime.calls.call_queue import CallQueue
 from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.runtime.latency import Latencies, percentile
@@ -119,7 +119,7 @@ def metrics_of(
     }
 
 
-def _hit_rate(state: NodeState, storage: Mapping[str, Stat]) -> float:
+def _hit_rate(state: ExtendedState, storage: Mapping[str, Stat]) -> float:
     """The share of reads that needed no file: those of the store, and the local reads of this
     member's process and its workers. 0 if the engine reports no hits."""
     reads, disk_reads = storage.get("reads"), storage.get("disk_reads")
@@ -141,7 +141,7 @@ def _replication_lag(core: MemberNode) -> float:
     return max(percentile(recent, 0.99) / 1000, core.anti_entropy.lag_of())
 
 
-def _peer(state: NodeState, key: str, member: StatusOfMember) -> dict[str, Any]:
+def _peer(state: ExtendedState, key: str, member: StatusOfMember) -> dict[str, Any]:
     messages, size_bytes = state.load.credit.outstanding(bytes.fromhex(key))
     return {
         "state": member["state"],

@@ -10,10 +10,10 @@ from dynamokv.causality.hlc import HybridClock
 from dynamokv.errors import CorruptionError, StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng, StorageEngine
 from dynamokv.protocol.base.process_state import Settings
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.membership.agreeing.ballots import read_votes
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.node import MemberNode
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.identity import Identity, next_identity
 from dynamokv.ring.legacy.conversion import ConversionError, read_stored
 from dynamokv.ring.record import RingRecord, addresses_of
@@ -80,7 +80,7 @@ def member(
     """The core of a member. ``forgot``: the engine reported data loss when it was opened.
     Without a ``table``, it grants read leases, but holds none."""
     identity, topology, votes, was_clean, damaged = known
-    state = NodeState(
+    state = ExtendedState(
         node_id=identity.node_id,
         actor=identity.actor,
         settings=settings,

@@ -31,8 +31,8 @@ from dynamokv.ports import Bound, Bounded, StorageEngine
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import After, Effect, Event
 from dynamokv.protocol.extensions.leases.replies import READS, reply_from
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.node import MemberNode
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.cold_reads.gate import ColdReadGate
@@ -162,7 +162,7 @@ class Process:
         self.core = core
         self.state = core.state
         if self.committer is not None:
-            self.member_state = cast("NodeState", core.state)
+            self.member_state = cast("ExtendedState", core.state)
             self.committer.change_listener = self.member_state.trees
             self.committer.watched = self.member_state.store.watched
         if self.bounded is not None:
@@ -316,7 +316,9 @@ class Process:
         stored.serve(self.member_state, topics, asked, self.executor.perform)
 
     def _on_full(self, bound: Bound | None) -> None:
-        cast("NodeState", self.state).health.on_bound(bound and memory_full(self.address, bound))
+        cast("ExtendedState", self.state).health.on_bound(
+            bound and memory_full(self.address, bound)
+        )
 
     def _release(self, released: list[After]) -> None:
         if self.bounded is not None:

@@ -160,7 +160,7 @@ STALE_READS = (
         "a new owner does not wait for earlier leases",
         Edit(
             "dynamokv.protocol.membership.request_gate:has_to_wait",
-            "state.leases.has_outdated_copies",
+            "state.has_outdated_caches()",
             "False",
         ),
         "simulation/schedules/test_leases.py::test_a_holder_freezes_and_leaves",

@@ -12,9 +12,9 @@ from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.extensions.clearing.calls import ClearCalls
 from dynamokv.protocol.extensions.clearing.proposals import ClearProposals
 from dynamokv.protocol.extensions.clearing.sweep import ClearSweep
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.membership.request_gate import RequestGate
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.messages import Message
 from dynamokv.wire.messages.clears import AskVersion, ClearRequest, StoredVersion, Swept, WantClear
 from dynamokv.wire.messages.features import Feature
@@ -30,8 +30,8 @@ class Clearing(Mechanism):
 
     def __init__(
         self,
-        state: NodeState,
-        pending: PendingRequests[NodeState],
+        state: ExtendedState,
+        pending: PendingRequests[ExtendedState],
         gate: RequestGate,
         changes: Changes,
         coordinate: Callable[[Origin, Any], list[Effect]],
@@ -77,7 +77,7 @@ class Clearing(Mechanism):
         return [Send(leader, message)]
 
 
-def _tell_version(state: NodeState, peer: bytes, question: AskVersion) -> list[Effect]:
+def _tell_version(state: ExtendedState, peer: bytes, question: AskVersion) -> list[Effect]:
     """A member that may have lost writes may have lost a topology too, and says nothing."""
     if state.health.doubt.partitions:
         return []

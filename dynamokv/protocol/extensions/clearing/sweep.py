@@ -25,7 +25,7 @@ from dynamokv.protocol.base.cleared import has_cleared_value
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest
@@ -64,8 +64,8 @@ class ClearSweep:
 
     def __init__(
         self,
-        state: NodeState,
-        pending: PendingRequests[NodeState],
+        state: ExtendedState,
+        pending: PendingRequests[ExtendedState],
         coordinate: Callable[[Origin, Any], list[Effect]],
         tell_leader: Callable[[Message], list[Effect]],
     ) -> None:

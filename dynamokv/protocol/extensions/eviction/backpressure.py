@@ -24,7 +24,7 @@ from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.extensions.eviction.oversize import LARGE_BYTES_MIN, Oversize
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.protocol.replica.requests import grows
 from dynamokv.util.classes import NamedTuple
@@ -81,10 +81,10 @@ class WaitingWrites:
 
     def __init__(
         self,
-        state: NodeState,
+        state: ExtendedState,
         store: Bounded,
         evictor: Evictor,
-        pending: PendingRequests[NodeState],
+        pending: PendingRequests[ExtendedState],
     ) -> None:
         self.writes: list[_Waiting] = []
         self.due = inf

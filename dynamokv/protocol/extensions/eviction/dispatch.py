@@ -18,7 +18,7 @@ from dynamokv.protocol.extensions.eviction.removal import Remover
 from dynamokv.protocol.extensions.eviction.shedding import Shedding
 from dynamokv.protocol.extensions.eviction.use_times import UseTimes
 from dynamokv.protocol.extensions.leases.replies import READS
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.wire.messages import CALL, Fetch
 from dynamokv.wire.messages.atomic import Prepare, PrepareAll
 from dynamokv.wire.messages.features import Feature
@@ -53,8 +53,8 @@ class Eviction(Mechanism):
 
     def __init__(
         self,
-        state: NodeState,
-        pending: PendingRequests[NodeState],
+        state: ExtendedState,
+        pending: PendingRequests[ExtendedState],
         remover: Callable[[], Remover],
         leaving_since: Callable[[], float | None],
     ) -> None:

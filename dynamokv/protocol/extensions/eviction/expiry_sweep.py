@@ -26,7 +26,7 @@ from dynamokv.protocol.base.read_budget import RowPage
 from dynamokv.protocol.extensions.eviction.candidates import Candidate, candidate_of
 from dynamokv.protocol.extensions.eviction.evictor import REST_SCANS
 from dynamokv.protocol.extensions.eviction.removal import VICTIMS_MAX, Remover
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
 
@@ -38,7 +38,7 @@ class ExpirySweep:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
-    def __init__(self, state: NodeState, remover: Remover) -> None:
+    def __init__(self, state: ExtendedState, remover: Remover) -> None:
         self.due = inf
         self._state, self._remover = state, remover
         # What this sweep has yet to read: partitions, and the rows and ranges of the present one.

@@ -28,6 +28,7 @@ from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.extensions.eviction.candidates import Candidate
 from dynamokv.protocol.extensions.eviction.sampling import is_unchanged
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.store import ReplicaStore
@@ -62,8 +63,8 @@ class Remover:
 
     def __init__(
         self,
-        state: NodeState,
-        pending: PendingRequests[NodeState],
+        state: ExtendedState,
+        pending: PendingRequests[ExtendedState],
         coordinate: Callable[[Origin, Any], list[Effect]],
         may_write: Callable[[], bool],
     ) -> None:
@@ -168,14 +169,19 @@ class FreeOp(PutOp):
                     time = min(time, ends - 1)
                 context = {**context, state.dots.actor: time}
                 freed.append(victim.key)
-                made.append(NewVersion(records.encode(KeyState(tombstones, context)), b""))
+                made.append(NewVersion(records.encode(KeyState(tombstones, context)), token=b""))
         return WriteSet(freed, made, None)
 
 
 def _tombstone(version: Version, *, is_marked: bool) -> Version:
     if version.tombstone:
         return version
-    return Version(version.dot, b"", True, 0 if is_marked else version.expires_ms + 1)
+    return Version(
+        version.dot,
+        value=b"",
+        tombstone=True,
+        expires_ms=0 if is_marked else version.expires_ms + 1,
+    )
 
 
 def _has_no_value(store: ReplicaStore, victim: Candidate) -> bool:

@@ -25,8 +25,8 @@ from dynamokv.protocol.extensions.feeds.channels.subscribers import SubscribedCh
 from dynamokv.protocol.extensions.feeds.sessions import FeedSessions
 from dynamokv.protocol.extensions.feeds.watch.keys import KeySessions
 from dynamokv.protocol.extensions.feeds.watch.replicas import WatchedReplicas
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
@@ -47,7 +47,9 @@ class FeedServer(Mechanism):
         due: when it certainly has, in the clock's monotonic seconds.
     """
 
-    def __init__(self, state: NodeState, reach: Reachability, why_not: Callable[[], str]) -> None:
+    def __init__(
+        self, state: ExtendedState, reach: Reachability, why_not: Callable[[], str]
+    ) -> None:
         self.active = False
         self.due = inf
         self.replicas = WatchedReplicas(state)

@@ -20,7 +20,7 @@ from dynamokv.merkle.tree import differing
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES, UNSETTLED_MAX
 from dynamokv.protocol.extensions.leases.summaries import is_fenced, summary_of, take_ballots
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.features import Feature
@@ -50,7 +50,7 @@ class _OpenQuestion(NamedTuple):
 class Comparisons:
     """The comparisons of one holder, one at a time."""
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: ExtendedState) -> None:
         self._state, self._settled = state, state.leases.copies.settled
         self._queue: deque[tuple[frozenset[NodeId], list[int]]] = deque()
         self._question: _OpenQuestion | None = None

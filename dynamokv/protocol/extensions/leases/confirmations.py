@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from dynamokv.protocol.base.effects import Confirm, Effect, PromiseStored, Send, Write
 from dynamokv.protocol.extensions.leases.state.answers import CONFIRMING
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.wire.messages import CALL, Replicate
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll
 from dynamokv.wire.stored.keys import is_lock_row
@@ -29,24 +29,24 @@ from dynamokv.wire.stored.keys import is_lock_row
 _QUESTIONS: Final = (Replicate, Accept, AcceptAll, Prepare, PrepareAll)
 
 
-def is_needed(state: NodeState) -> bool:
+def is_needed(state: ExtendedState) -> bool:
     """Whether a confirmation of this member may have to wait."""
     return bool(state.leases.grants.left_out or state.leases.loans.running)
 
 
-def guarded(state: NodeState, handlers: dict[type[Any], Any]) -> dict[type[Any], Any]:
+def guarded(state: ExtendedState, handlers: dict[type[Any], Any]) -> dict[type[Any], Any]:
     """These handlers of messages, with confirmations that wait."""
     return handlers | {kind: partial(_serve, state, handlers[kind]) for kind in _QUESTIONS}
 
 
 def _serve(
-    state: NodeState, handler: Callable[[bytes, Any], Any], peer: bytes, request: Any
+    state: ExtendedState, handler: Callable[[bytes, Any], Any], peer: bytes, request: Any
 ) -> list[Effect] | None:
     effects: list[Effect] | None = handler(peer, request)
     return effects and delayed(state, peer, request, effects)
 
 
-def delayed(state: NodeState, peer: bytes, request: Any, effects: list[Effect]) -> list[Effect]:
+def delayed(state: ExtendedState, peer: bytes, request: Any, effects: list[Effect]) -> list[Effect]:
     """The effects of a peer's request, with a confirmation that waits if it has to."""
     if not (peer in state.leases.grants.left_out or state.leases.recalls):
         return effects
@@ -63,7 +63,7 @@ def delayed(state: NodeState, peer: bytes, request: Any, effects: list[Effect]) 
     return diverted
 
 
-def on_confirm(state: NodeState, event: Confirm) -> list[Effect]:
+def on_confirm(state: ExtendedState, event: Confirm) -> list[Effect]:
     """Send a replica's answer, now or when no copy can be older."""
     request, answer = event
     if isinstance(answer, PromiseStored):

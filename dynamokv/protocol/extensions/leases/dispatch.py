@@ -16,7 +16,7 @@ from dynamokv.protocol.extensions.leases.holder import LeaseHolder
 from dynamokv.protocol.extensions.leases.lender import Lender
 from dynamokv.protocol.extensions.leases.replies import MISS_CAUSES, READS, may_be_local, reply_from
 from dynamokv.protocol.extensions.leases.state.gate import TableGate
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.types import MAJORITIES, NodeId
 from dynamokv.wire.messages import loans
 from dynamokv.wire.messages import read_leases as wire
@@ -38,7 +38,7 @@ class ReadLeases(Mechanism):
         fast_handlers: the handlers that leave the choice of the node's handlers as it is.
     """
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: ExtendedState) -> None:
         self._state, leases = state, state.leases
         self._grants, self._copies = leases.grants, leases.copies
         self._loans, self._answers = leases.loans, leases.answers

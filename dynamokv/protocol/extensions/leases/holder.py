@@ -29,7 +29,7 @@ from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.extensions.leases import balance
 from dynamokv.protocol.extensions.leases.comparison import Comparisons
 from dynamokv.protocol.extensions.leases.state.gate import TableGate
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import read_leases as wire
@@ -81,7 +81,7 @@ class LeaseHolder:
         why_not: why some or all of its partitions have no leases; empty if all have.
     """
 
-    def __init__(self, state: NodeState, gate: TableGate, run: int) -> None:
+    def __init__(self, state: ExtendedState, gate: TableGate, run: int) -> None:
         self.due = inf
         self.misses = 0
         self.why_not = NOT_READ

@@ -20,7 +20,7 @@ from dynamokv.protocol.extensions.leases.holder import RENEWALS, LeaseHolder
 from dynamokv.protocol.extensions.leases.state.answers import OVERDUE_SHARE
 from dynamokv.protocol.extensions.leases.state.loans import LENDING, NEWCOMERS, Loan
 from dynamokv.protocol.extensions.leases.state.term import MARGIN
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanRequest, LoanReturned, NoLoan
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import LENDING_ROW, partition_of
@@ -46,7 +46,7 @@ GAP_LEASES: Final = 4
 class Lender:
     """Answers the borrowers of one member."""
 
-    def __init__(self, state: NodeState, holder: LeaseHolder | None) -> None:
+    def __init__(self, state: ExtendedState, holder: LeaseHolder | None) -> None:
         self._state, self._loans = state, state.leases.loans
         self._lease_seconds = state.settings.read_lease
         self._holder = holder if state.settings.read_loans else None

@@ -20,13 +20,13 @@ from itertools import chain
 
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import read_leases as wire
 
 
-def summary_of(state: NodeState, id: int, partitions: list[int]) -> wire.StoreSummary:
+def summary_of(state: ExtendedState, id: int, partitions: list[int]) -> wire.StoreSummary:
     settled, summary = state.leases.copies.settled, wire.StoreSummary(id, [], [], [], [], [])
     settled.seed = state.trees.seed
     is_unsure = state.health.in_grace or state.leases.loans.total()
@@ -46,7 +46,7 @@ def summary_of(state: NodeState, id: int, partitions: list[int]) -> wire.StoreSu
     return summary
 
 
-def _promise(state: NodeState, partition: int) -> tuple[bytes, int]:
+def _promise(state: ExtendedState, partition: int) -> tuple[bytes, int]:
     """The promised ballot, unless it is of an earlier version, whose requests are refused
     anyway."""
     ballot = state.acceptor.promised(partition)
@@ -69,7 +69,9 @@ def is_fenced(summaries: list[wire.StoreSummary], at: int) -> bool:
 
 
 def _may_serve(
-    state: NodeState, peer: bytes, message: wire.AskSummary | wire.TakeBallots | wire.PromiseBallots
+    state: ExtendedState,
+    peer: bytes,
+    message: wire.AskSummary | wire.TakeBallots | wire.PromiseBallots,
 ) -> bool:
     is_current = (
         message.epoch == state.ring.epoch == state.ring.stored_epoch
@@ -79,13 +81,13 @@ def _may_serve(
     return is_current and all(both.issubset(state.ring.owners_of(it)) for it in message.partitions)
 
 
-def serve_summary(state: NodeState, peer: bytes, message: wire.AskSummary) -> list[Effect]:
+def serve_summary(state: ExtendedState, peer: bytes, message: wire.AskSummary) -> list[Effect]:
     if not _may_serve(state, peer, message):
         return []
     return [Send(peer, summary_of(state, message.id, message.partitions))]
 
 
-def take_ballots(state: NodeState, peer: bytes, message: wire.TakeBallots) -> list[Effect]:
+def take_ballots(state: ExtendedState, peer: bytes, message: wire.TakeBallots) -> list[Effect]:
     """Have all owners promise an own ballot that is not below the given one."""
     if not (_may_serve(state, peer, message) and state.health.writable):
         return []
@@ -102,7 +104,9 @@ def take_ballots(state: NodeState, peer: bytes, message: wire.TakeBallots) -> li
     return [*state.acceptor.promise_all(own.items()), *asked]
 
 
-def promise_ballots(state: NodeState, peer: bytes, message: wire.PromiseBallots) -> list[Effect]:
+def promise_ballots(
+    state: ExtendedState, peer: bytes, message: wire.PromiseBallots
+) -> list[Effect]:
     if not (_may_serve(state, peer, message) and state.health.writable):
         return []
     return state.acceptor.promise_all(zip(message.partitions, message.ballots, strict=True))

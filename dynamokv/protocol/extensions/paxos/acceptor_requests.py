@@ -21,8 +21,8 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, PromiseStored, Send, Write, refuse
 from dynamokv.protocol.base.mechanism import MessageHandler
 from dynamokv.protocol.extensions.paxos.lock_timers import LockTimers, ttl_ms_of
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.membership.request_gate import catch_up_soon
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import DISK_REFUSED, serve_replicate, supersede
 from dynamokv.wire.messages import CALL, DigestMatch, Message, Refused, RefusedReason, Replicate
@@ -37,7 +37,9 @@ DAMAGED: Final = (
 )
 
 
-def awaits_repair(state: NodeState, key: bytes, use: eligibility.Use = eligibility.PROMISE) -> bool:
+def awaits_repair(
+    state: ExtendedState, key: bytes, use: eligibility.Use = eligibility.PROMISE
+) -> bool:
     """Whether this member's copy of a key may lack data, and is unfit for this use. If the copy is
     damaged, this also starts its repair.
 
@@ -56,7 +58,7 @@ def awaits_repair(state: NodeState, key: bytes, use: eligibility.Use = eligibili
 # --- phase 1 --------------------------------------------------------------------------------------
 
 
-def serve_prepare(state: NodeState, peer: bytes, message: Prepare) -> list[Effect]:
+def serve_prepare(state: ExtendedState, peer: bytes, message: Prepare) -> list[Effect]:
     """Promise the ballot and report the record, once both are durable."""
     [key] = message.keys
     partition = partition_of(key)
@@ -83,7 +85,7 @@ def serve_prepare(state: NodeState, peer: bytes, message: Prepare) -> list[Effec
 
 
 def on_promise_stored(
-    state: NodeState, event: PromiseStored, on_own: MessageHandler
+    state: ExtendedState, event: PromiseStored, on_own: MessageHandler
 ) -> list[Effect]:
     """Send the answer to a Prepare, once its write has succeeded or failed. If this member is the
     proposer itself, the answer is passed to ``on_own``."""
@@ -93,7 +95,7 @@ def on_promise_stored(
     return [Send(event.peer, event.answer)]
 
 
-def serve_prepare_all(state: NodeState, peer: bytes, message: PrepareAll) -> list[Effect]:
+def serve_prepare_all(state: ExtendedState, peer: bytes, message: PrepareAll) -> list[Effect]:
     """Confirm that the sender's ballots are still the promised ones, and its records are current.
 
     Despite its name, this only checks promises that earlier Prepares have won, and writes nothing.
@@ -104,7 +106,7 @@ def serve_prepare_all(state: NodeState, peer: bytes, message: PrepareAll) -> lis
     return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
 
 
-def agrees(state: NodeState, message: PrepareAll) -> bool:
+def agrees(state: ExtendedState, message: PrepareAll) -> bool:
     """Whether exactly these ballots are promised, and these records held, all of it durably."""
     if len(message.digests) != len(message.keys):
         return False
@@ -133,7 +135,7 @@ def agrees(state: NodeState, message: PrepareAll) -> bool:
 
 
 def serve_accept(
-    timers: LockTimers, state: NodeState, peer: bytes, message: Accept
+    timers: LockTimers, state: ExtendedState, peer: bytes, message: Accept
 ) -> list[Effect]:
     """Store the record, unless a higher ballot is promised."""
     id, _, _, ballot, keys, proposed = message
@@ -151,7 +153,7 @@ def serve_accept(
 
 
 def serve_accept_all(
-    timers: LockTimers, state: NodeState, peer: bytes, message: AcceptAll
+    timers: LockTimers, state: ExtendedState, peer: bytes, message: AcceptAll
 ) -> list[Effect]:
     """Store the records, unless a higher ballot is promised for any of them."""
     promised = map(state.acceptor.promised, map(partition_of, message.keys))
@@ -162,7 +164,7 @@ def serve_accept_all(
 
 
 def _store(
-    timers: LockTimers, state: NodeState, peer: bytes, message: Accept | AcceptAll
+    timers: LockTimers, state: ExtendedState, peer: bytes, message: Accept | AcceptAll
 ) -> list[Effect]:
     """Validate, merge and acknowledge accepted records like those of an ordinary write."""
     id, version, budget_ms, _, keys, proposed = message

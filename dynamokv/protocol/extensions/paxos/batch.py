@@ -27,7 +27,7 @@ from dynamokv.protocol.extensions.paxos.acceptor_requests import agrees, awaits_
 from dynamokv.protocol.extensions.paxos.decision import Uncertain
 from dynamokv.protocol.extensions.paxos.operation import UNREADABLE, reads_from_all
 from dynamokv.protocol.extensions.paxos.round import PaxosRound, RoundStage
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import FailedCode, Message, atomic
 from dynamokv.wire.messages.atomic import ALONE, READ, AcceptAll, AtomicRequest, Nack, PrepareAll
@@ -65,7 +65,7 @@ class AtomicBatchOp(PaxosRound):
         self.keys, self.changed = keys, dict(zip(sent.keys, sent.records, strict=True))
         self.outcomes = [atomic.encode_outcome(*outcome) for outcome in own]
 
-    def start(self, state: NodeState) -> list[Effect]:
+    def start(self, state: ExtendedState) -> list[Effect]:
         if self.epoch:  # it is started a second time, under a new topology
             return self._fail("the owners of the keys changed during the request")
         self.keys, owners = state.ring.locate_all(self.request.names)
@@ -79,7 +79,7 @@ class AtomicBatchOp(PaxosRound):
         except StorageError:
             return self._fail(UNREADABLE)
 
-    def _read_own(self, state: NodeState) -> list[Effect]:
+    def _read_own(self, state: ExtendedState) -> list[Effect]:
         """Read this member's records, and begin the first phase that is needed."""
         self.calls = atomic.calls_of(self.request)
         # Deciding on a lock resets its expiry timer, even if the decision is then discarded. So a
@@ -104,7 +104,7 @@ class AtomicBatchOp(PaxosRound):
 
     # --- phase 1 ----------------------------------------------------------------------------------
 
-    def _prepare(self, state: NodeState) -> list[Effect]:
+    def _prepare(self, state: ExtendedState) -> list[Effect]:
         """Have a majority confirm the ballots and the records, this member first."""
         digests = [*map(records.digest, self.records.values())]
         message = PrepareAll(*self._head(state), [*self.ballots.values()], [*self.records], digests)
@@ -119,7 +119,7 @@ class AtomicBatchOp(PaxosRound):
         prepares = self._send_prepare(state, message, state.load.hedging.delay, to_all=to_all)
         return prepares + self._advance(state)
 
-    def _on_promised(self, state: NodeState) -> list[Effect]:
+    def _on_promised(self, state: ExtendedState) -> list[Effect]:
         ahead: list[Effect] = []
         for key, call in zip(self.keys, self.calls, strict=True):
             if call.action != READ:
@@ -131,7 +131,7 @@ class AtomicBatchOp(PaxosRound):
 
     # --- the changes ------------------------------------------------------------------------------
 
-    def _decide(self, state: NodeState, *, has_promises: bool) -> list[Effect]:
+    def _decide(self, state: ExtendedState, *, has_promises: bool) -> list[Effect]:
         """Apply the calls in order, each to the result of those before it. ``has_promises``: a
         majority has confirmed ``records``."""
         self.changed, self.outcomes = {}, []
@@ -170,7 +170,7 @@ class AtomicBatchOp(PaxosRound):
 
     # --- phase 2 ----------------------------------------------------------------------------------
 
-    def _accept(self, state: NodeState) -> list[Effect]:
+    def _accept(self, state: ExtendedState) -> list[Effect]:
         keys, proposals = [*self.changed], [*self.changed.values()]
         if any(self.ballots[key] != state.proposer.ballot(partition_of(key)) for key in keys):
             return self._fail(_PREEMPTED)
@@ -178,7 +178,7 @@ class AtomicBatchOp(PaxosRound):
         ballots = [self.ballots[key] for key in keys]
         return self._send_accept(state, AcceptAll(*self._head(state), ballots, keys, proposals))
 
-    def _on_accepted(self, state: NodeState) -> list[Effect]:
+    def _on_accepted(self, state: ExtendedState) -> list[Effect]:
         changed, calls = self.changed, zip(self.keys, self.outcomes, strict=True)
         shown = {key: changed.get(key) or self.records[key] for key, it in calls if it != ALONE}
         # ``shown`` has the records on which the answer rests. The last phase has covered them all,
@@ -189,7 +189,7 @@ class AtomicBatchOp(PaxosRound):
 
     # --- answers, timers and failures -------------------------------------------------------------
 
-    def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
+    def on_reply(self, state: ExtendedState, peer: bytes, message: Message) -> list[Effect]:
         """Count an owner's answer, this member's own among them."""
         if type(message) is Nack:
             # An owner that relays an ``AcceptAll`` within its region turns it into an ``Accept`` if
@@ -198,7 +198,7 @@ class AtomicBatchOp(PaxosRound):
         self.quorum.add(NodeId(peer))
         return self._advance(state)
 
-    def on_timer(self, state: NodeState, now: float) -> list[Effect]:
+    def on_timer(self, state: ExtendedState, now: float) -> list[Effect]:
         """An owner is late: ask the remaining ones. At the deadline, fail."""
         if now >= self.deadline:
             return self._fail("the owners did not answer before the timeout")

@@ -25,8 +25,8 @@ from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
 from dynamokv.protocol.extensions.paxos.operation import AtomicOp
 from dynamokv.protocol.extensions.paxos.reads import AtomicReadsOp
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.membership.request_gate import Handler
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.ring.record import replicas_of
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, AtomicBatch, Prepare, PrepareAll
@@ -41,14 +41,14 @@ SEEN_MAX: Final = 4096
 """How many of its peers' latest requests a coordinator remembers at least, to drop duplicates."""
 
 
-def _leads(state: NodeState, name: bytes) -> bool:
+def _leads(state: ExtendedState, name: bytes) -> bool:
     """Whether this node is the owner that coordinates a key, and can do so."""
     is_first = state.proposer.coordinator_of(name) == state.node_id
     key, _ = state.ring.locate(name)
     return is_first and not acceptor.awaits_repair(state, key, eligibility.PROPOSE)
 
 
-def passes_on(state: NodeState, sender: bytes, name: bytes) -> bool:
+def passes_on(state: ExtendedState, sender: bytes, name: bytes) -> bool:
     """Whether this node treats a peer's request like one of its own application, and does not
     coordinate it. A peer that is no owner sends its request to the nearest owner if the coordinator
     is far away. ``distances`` lists only the members that are far away."""
@@ -60,7 +60,7 @@ def passes_on(state: NodeState, sender: bytes, name: bytes) -> bool:
 class AtomicCoordinator:
     """Begins the requests for atomic keys of one node."""
 
-    def __init__(self, pending: PendingRequests[NodeState], updater: RegisterUpdater) -> None:
+    def __init__(self, pending: PendingRequests[ExtendedState], updater: RegisterUpdater) -> None:
         self._state, self._pending, self.updater = pending.state, pending, updater
         # The acceptor's handlers, by type of message. The router and the fast path call them.
         self.questions: dict[type[Any], Handler] = {
@@ -103,7 +103,9 @@ class AtomicCoordinator:
         is_busy = state.load.large_records.is_busy or state.load.queue_delay.late_since is not None
         return pending.start(self._in_turn(operation) if is_busy else operation, now)
 
-    def _in_turn(self, operation: PendingOperation[NodeState]) -> PendingOperation[NodeState]:
+    def _in_turn(
+        self, operation: PendingOperation[ExtendedState]
+    ) -> PendingOperation[ExtendedState]:
         """A request that waits is routed again at its turn, and is no duplicate then."""
         request = *operation.origin, operation.request.version
         return in_turn(self._state, operation, partial(self._forget, request))

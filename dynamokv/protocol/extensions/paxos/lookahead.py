@@ -25,7 +25,7 @@ from dynamokv.protocol.coordinator.quorum import LOST, WON, Quorum, quorum_of
 from dynamokv.protocol.extensions.paxos import partition_prepare
 from dynamokv.protocol.extensions.paxos.acceptor_requests import serve_prepare
 from dynamokv.protocol.extensions.paxos.partition_prepare import BUDGET_MS, PartitionPrepares
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import DigestMatch
 from dynamokv.wire.messages.atomic import Nack, Prepare
@@ -40,7 +40,7 @@ class Lookahead:
     """One member's passes over its partitions. ``RegisterUpdater`` calls ``begin`` whenever the
     Prepare of a write has needed a far owner."""
 
-    def __init__(self, state: NodeState, partitions: PartitionPrepares) -> None:
+    def __init__(self, state: ExtendedState, partitions: PartitionPrepares) -> None:
         self._state, self._partitions = state, partitions
         # The undecided requests, by id. Each has a call to every owner that has yet to answer.
         self._open: dict[int, Quorum] = {}

@@ -29,7 +29,7 @@ from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
 from dynamokv.protocol.extensions.paxos.acceptor_requests import awaits_repair, serve_prepare
 from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain, read
 from dynamokv.protocol.extensions.paxos.round import PaxosRound, RoundStage
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.replica.horizons import KeptOut, has_ended
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import FailedCode, Message
@@ -51,7 +51,9 @@ UNREADABLE: Final = "the coordinator cannot read its copy of the key"
 _SEND_AGAIN: Final = "the request may be a delayed duplicate, and has to be sent again"
 
 
-def reads_from_all(state: NodeState, key: bytes, register: Register | None, ballot: bytes) -> bool:
+def reads_from_all(
+    state: ExtendedState, key: bytes, register: Register | None, ballot: bytes
+) -> bool:
     """Whether a read of an earlier ballot's value asks all owners. If all hold the value, no later
     proposer can miss it, so the read needs no Accept.
 
@@ -91,7 +93,7 @@ class AtomicOp(PaxosRound):
         else:
             _, self.record, _ = own
 
-    def start(self, state: NodeState) -> list[Effect]:
+    def start(self, state: ExtendedState) -> list[Effect]:
         """Begin, or begin again under another topology or a higher ballot. If an earlier proposal
         of this request was accepted, its token keeps it from being applied twice."""
         self.key, owners = state.ring.locate(self.request.names[0])
@@ -114,7 +116,7 @@ class AtomicOp(PaxosRound):
             return self._decide(state, record, has_promises=False)
         return self._prepare(state, record, RoundStage.PREPARING)
 
-    def _read_own(self, state: NodeState) -> bytes | None:
+    def _read_own(self, state: ExtendedState) -> bytes | None:
         """This member's record, ``b""`` for none; ``None`` if it cannot be read."""
         if awaits_repair(state, self.key):
             return None
@@ -126,7 +128,7 @@ class AtomicOp(PaxosRound):
 
     # --- phase 1 ----------------------------------------------------------------------------------
 
-    def _prepare(self, state: NodeState, record: bytes, stage: RoundStage) -> list[Effect]:
+    def _prepare(self, state: ExtendedState, record: bytes, stage: RoundStage) -> list[Effect]:
         """Ask the owners for a promise, and for their records if these differ from ``record``."""
         self.record, self.differing = record, ()
         self._enter(state, stage, state.ring.requested[self.partition])
@@ -147,7 +149,7 @@ class AtomicOp(PaxosRound):
             effects += self.on_reply(state, *effect) if type(effect) is Send else [effect]
         return effects
 
-    def _on_promised(self, state: NodeState) -> list[Effect]:
+    def _on_promised(self, state: ExtendedState) -> list[Effect]:
         if self.epoch != state.ring.epoch and self.ballot != state.proposer.ballot(self.partition):
             # The partition may have moved, and this member may have deleted its copy.
             return self.start(state)
@@ -179,7 +181,7 @@ class AtomicOp(PaxosRound):
 
     # --- the change -------------------------------------------------------------------------------
 
-    def _decide(self, state: NodeState, record: bytes, *, has_promises: bool) -> list[Effect]:
+    def _decide(self, state: ExtendedState, record: bytes, *, has_promises: bool) -> list[Effect]:
         """Apply the request to the value with the highest ballot in ``record``. ``has_promises``:
         that record includes what a majority has just reported."""
         key, request, ballot, register = self.key, self.request, self.ballot, latest(record)
@@ -219,7 +221,7 @@ class AtomicOp(PaxosRound):
 
     # --- phase 2 ----------------------------------------------------------------------------------
 
-    def _accept(self, state: NodeState, record: bytes) -> list[Effect]:
+    def _accept(self, state: ExtendedState, record: bytes) -> list[Effect]:
         if self.ballot != state.proposer.ballot(self.partition):
             # The ballot has ended since the Prepare, for example by a promise to a rival.
             return self._back_off(state, state.acceptor.promised(self.partition))
@@ -229,13 +231,13 @@ class AtomicOp(PaxosRound):
             state, Accept(*self._head(state), self.ballot, [self.key], [record])
         )
 
-    def _on_accepted(self, state: NodeState) -> list[Effect]:
+    def _on_accepted(self, state: ExtendedState) -> list[Effect]:
         done = self.outcome.reply(self.origin.id)
         return self._answer(state, done, {self.key: self.record}, is_covered=True)
 
     # --- answers, timers and failures -------------------------------------------------------------
 
-    def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
+    def on_reply(self, state: ExtendedState, peer: bytes, message: Message) -> list[Effect]:
         """Count an owner's answer in either phase, this member's own among them."""
         if type(message) is Nack:
             return self._back_off(state, message.ballot)
@@ -250,7 +252,7 @@ class AtomicOp(PaxosRound):
         self.quorum.add(NodeId(peer))
         return self._advance(state)
 
-    def on_timer(self, state: NodeState, now: float) -> list[Effect]:
+    def on_timer(self, state: ExtendedState, now: float) -> list[Effect]:
         """Handle the timer, which fires at the time in ``self.turn``, and at the deadline."""
         if now >= self.deadline:
             for owner in self.quorum.owners:
@@ -264,7 +266,7 @@ class AtomicOp(PaxosRound):
             return self._advance(state)
         return self._send_spare()  # an owner is late, so ask the remaining ones
 
-    def _back_off(self, state: NodeState, rival: bytes) -> list[Effect]:
+    def _back_off(self, state: ExtendedState, rival: bytes) -> list[Effect]:
         """Yield to a higher ballot: begin again after a random pause if this member is still the
         *coordinator*, the first owner that is up. Otherwise leave the request to that owner."""
         state.proposer.on_rival(self.partition, rival)

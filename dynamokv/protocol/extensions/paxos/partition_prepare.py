@@ -41,7 +41,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.coordinator.scan import PAGE_BYTES
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import DigestMatch, Scan, Scanned
 from dynamokv.wire.messages.atomic import PrepareAll
@@ -95,7 +95,7 @@ class _PrepareProgress:
 class PartitionPrepares:
     """The latest partition-wide Prepare of each partition that this member has led."""
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: ExtendedState) -> None:
         self._state = state
         self._latest: dict[int, _PrepareProgress] = {}
         # Those whose next page waits for the background rate, by partition, oldest first.

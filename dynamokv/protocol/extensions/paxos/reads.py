@@ -20,7 +20,7 @@ from typing import Any
 from dynamokv.protocol.base.effects import Effect, answer
 from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
 from dynamokv.protocol.extensions.paxos.decision import read
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.atomic import ALONE, AtomicBatch, decode_outcome, encode_outcome
 from dynamokv.wire.stored import record as records
@@ -28,7 +28,7 @@ from dynamokv.wire.stored.keys import partition_of
 from dynamokv.wire.stored.registers import Register, latest
 
 
-def may_be_decided(state: NodeState, key: bytes) -> tuple[bytes, bytes, Register | None] | None:
+def may_be_decided(state: ExtendedState, key: bytes) -> tuple[bytes, bytes, Register | None] | None:
     """Return this member's promised ballot for a key, its record, and the register (the value with
     its ballot) in that record, all as they are on disk.
 
@@ -53,7 +53,7 @@ class AtomicReadsOp(AtomicBatchOp):
         self.keys = [key] = keys
         self.ballots[key], self.records[key], self.registers[key] = own
 
-    def _read_own(self, state: NodeState) -> list[Effect]:
+    def _read_own(self, state: ExtendedState) -> list[Effect]:
         """Read this member's copies, and ask the other owners to confirm them."""
         for key in dict.fromkeys(self.keys):
             if self.stored_bytes > state.load.large_records.bytes_max:
@@ -64,7 +64,7 @@ class AtomicReadsOp(AtomicBatchOp):
         # If no key can be read here, there is nothing to confirm, and all outcomes are ``ALONE``.
         return self._prepare(state) if self.records else self._on_promised(state)
 
-    def _on_promised(self, state: NodeState) -> list[Effect]:
+    def _on_promised(self, state: ExtendedState) -> list[Effect]:
         """Answer with the confirmed values. Any later write had not ended when the read began."""
         wall_ms = state.clock.wall_ms()
         # An expired value has no outcome. Clocks differ, so the coordinator writes its expiry.
@@ -78,7 +78,7 @@ class AtomicReadsOp(AtomicBatchOp):
         # ``is_covered``: the owners that have confirmed are known to hold these records.
         return self._answer(state, done, self.records, is_covered=True)
 
-    def on_timer(self, state: NodeState, now: float) -> list[Effect]:
+    def on_timer(self, state: ExtendedState, now: float) -> list[Effect]:
         """An owner is late: ask the remaining (``spare``) ones, or leave the read to the
         coordinator."""
         # Once all owners are asked, give up if one has failed. If they are only slow, wait for half

@@ -22,9 +22,9 @@ from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin, 
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.quorum import LOST, PENDING, Quorum, QuorumOperation, quorum_of
-from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
+from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
@@ -41,7 +41,7 @@ class RoundStage(Enum):
     BACKING_OFF = auto()  # the end of a random pause after a Nack
 
 
-class PaxosRound(QuorumOperation):
+class PaxosRound(QuorumOperation[ExtendedState]):
     """The phases of one request.
 
     Attributes:
@@ -90,11 +90,11 @@ class PaxosRound(QuorumOperation):
         """Fill in the subclass's part of ``take_over``."""
 
     @abstractmethod
-    def _on_promised(self, state: NodeState) -> list[Effect]:
+    def _on_promised(self, state: ExtendedState) -> list[Effect]:
         """A majority has promised: propose, or answer."""
 
     @abstractmethod
-    def _on_accepted(self, state: NodeState) -> list[Effect]:
+    def _on_accepted(self, state: ExtendedState) -> list[Effect]:
         """A majority holds the value, so it is chosen: answer."""
 
     @abstractmethod
@@ -103,7 +103,7 @@ class PaxosRound(QuorumOperation):
 
     # --- asking the owners ------------------------------------------------------------------------
 
-    def _enter(self, state: NodeState, stage: RoundStage, owners: tuple[NodeId, ...]) -> None:
+    def _enter(self, state: ExtendedState, stage: RoundStage, owners: tuple[NodeId, ...]) -> None:
         """Begin a phase. An owner that is down or overloaded counts as failed at once."""
         if self.quorum.owners:  # Before the first phase, the quorum is empty.
             self.id = state.new_id()  # so that late answers to the last phase are ignored
@@ -116,7 +116,7 @@ class PaxosRound(QuorumOperation):
                 self.others.append(owner)
 
     def _send_prepare(
-        self, state: NodeState, message: Message, seconds: float, *, to_all: bool
+        self, state: ExtendedState, message: Message, seconds: float, *, to_all: bool
     ) -> list[Effect]:
         """Ask as many other owners as a majority needs, the nearest first. Set the timer to
         ``seconds``, plus the time for their distance."""
@@ -133,7 +133,7 @@ class PaxosRound(QuorumOperation):
         prepares, self.spare = self.spare, []
         return [*prepares]
 
-    def _send_accept(self, state: NodeState, message: Accept | AcceptAll) -> list[Effect]:
+    def _send_accept(self, state: ExtendedState, message: Accept | AcceptAll) -> list[Effect]:
         """Store the proposal here, and ask all other owners to accept it."""
         if self.quorum.result is LOST:
             return self._fail()
@@ -148,7 +148,7 @@ class PaxosRound(QuorumOperation):
     # --- counting their answers -------------------------------------------------------------------
 
     def on_failure(
-        self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
+        self, state: ExtendedState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
         """Count an owner that has refused, or will not answer. ``untouched`` (it has certainly
         stored nothing) is not needed here, because any sent Accept counts as possibly applied."""
@@ -157,12 +157,12 @@ class PaxosRound(QuorumOperation):
             return self._fail(reason)
         return [*self._send_spare(), *self._advance(state)]
 
-    def on_withdrawn(self, state: NodeState, member: NodeId) -> list[Effect]:
+    def on_withdrawn(self, state: ExtendedState, member: NodeId) -> list[Effect]:
         """A proposer needs its own disk, so the caller has to repeat the request elsewhere."""
         is_own = member == state.node_id
         return self._end(FailedCode.REPEAT, NotAsked.STALLED.value) if is_own else []
 
-    def _advance(self, state: NodeState) -> list[Effect]:
+    def _advance(self, state: ExtendedState) -> list[Effect]:
         """End the phase if it has a majority, or cannot get one."""
         result = self.quorum.result
         if result is LOST:
@@ -175,7 +175,7 @@ class PaxosRound(QuorumOperation):
         return self._on_promised(state)
 
     def _answer(
-        self, state: NodeState, done: Message, shown: dict[bytes, bytes], *, is_covered: bool
+        self, state: ExtendedState, done: Message, shown: dict[bytes, bytes], *, is_covered: bool
     ) -> list[Effect]:
         """Send the client ``done``, once no holder of a read lease (a member that may serve reads
         from its own copy) can return anything older.
@@ -198,4 +198,4 @@ class PaxosRound(QuorumOperation):
         held = AcknowledgedRecords(
             keys, [shown[it] for it in keys], yes, asked, is_read=reads, is_new=self.proposed
         )
-        return acknowledge(state, self, done, held)
+        return state.acknowledge(self, done, held)

@@ -20,7 +20,7 @@ from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain, deci
 from dynamokv.protocol.extensions.paxos.late_attempts import LateAttempts
 from dynamokv.protocol.extensions.paxos.lookahead import Lookahead
 from dynamokv.protocol.extensions.paxos.partition_prepare import PartitionPrepares
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.atomic import READ, AtomicRequest
@@ -38,7 +38,7 @@ class RegisterUpdater:
         late_attempts: detects a request that arrives after its own retry was applied.
     """
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: ExtendedState) -> None:
         self._state = state
         self.partitions = PartitionPrepares(state)
         read = partial(state.reader.working_set.attempt, state.reader.newest)

@@ -283,7 +283,7 @@ class PartitionCopies:
         # that owner would drop the last readable rows.
         damage = state.health.why_not(eligibility.SOURCE, (partition,))
         is_whole = not (damage and ring.other_owners(partition))
-        # Nor does it count while read leases of an earlier topology may still be in use.
-        if not state.leases.has_outdated_copies and is_whole:
+        # Nor does it count while records cached under an earlier topology may still be read.
+        if not state.has_outdated_caches() and is_whole:
             sources.add(state.node_id)
         return have_all_writes(ring.record, ring.owners[partition], sources)

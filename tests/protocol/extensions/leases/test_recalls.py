@@ -114,9 +114,9 @@ def test_a_recall_that_no_step_has_sent_makes_the_timer_due(lone):
 def test_no_lease_is_asked_for_under_a_new_topology_until_all_copies_are_back(lone, has_begun):
     effects = recall(lone, NAME) if has_begun else []
     effects += lone.learn(renewed(lone.topology)) + lone.after(0)
-    assert (sent(LeaseRequest, effects), lone.state.leases.has_outdated_copies) == ({}, True)
+    assert (sent(LeaseRequest, effects), lone.state.has_outdated_caches()) == ({}, True)
     assert sent(LeaseRequest, lone.give_back(effects))
-    assert not lone.state.leases.has_outdated_copies
+    assert not lone.state.has_outdated_caches()
 
 
 def test_a_grantors_new_run_is_acknowledged_when_all_copies_are_back(lone):

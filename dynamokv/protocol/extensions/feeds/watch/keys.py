@@ -42,7 +42,7 @@ from dynamokv.protocol.coordinator.read_repair import repair
 from dynamokv.protocol.extensions.feeds.owner_polls import OwnerPolls
 from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession, FeedSessions, is_full
 from dynamokv.protocol.extensions.feeds.watch import agreement
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.polls import Feed, News, Poll
 from dynamokv.wire.stored import record as records
@@ -96,7 +96,7 @@ class KeyWatch:
 class KeySessions(FeedSessions[KeyWatch]):
     """The sessions of ``Feed.KEYS``."""
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: ExtendedState) -> None:
         super().__init__(state.clock)
         self.state = state
         self.polls = OwnerPolls(state, Feed.REPLICAS, self)

@@ -1,15 +1,15 @@
-"""The facade of read leases: all that reads, writes and moves need to know of them.
+"""The facade of read leases: all that the fast path and other extensions need to know of them.
 
-Rule: only ``extensions/leases/state/`` and ``extensions/leases/`` use the parts, and the status
-reads them. So a change of the rules for leases stays within these two folders.
+Rule: only ``extensions/leases/`` and ``extensions/state.py``, which serves the Dynamo, use the
+parts, and the status reads them. So a change of the rules for leases stays within these.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sized
+from collections.abc import Collection, Iterator, Sized
 
 from dynamokv.ports import CopyTable, Reader
-from dynamokv.protocol.base.effects import Coordinated, Effect
+from dynamokv.protocol.base.effects import Coordinated
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.state.answers import HeldAnswers
 from dynamokv.protocol.extensions.leases.state.copies import LeasedCopies
@@ -24,18 +24,16 @@ class Leases:
     """The read leases and loans of one member.
 
     A request without leases must not pay for a call. So it first tests one of the *flags*, which
-    are collections that the parts change in place. Likewise, the most frequent operations are
-    methods of the parts themselves.
+    are collections that the parts change in place.
 
     Attributes:
         term, grants, copies, loans, answers: the parts.
         table: the copies that other threads and processes read, if there is one.
         granted: flag: others hold leases. A read of an atomic key then asks all owners.
-        leased: flag: this member holds leases. Call ``after_read`` for each quorum read.
-        recalls: flag: borrowers have yet to drop copies. With any of these three flags, an answer
-            that has its quorum goes to ``hold_answer``.
+        leased: flag: this member holds leases.
+        recalls: flag: borrowers have yet to drop copies.
         held: the ids of the requests whose answers wait. Their replies go to ``on_reply``.
-        unsent, untold: flags: ``messages_with_write`` may have something to send.
+        untold: flag: notices of ended writes wait for a message to their holders.
     """
 
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
@@ -50,12 +48,8 @@ class Leases:
         self.leased: Sized = copies.partitions
         self.recalls: Sized = loans.recalls
         self.held: Collection[int] = answers.held
-        self.unsent: Sized = loans.unsent
         self.untold: Sized = grants.untold
-
-        self.hold_answer, self.on_reply = answers.answer, answers.on_reply
-        self.after_read, self.after_forwarded_read = copies.after_read, copies.after_forwarded_read
-        self.lending_row = loans.row
+        self.on_reply = answers.on_reply
 
     @property
     def due(self) -> float:
@@ -63,20 +57,9 @@ class Leases:
         return min(self.answers.due, self.loans.due)
 
     @property
-    def has_outdated_copies(self) -> bool:
-        """Whether a holder or a borrower may still read under an earlier topology."""
-        return bool(self.grants.outdated or self.loans.total())
-
-    @property
     def lacks_a_grantor(self) -> bool:
         """Whether this member holds its leases without some owner that is away."""
         return bool(self.copies.without)
-
-    def messages_with_write(self, peers: Iterable[bytes]) -> list[Effect]:
-        """What is sent together with a write to these owners: the recalls that it has caused, and
-        the notices that wait for them."""
-        recalls = self.loans.flush() if self.unsent else []
-        return recalls + self.grants.notices(peers) if self.untold else recalls
 
     def waiting(self) -> Iterator[tuple[Coordinated, Collection[NodeId]]]:
         """The requests whose answers are held, each with the holders that it waits for."""

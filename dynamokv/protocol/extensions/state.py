@@ -1,0 +1,98 @@
+"""The state of a member with its extensions: where Paxos and read leases attach to the Dynamo.
+
+Every member runs on an ``ExtendedState``. The Dynamo's code sees only the base class, and calls its
+extension points, whose promises are stated there. This file keeps them for two extensions:
+
+- A *read lease* lets its holder answer reads from cached copies, and *lend* those to other
+  processes. So a write is answered only when older copies are dropped, and lent ones *recalled*.
+- Paxos decides the values of atomic keys. Its acceptor must never go back on a promise, even if the
+  store has lost it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from dynamokv.ports import CopyTable, Row
+from dynamokv.protocol.base.effects import LOCAL, AcknowledgedRecords, Coordinated, Effect, answer
+from dynamokv.protocol.extensions.leases.state.leases import Leases
+from dynamokv.protocol.extensions.paxos.acceptor import Acceptor
+from dynamokv.protocol.extensions.paxos.proposer import Proposer
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages import Message
+from dynamokv.wire.messages.atomic import READ, AtomicDone
+
+
+class ExtendedState(NodeState):
+    """The shared state of one member, as the extensions and the fast path see it.
+
+    Args:
+        table: holds the copies that may be read without a quorum, under a read lease.
+        dynamo: the arguments of ``NodeState``.
+
+    Attributes:
+        acceptor, proposer: the Paxos ballots of atomic keys that it has promised, and its own.
+        leases: the read leases that it holds and has granted, and the copies that it has lent.
+    """
+
+    def __init__(self, *, table: CopyTable | None = None, **dynamo: Any) -> None:
+        super().__init__(**dynamo)
+        self.acceptor = Acceptor(self.reader, self.ring)
+        self.proposer = Proposer(self.acceptor, self.ring, self.peers, self.dots)
+        self.leases = Leases(self, self.reader, table)
+
+    def sent_with_write(self, peers: Iterable[bytes]) -> list[Effect]:
+        """The recalls that the write has caused, and the notices of earlier writes' ends."""
+        recalls = self.leases.loans.flush() if self.leases.loans.unsent else []
+        return recalls + self.leases.grants.notices(peers) if self.leases.untold else recalls
+
+    def acknowledge(
+        self, operation: Coordinated, done: Message, records: AcknowledgedRecords
+    ) -> list[Effect]:
+        leases = self.leases
+        # This member has granted leases, holds some itself, or is still recalling lent copies.
+        if (leases.granted or leases.leased or leases.recalls) and records.keys:
+            return leases.answers.answer(operation, done, records)
+        return [answer(operation.origin, done)]
+
+    def after_read(
+        self, began: float, keys: list[bytes], records: list[bytes], owners: Iterable[bytes]
+    ) -> None:
+        if self.leases.leased:
+            self.leases.copies.after_read(began, keys, records, owners)
+
+    def after_forward(self, began: float, request: Any, done: Message) -> None:
+        if type(done) is AtomicDone and self.leases.leased and request.action == READ:
+            self.leases.copies.after_forwarded_read(
+                began, self.ring.locate(request.names[0])[0], done
+            )
+
+    def has_outdated_caches(self) -> bool:
+        # A lease of an earlier topology still runs, or what was lent under one is being recalled.
+        return bool(self.leases.grants.outdated or self.leases.loans.total())
+
+    def owes_answers(self) -> bool:
+        # While a recall is open, this member's answers as a replica may wait for it too.
+        return bool(self.leases.recalls) or any(
+            operation.origin.peer != LOCAL and not getattr(operation, "replied", False)
+            for operation, _ in self.leases.waiting()
+        )
+
+    def rows_to_restore(self) -> list[Row]:
+        """A row that was unreadable at the start has a safe substitute in memory: the refusal of
+        all ballots so far, or a loan of all keys for one lease time."""
+        return [*self.acceptor.rows(), self.leases.loans.row()]
+
+    def rows_at_shutdown(self) -> list[Row]:
+        # After a loss, only memory says that earlier ballots are refused.
+        has_refusal = self.acceptor.refused_counter and self.ring.topology is not None
+        return self.acceptor.rows() if has_refusal else []
+
+    def on_damage(self, partitions: set[int], is_new: bool) -> None:
+        if is_new:
+            # Repair may restore an older record than this Paxos acceptor has accepted, so it
+            # refuses all ballots up to the present time.
+            self.acceptor.on_data_loss(self.dots.unused_counter())
+        self.leases.on_damage(partitions, is_new=is_new)
+        super().on_damage(partitions, is_new)
