@@ -1,1 +1,8 @@
-"""The calls of this process on their way to the core: queued, batched, awaited and observed."""
+"""The application's calls, on their way from the event loop to the protocol core and back.
+
+``pending``       takes each call, and delivers its reply to a ``reply_future``. Begin here.
+``write_order``   lets an atomic write wait for the earlier ones of its key.
+``call_queue``    lets calls wait while too many are in flight, in the order of ``queue_order``.
+``batcher``       joins concurrent calls into one request.
+``observer``      notes slow calls, and finds hot keys by ``sampling``.
+"""

@@ -1,33 +1,29 @@
 """Automatic request batching: single-key calls that start in the same round of the event loop share
-one request.
+one request. Its cost hardly depends on its number of keys.
 
-The cost of a request hardly depends on its number of keys, so many concurrent calls cost little
-more than one batch. Each caller gets the reply that its own request would have had.
+While a process has concurrent calls, ``Calls`` passes each to ``add``, and calls ``flush`` at the
+end of the round. ``reply`` then gives each caller the reply that its own request would have had.
+
+Terms:
+    - A *ticket* is the number by which a reply finds its call or its batch.
+    - A *name* is a key with its bucket, and its *owners* are the members that store it.
+    - Calls are of one *kind* if they differ only in name and value, and have the same owners. Only
+      these can share a batch.
+    - A write of an *atomic* key is decided by consensus, which its first owner leads.
 
 Rules:
-    - Only requests of the same kind share a batch: the same verb, level, timeout and time to live,
-      for keys of the same owners. A write with a context travels alone.
-    - Writes of one key keep their order, even if they cannot share a batch. Before the second write
-      is added, all waiting calls are sent. Reads of one key share one result.
-    - Increments have batches of their own, in which those of one counter are added up.
-    - An owner serves its own reads of atomic keys. Other requests for these go to the first owner.
-      While that owner has a batch of this process, further calls collect in the next batch.
-      Otherwise concurrent callers, whose next keys have different first owners, would fall apart
-      into ever smaller batches. Forwarded puts collect too, but only behind a large batch of their
-      kind, so that a light load does not wait.
-    - Calls also collect while ``REQUESTS_MAX`` requests of their kind are unanswered (Nagle's
-      algorithm). Otherwise calls that arrive one by one would fill the members' queues with single
-      requests, at a fraction of the rate that batches reach.
-    - An unreadable key fails only its own call. The other keys of its batch are requested again.
-      So does a write that a full member refuses.
+    - Writes of one key keep their order. Reads of one key share one result, and increments of one
+      counter are added up.
     - A batch is limited in keys and in bytes, so that no call waits long for the rest of its batch.
-      Each read counts with the average size of recent reads.
+    - Under load, a batch stays open beyond its round, to collect more calls (``_must_wait``).
+    - A key that cannot be read or written fails only its own call.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sized
 from itertools import chain, count, repeat
+from operator import attrgetter
 from typing import Any, Final
 
 from dynamokv import limits
@@ -62,8 +58,13 @@ SMOOTHING: Final = 8
 """The average size of a read is taken over about this many batches."""
 
 _new: Final = tuple.__new__
+"""Builds a message from its fields in order. For loops over keys, where keywords cost too much."""
 
 _INCREMENT: Final = [counters.INCREMENT]
+"""An increment travels as a put, with this in place of its contexts."""
+
+_GET_OPTIONS: Final = attrgetter("budget_ms", "level", "sealed")
+_PUT_OPTIONS: Final = attrgetter("budget_ms", "level", "sloppy", "delete", "ttl_ms")
 
 _NOT_TOGETHER: Final = (m.FailedCode.REGROUP, m.FailedCode.RATE_LIMITED)
 """Nothing was done, and a single call may succeed."""
@@ -72,8 +73,14 @@ _NOT_READ: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.Failed
 
 
 class _Batch:
-    """Calls that share one request: their tickets and their own requests. It waits while another
-    batch of its ``lane`` is under way, or too many requests of its ``kind``."""
+    """Calls that share one request.
+
+    Attributes:
+        calls: the ticket and the own request of each.
+        names: those of the shared request, once it is sent.
+        deadline: while it is open, the end of its wait; afterwards, that of its timeout.
+        lane: if set, the way to the member that coordinates it, which takes one batch at a time.
+    """
 
     __slots__ = ("bytes", "calls", "deadline", "kind", "lane", "names")
 
@@ -96,8 +103,8 @@ class Batcher:
 
     Attributes:
         kind_of: by ticket, the kind of each unanswered request that was sent from here.
-        is_cold: whether a read or a write of a name needs this member's disk. While messages are
-            ``held`` for that, such calls have batches of their own, to keep no others waiting.
+        held: the messages that wait for reads from this member's disk.
+        is_cold: whether a call for a name would wait too; the flag says that it is a write.
     """
 
     def __init__(
@@ -113,16 +120,16 @@ class Batcher:
         self._flush_within = flush_within
         self.held: Sized = ()
         self.is_cold: Callable[[bytes, bool], bool]
-        self._open: dict[Any, _Batch] = {}
+        self._open: dict[Any, _Batch] = {}  # by kind, the batches that still take calls
         # Keys written in this round, or by puts that wait.
         self._written: set[bytes] = set()
-        self._under_way: dict[int, _Batch] = {}
-        self._read_bytes = 0.0
-        # Requests for atomic keys that wait, and the lanes that have a batch under way.
+        self._under_way: dict[int, _Batch] = {}  # by ticket, those that were sent
+        self._read_bytes = 0.0  # the average of recent reads, as the size of the next one
+        # The open batches for atomic keys, and the lanes that have a batch under way.
         self._atomic: dict[Any, _Batch] = {}
         self._busy: set[object] = set()
         self.kind_of: dict[int, object] = {}
-        # How many of them each kind has.
+        # How many unanswered requests each kind has.
         self._unanswered: dict[object, int] = {}
         # Tickets of batches are negative, those of calls positive.
         self._last_ticket = -1
@@ -130,78 +137,77 @@ class Batcher:
     def add(self, ticket: int, request: Any) -> bool:
         """Add a call to a batch, which ``flush`` sends. Returns whether a request was started at
         once."""
-        kind, begun = type(request), False
-        if kind is m.GetRequest:
-            options, size = request[2:5], self._read_bytes
-        elif kind is m.PutRequest and not request.contexts and not request.expires_ms:
-            options, size = request[2:7], len(request.values[0])
-        elif kind is m.AtomicRequest and not request.again:
+        verb, begun = type(request), False
+        if verb is m.GetRequest:
+            options, size = _GET_OPTIONS(request), self._read_bytes
+        elif verb is m.PutRequest and not request.contexts and not request.expires_ms:
+            options, size = _PUT_OPTIONS(request), len(request.values[0])
+        elif verb is m.AtomicRequest and not request.again:  # a repeat travels alone
+            # An owner serves its own reads. All else goes to the first owner.
             if request.action != Action.READ or not self._state.ring.owns(request.names[0]):
                 return self._add_atomic(ticket, request)
-            options, size = (kind, request.budget_ms), self._read_bytes
-        elif kind is m.PutRequest and request.contexts == _INCREMENT and not request.expires_ms:
-            options, size = (counters.INCREMENT, request[2:7]), counters.AMOUNT_BYTES
-        else:
+            options, size = (verb, request.budget_ms), self._read_bytes
+        elif verb is m.PutRequest and request.contexts == _INCREMENT and not request.expires_ms:
+            options, size = (counters.INCREMENT, _PUT_OPTIONS(request)), counters.AMOUNT_BYTES
+        else:  # such as a put with a context, which names the versions that it replaces
             return self._add_alone(ticket, request)
-        names, writes = request.names, kind is m.PutRequest
+        names, writes = request.names, verb is m.PutRequest
         if len(names) != 1:
             return self._add_alone(ticket, request)
         name = names[0]
         if writes:
+            # The earlier write of this key leaves first. Only increments need no order.
             if name in self._written and not request.contexts:
                 self.flush(every_put=True)
                 begun = True
             self._written.add(name)
-        batch_key = options
-        if not self._state.ring.owns_all:
-            batch_key = common_owners(self._state, name, writes=writes), options
-        if self.held and self.is_cold(name, writes):
-            batch_key, size = (batch_key, "cold"), max(size, BYTES_MAX / COLD_CALLS_MAX)
-        batch = self._open.get(batch_key)
+        kind = options
+        if not self._state.ring.owns_all:  # otherwise this member coordinates every key
+            kind = common_owners(self._state, name, writes=writes), options
+        if self.held and self.is_cold(name, writes):  # it must not delay calls for cached keys
+            kind, size = (kind, "cold"), max(size, BYTES_MAX / COLD_CALLS_MAX)
+        batch = self._open.get(kind)
         if batch is not None and batch.bytes + size > BYTES_MAX:
             self._send(batch)
             batch, begun = None, True
         if batch is None:
-            batch = self._open[batch_key] = _Batch(batch_key)
+            batch = self._open[kind] = _Batch(kind)
             if writes and not (self._state.ring.owns_all or self._state.ring.owns(name)):
-                batch.lane = batch_key
+                batch.lane = kind  # these puts are forwarded to an owner
         batch.calls.append((ticket, request))
         batch.bytes += size
         if len(batch.calls) < CALLS_MAX:
             return begun
-        self._send(self._open.pop(batch_key))
+        self._send(self._open.pop(kind))
         return True
 
     def _add_atomic(self, ticket: int, request: m.AtomicRequest) -> bool:
         state = self._state
         row, owners = state.ring.locate(request.names[0])
         owner = state.ring.owners[partition_of(row)][0]
-        batch_key = owner, owners, request.budget_ms
-        batch = self._atomic.get(batch_key)
+        kind = owner, owners, request.budget_ms
+        batch = self._atomic.get(kind)
         if batch is None:
-            batch = self._atomic[batch_key] = _Batch(batch_key)
+            batch = self._atomic[kind] = _Batch(kind)
             batch.lane = owner
         batch.calls.append((ticket, request))
         batch.bytes += len(request.content)
         if len(batch.calls) < CALLS_MAX and batch.bytes < BYTES_MAX:
             return False
-        self._send(self._atomic.pop(batch_key))
+        self._send(self._atomic.pop(kind))
         return True
 
     def _must_wait(self, batch: _Batch) -> bool:
+        """Whether a batch stays open, because earlier ones are unanswered (Nagle's algorithm).
+
+        Otherwise calls that arrive one by one would fill the members' queues with single requests.
+        And callers whose next keys have different owners would split into ever smaller batches.
+        """
         if batch.lane not in self._busy and self._unanswered.get(batch.kind, 0) < REQUESTS_MAX:
             return False
         now = self._state.clock.monotonic()
         batch.deadline = batch.deadline or now + WAIT_SECONDS
         return now < batch.deadline
-
-    def _flush_atomic(self) -> None:
-        batches, self._atomic = self._atomic, {}
-        for batch_key, batch in batches.items():
-            if self._must_wait(batch):
-                self._atomic[batch_key] = batch
-            else:
-                self._send(batch)
 
     def _add_alone(self, ticket: int, request: Any) -> bool:
         self.flush(every_put=True)
@@ -214,15 +220,20 @@ class Batcher:
         self._written.clear()
         if self._open:
             batches, self._open = self._open, {}
-            for batch_key, batch in batches.items():
+            for kind, batch in batches.items():
                 if self.kind_of and not every_put and self._must_wait(batch):
-                    self._open[batch_key] = batch
+                    self._open[kind] = batch
                     puts = [it for _, it in batch.calls if type(it) is m.PutRequest]
                     self._written.update([put.names[0] for put in puts])
                 else:
                     self._send(batch)
         if self._atomic:
-            self._flush_atomic()
+            batches, self._atomic = self._atomic, {}
+            for kind, batch in batches.items():
+                if self._must_wait(batch):
+                    self._atomic[kind] = batch
+                else:
+                    self._send(batch)
         if self._open or self._atomic:
             self._flush_within(WAIT_SECONDS)
 
@@ -257,14 +268,13 @@ class Batcher:
         if batch is None:
             return False
         self.request_ended(ticket)
-        if batch.lane is not None:
-            self._busy.discard(batch.lane)
+        self._busy.discard(batch.lane)
         if type(reply) is m.GetDone:
-            self._reads(batch, reply)
+            self._answer_gets(batch, reply)
         elif type(reply) is m.PutDone:
-            self._writes(batch, reply)
+            self._answer_puts(batch, reply)
         elif type(reply) is m.AtomicBatchDone:
-            self._atomic_replies(batch, reply)
+            self._answer_atomic(batch, reply)
         elif (
             reply.code in _NOT_TOGETHER
             or (reply.code == m.FailedCode.OVERLOADED and reply.no_room)
@@ -278,7 +288,7 @@ class Batcher:
 
     def _send(self, batch: _Batch) -> None:
         calls = batch.calls
-        if not calls:
+        if not calls:  # all were cancelled
             return
         self._unanswered[batch.kind] = self._unanswered.get(batch.kind, 0) + 1
         if len(calls) == 1:
@@ -287,11 +297,19 @@ class Batcher:
             return
         request = calls[0][1]
         names = [call.names[0] for _, call in calls]
+        # A small batch of puts does not occupy its lane, so that a light load never waits.
         if batch.lane and (len(calls) >= LARGE_CALLS or type(request) is m.AtomicRequest):
             self._busy.add(batch.lane)
         if type(request) is m.AtomicRequest:
             packed = [atomic.encode_call(call) for _, call in calls]
-            joined: Any = m.AtomicBatch(0, 0, request.budget_ms, names, packed, [])
+            joined: Any = m.AtomicBatch(
+                id=0,
+                version=0,
+                budget_ms=request.budget_ms,
+                names=names,
+                calls=packed,
+                confirmed=[],
+            )
         elif type(request) is m.PutRequest and request.contexts:
             joined = _added_up([call for _, call in calls])
         elif type(request) is m.PutRequest:
@@ -305,12 +323,11 @@ class Batcher:
         self.kind_of[self._last_ticket] = batch.kind
         self._begin(self._last_ticket, joined)
 
-    def _reads(self, batch: _Batch, reply: m.GetDone) -> None:
+    def _answer_gets(self, batch: _Batch, reply: m.GetDone) -> None:
         _, epoch, needed, replicas, records, seals = reply
         size = sum(map(len, records)) / max(1, len(records))
         self._read_bytes += (size - self._read_bytes) / SMOOTHING
         indexes = dict(zip(batch.names, range(len(records)), strict=False))
-        answer = self._answer
         for caller, request in batch.calls:
             at = indexes.get(request.names[0])
             if at is None:
@@ -319,7 +336,7 @@ class Batcher:
                 self._begin(caller, request._replace(budget_ms=left))
                 continue
             done = (caller, epoch, needed, replicas, [records[at]], seals and [seals[at]])
-            answer(caller, _new(m.GetDone, done))
+            self._answer(caller, _new(m.GetDone, done))
 
     def _begin_each(self, batch: _Batch, reply: m.Failed) -> None:
         """Repeat each call alone. Some key of the batch cannot be read, has no room, or its bucket
@@ -332,18 +349,19 @@ class Batcher:
             else:
                 self._answer(caller, reply)
 
-    def _atomic_replies(self, batch: _Batch, reply: m.AtomicBatchDone) -> None:
+    def _answer_atomic(self, batch: _Batch, reply: m.AtomicBatchDone) -> None:
         left = max(1, round((batch.deadline - self._state.clock.monotonic()) * 1000))
+        # An empty or missing outcome says that this call has to be sent again, alone.
         outcomes = chain(reply.outcomes, repeat(atomic.ALONE))
         for (caller, request), outcome in zip(batch.calls, outcomes, strict=False):
             if outcome:
                 self._answer(caller, atomic.decode_outcome(caller, outcome))
             else:
-                # A read that this node could not serve goes to the coordinator.
+                # A read that this member could not serve goes to the first owner.
                 again = request.action == Action.READ
                 self._begin(caller, request._replace(budget_ms=left, again=again))
 
-    def _writes(self, batch: _Batch, reply: m.PutDone) -> None:
+    def _answer_puts(self, batch: _Batch, reply: m.PutDone) -> None:
         _, epoch, needed, replicas, sloppy, hinted, contexts, errors = reply
         indexes = dict(zip(batch.names, count()))
         for caller, request in batch.calls:

@@ -1,33 +1,31 @@
 """Client-side concurrency limit: a bounded queue for the calls of this process.
 
-A limited number of calls is in flight, the *window*, and the others wait for their turn. More
-concurrent calls do not make a ring faster: each call takes longer, until members refuse some and
-others time out half done. With half of ``CALLS_AT_ONCE`` a call costs more, because fewer calls
-share a frame. With twice as many it costs no less. So in a spike the queue stands here, where a
-call has not been sent, and can be deferred, refused or cancelled without any effect.
+More concurrent calls do not make a ring faster: each takes longer, until members refuse some and
+others time out half done. So in a spike calls wait here, where they are unsent, and can be refused
+or cancelled without any effect. Once many are in flight, ``Calls`` passes each new one to ``add``,
+and reports each answer to ``call_ended``. ``admit`` then starts the next ones.
+
+Terms:
+    - A *ticket* is the number of a call. Its *weight* is about its size in bytes, and its *budget*
+      is what is left of its timeout. A *name* is a key with its bucket.
+    - The *window* is the number of calls that may be in flight. With half of ``CALLS_AT_ONCE`` a
+      call costs more, because fewer share a frame. With twice as many it costs no less.
+    - A *lane* has the calls that need the same number of answers from the same members. Each lane
+      may exceed the window by a few calls (a bulkhead). Otherwise calls that wait for absent
+      members would fill the window, and hold up all others.
+    - A *place* is an entry of the queue. It has one call, or several puts of one key.
+    - A *turn* is a place's claim to start. A place has none while it waits for an earlier write.
+
+For example, ``put(a, 1)``, ``put(a, 2)``, ``get(a)`` and ``get(b)`` meet a full window. The puts
+share a place: only the second will be sent, and both get its answer. That place and ``get(b)`` have
+turns. ``get(a)`` gets its turn when the put has started.
 
 Rules:
-    - First in, first out, but in a spike new calls overtake the deferred ones (``queue_order``).
-      Those get the turns that are left, so gathered calls all succeed. A full queue refuses its
-      oldest call.
-    - Calls that need the same of the same owners share a *lane*, and each lane may have a few calls
-      in flight beyond the window (a bulkhead). Otherwise calls that wait for absent owners would
-      fill the window, and hold up all others. Large calls have lanes of their own, and so have
-      the renewals of locks.
-    - If some members are far, the calls that need none of them have a window of their own. The
-      others are slow because they travel, and would leave them only the few places of their lanes.
-    - No call overtakes a write of its key, except a read that needs fewer owners. A new call
-      lends its turn to the writes that it waits for, one after the other (priority inheritance).
-    - A put without a context replaces such a put of its key that still waits, and both get its
-      answer (write coalescing). Otherwise a spike would leave every key with a backlog of writes,
-      which no new call may overtake.
-    - Only this process's own calls count. Load from clients and other members slows them down, but
-      never blocks them here. Admission control refuses what exceeds the node's total limit.
-    - Waiting counts towards the call's ``timeout``. If a call cannot finish in time any more, it is
-      refused at its turn, because it would delay a call that can. Its duration is estimated by
-      Little's law: the time in which as many calls have finished as are in flight.
-    - After a call has finished, the queue continues once the present event is handled, because the
-      work that follows from that answer comes first.
+    - First in, first out. But in a spike new calls go first, because they can still be quick. The
+      older ones get the room that is left.
+    - No call overtakes a write of its key, except a read that needs fewer answers.
+    - Only this process's own calls count. Load from others slows them down, but never blocks them
+      here. The limit on the total load is a separate one, called *admission control*.
 """
 
 from __future__ import annotations
@@ -63,8 +61,6 @@ SHARE_LEFT: Final = 1 / 2
 """A call that has this share of its time left is always started: the estimated duration may be
 outdated."""
 
-_new: Final = tuple.__new__
-
 _Call: TypeAlias = tuple[Any, int, float]
 """A request, its weight, and when its caller's ``timeout`` ends."""
 
@@ -73,12 +69,12 @@ _Turn: TypeAlias = tuple[int, float, "_Place"]
 
 
 class _CallLane:
-    """The calls that need the same of the same owners.
+    """The calls that need the same number of answers from the same members.
 
     Attributes:
-        needed: how many owners have to answer.
-        is_local: its calls need no far owner, and count in the second window.
-        turns: heaps of the new, late and deferred turns of places that wait for no write.
+        needed: that number.
+        is_local: some members are far away, and these calls need none of them.
+        turns: three heaps, by age: *new* turns, *late* ones, and the oldest, *deferred* ones.
         places, in_flight: how many of its places wait, and how many of its calls have started.
     """
 
@@ -90,7 +86,8 @@ class _CallLane:
         self.places = self.in_flight = 0
 
     def next_turn(self, now: float, *, new_first: bool) -> tuple[int, int, _Place] | None:
-        """The rank of its next turn, its number, and its place. The lowest rank goes first."""
+        """Its next turn, as a rank, the number of its arrival, and its place. Among lanes, the
+        lowest goes first. With ``new_first``, the rank is the index of the heap; otherwise 0."""
         new, late, deferred = self.turns
         while new and new[0][1] < now - TARGET_SECONDS:
             heappush(late, heappop(new))
@@ -100,7 +97,7 @@ class _CallLane:
         while deferred and not deferred[0][2].calls:
             heappop(deferred)
         for rank, turns in enumerate(self.turns if new_first else reversed(self.turns)):
-            while turns and not turns[0][2].calls:
+            while turns and not turns[0][2].calls:  # that place has left the queue
                 heappop(turns)
             if turns:
                 return rank if new_first else 0, turns[0][0], turns[0][2]
@@ -114,7 +111,7 @@ class _Place:
         calls: by ticket; none once it has left the queue. The last one replaces the others.
         since: when it was made, or when a call last lent it a turn.
         written: the names that it writes.
-        is_blind: its calls are puts of one key without a context.
+        is_blind: its calls are puts of one key that overwrite whatever it has (no context).
         ahead, behind: how many places must leave before it, and the places that wait for it.
     """
 
@@ -156,7 +153,7 @@ class CallQueue:
         within: Callable[[float], object],
     ) -> None:
         # Half of what admission control allows is left for the lanes' own calls.
-        self._at_once = min(limits.CALLS_AT_ONCE, max(1, state.settings.in_flight_max // 2))
+        self._window = min(limits.CALLS_AT_ONCE, max(1, state.settings.in_flight_max // 2))
         self._state = state
         self._calls = calls
         self._begin = begin
@@ -164,15 +161,16 @@ class CallQueue:
         self._soon = soon
         self._within = within
         self._numbers = count()
-        self._call_seconds = 0.0
+        self._call_seconds = 0.0  # the estimated duration of a call
         self._scheduled = False
         self.clear()
 
     def clear(self) -> None:
         """Drop all calls, without answers. There are none, or the process closes."""
-        self.room, self.bytes = self._at_once, 0
+        self.room, self.bytes = self._window, 0
         self._lanes: dict[object, _CallLane] = {}
-        # By ticket, the oldest first: the place of each call, and the calls that share it.
+        # By ticket, the oldest first: the place of each call. For a replaced put whose successor
+        # has started, all the puts that wait for that answer.
         self._waiting: OrderedDict[int, _Place | dict[int, _Call]] = OrderedDict()
         # By name, the places that write it, in their order.
         self._writes: dict[bytes, list[_Place]] = {}
@@ -181,6 +179,8 @@ class CallQueue:
         self._started: dict[int, tuple[_CallLane, dict[int, _Call]]] = {}
         # The same for the large ones: the weight, and when they have started.
         self._large: dict[int, tuple[int, float]] = {}
+        # Calls that have ended since ``_counted_from``, and since the last ``admit``; and those in
+        # flight in local lanes.
         self._ended = self._just_answered = self._local_in_flight = 0
         self._counted_from = 0.0
         self._order = QueueOrder(0.0)
@@ -194,7 +194,7 @@ class CallQueue:
     def add(self, ticket: int, request: Any) -> None:
         """Start a call, or queue it until its turn."""
         now, budget = self._state.clock.monotonic(), request.budget_ms / 1000
-        if self.room:
+        if self.room:  # the queue comes into use
             self.room, self._counted_from, self._order = 0, now, QueueOrder(now)
         self._order.arrived += 1
         names = (request.name,) if type(request) is m.Touch else getattr(request, "names", ())
@@ -210,6 +210,8 @@ class CallQueue:
             return
         is_blind = type(request) is m.PutRequest and len(names) == 1 and not request.contexts
         if is_blind and ahead and self._may_replace(ahead[0], lane):
+            # Write coalescing. Otherwise a spike would leave every key with a backlog of writes,
+            # which no new call may overtake.
             place = ahead[0]
         else:
             place = self._new_place(lane, ahead, names if writes else (), now)
@@ -222,6 +224,7 @@ class CallQueue:
         heappush(self._deadlines, (now + budget, ticket))
         if len(self._waiting) == 1 or budget < TARGET_SECONDS:
             self._within(min(budget, TARGET_SECONDS))
+        # A full queue refuses its oldest calls.
         while len(self._waiting) > limits.CALLS_WAITING_MAX or (
             self.bytes > limits.CALLS_WAITING_BYTES * self._state.settings.queue_scale
             and len(self._waiting) > 1
@@ -248,7 +251,7 @@ class CallQueue:
         self._just_answered += 1
         if not self._scheduled:
             self._scheduled = True
-            self._soon()
+            self._soon()  # not at once: the work that follows from this answer comes first
         if ticket not in self._started:
             return
         lane, replaced = self._started.pop(ticket)
@@ -256,7 +259,8 @@ class CallQueue:
         self._local_in_flight -= lane.is_local
         self._large.pop(ticket, None)
         if replaced and type(reply) is m.PutDone:
-            # With the context of the later put, these callers could replace a value unseen.
+            # A context lets its holder overwrite the versions that it names. The callers of the
+            # replaced puts have not seen the later value, so theirs names none.
             reply = reply._replace(contexts=[NOTHING_SEEN])
         for other in [*replaced]:
             if reply is None:
@@ -270,6 +274,7 @@ class CallQueue:
         """Refuse the calls whose time is over, and start as many others as the limits allow."""
         self._scheduled = False
         now, deadlines = self._state.clock.monotonic(), self._deadlines
+        # Little's law: a call lasts the time in which as many calls end as are in flight.
         if self._ended and self._ended >= len(self._calls) - len(self):
             self._call_seconds = now - self._counted_from
             self._ended, self._counted_from = 0, now
@@ -282,12 +287,13 @@ class CallQueue:
         if self._waiting:
             # Time alone may give a lane its turn: see ``_may_start``.
             self._within(min(TARGET_SECONDS, max(deadlines[0][0] - now, 0.001)))
-        elif not self._large and len(self._calls) < self._at_once:
-            self.clear()
+        elif not self._large and len(self._calls) < self._window:
+            self.clear()  # the spike is over, and calls bypass the queue again
 
     # --- the order --------------------------------------------------------------------------------
 
     def _choose_order(self, now: float) -> None:
+        """Tell ``QueueOrder``, which recognises a spike, how long the oldest call has waited."""
         order = self._order
         if now >= order.due:
             waited = budget = 0.0
@@ -312,7 +318,7 @@ class CallQueue:
         while heads:
             place = heappop(heads)[2]
             if place.calls and not self._start_place(place, now):
-                continue
+                continue  # this lane is full
             if turn := place.lane.next_turn(now, new_first=new_first):
                 heappush(heads, turn)
         return len(self) < waiting
@@ -324,7 +330,7 @@ class CallQueue:
         if not self._may_start(place.lane, request, weight, under_way, now):
             return False
         if until - now < min(self._call_seconds, request.budget_ms / 1000 * SHARE_LEFT):
-            self._too_late(ticket)
+            self._too_late(ticket)  # it cannot finish in time, and would delay a call that can
             return True
         replaced, place.calls = place.calls, {}
         del replaced[ticket], self._waiting[ticket]
@@ -332,8 +338,7 @@ class CallQueue:
         for other in replaced:
             self._waiting[other] = replaced
         self._leave(place)
-        # The budget is the third field of every request.
-        request = _new(type(request), (*request[:2], coarse_ms(until - now), *request[3:]))
+        request = request._replace(budget_ms=coarse_ms(until - now))
         self._start(ticket, place.lane, request, weight, replaced, now)
         return True
 
@@ -346,9 +351,10 @@ class CallQueue:
         if names and state.ring.topology is not None:
             owners = common_owners(state, names[0], writes=writes)
             if kind is m.AtomicRequest or kind is m.AtomicBatch:
-                owners = first_owner(state, names[0]), owners
+                owners = first_owner(state, names[0]), owners  # that one leads the consensus
         level = getattr(request, "level", Consistency.QUORUM)
         is_sloppy = kind is m.PutRequest and request.sloppy
+        # The renewal of a lock must not wait behind other calls, or the lock would expire.
         holds_lock = kind is m.AtomicRequest and is_of_lease_holder(request)
         need = kind, writes, level, is_sloppy, owners, is_large, holds_lock
         lane = self._lanes.get(need)
@@ -367,14 +373,15 @@ class CallQueue:
         """Whether starting this call now stays within the limits."""
         if not under_way:
             return True
-        if under_way >= self._at_once:
-            local, own = self._local_in_flight, max(1, self._at_once // 2 // len(self._lanes))
-            is_full = (local if lane.is_local else under_way - local) >= self._at_once
+        if under_way >= self._window:
+            local, lane_share = self._local_in_flight, max(1, self._window // 2 // len(self._lanes))
+            # Local lanes have a window of their own, which slow calls to far members cannot fill.
+            is_full = (local if lane.is_local else under_way - local) >= self._window
             if under_way >= self._state.settings.in_flight_max or (
-                is_full and lane.in_flight >= own
+                is_full and lane.in_flight >= lane_share
             ):
                 return False
-        if lane.is_large and self._large:
+        if lane.is_large and self._large:  # large calls are also limited in bytes
             # A lane's first call does not wait for calls that are late: their owners may be absent.
             since = -inf if lane.in_flight else now - limits.FORWARD_LATE_SECONDS
             held = sum(
@@ -388,6 +395,7 @@ class CallQueue:
         admission, reads = self._state.load.admission, type(request) is m.GetRequest
         if not admission.refusal(weight, reads=reads):
             return True
+        # It is at its limit, but may stop waiting for late answers to reads, or use its reserve.
         return admission.can_give_way or admission.fits_reserve(request, weight)
 
     def _start(
@@ -428,8 +436,8 @@ class CallQueue:
         )
 
     def _lend_turn(self, last: _Place, now: float) -> None:
-        """A new call waits for this write. The first write of each of its keys gets a new turn, and
-        ``_leave`` passes that on."""
+        """Priority inheritance: a new call waits for this write, which may be old. So the first
+        write of each of its keys gets a new turn, and ``_leave`` passes that on to the next."""
         last.since = now
         for first in dict.fromkeys([self._writes[name][0] for name in last.written]):
             if not first.ahead:

@@ -1,8 +1,12 @@
 """Adaptive LIFO: decides when new calls overtake those that have waited long.
 
+``CallQueue``, in which the calls of an overloaded process wait, counts its arrivals and answers
+here, calls ``end_interval`` when that is due, and reads ``new_first``.
+
 First in, first out is fair, but in a spike it makes every call as slow as the queue is long, also
-for seconds afterwards. So while a queue stands, the calls that can still be quick go first. This
-follows Maurer, "Fail at Scale" (ACM Queue, 2015), with the target and the interval of CoDel.
+for seconds afterwards. So while a queue *stands*, which means that it does not drain, the calls
+that can still be quick go first. This follows Maurer, "Fail at Scale" (ACM Queue, 2015), with the
+target and the interval of CoDel.
 
 A fixed number of callers, each of which waits for its answer, also makes a standing queue. There,
 overtaking would let some callers go round and round while the others time out. Such a *closed loop*
@@ -12,8 +16,8 @@ Rules:
     - New calls go first after two unbalanced intervals in a row. One is not enough, because a
       closed loop begins with a burst.
     - The order is first in, first out again when no call has waited long.
-    - So it is after five intervals that are balanced together, if a call has waited for half of
-      its timeout.
+    - It also returns to that if a call has waited for half of its timeout, and the last five
+      intervals together are balanced: a closed loop was taken for a spike.
 """
 
 from __future__ import annotations
@@ -56,7 +60,8 @@ class QueueOrder:
         self._recent = deque([(0, 0)], STEADY_INTERVALS)
 
     def end_interval(self, now: float, *, stands: bool, starves: bool) -> None:
-        """``stands``: a call is not new. ``starves``: one has waited for half of its timeout."""
+        """Choose the order for the next interval. ``stands``: the oldest call has waited for over
+        ``TARGET_SECONDS``. ``starves``: it has waited for half of its timeout."""
         recent = self._recent
         recent.append((self.arrived, self.answered))
         if not stands or (starves and _is_balanced(*map(sum, zip(*recent, strict=True)))):

@@ -1,4 +1,9 @@
-"""The future by which a caller waits for its reply."""
+"""The future by which a caller waits for its reply.
+
+A caller submits one with each request, and the event loop's thread completes it. A request that the
+ring has refused still has a result, the message ``Failed``. An exception means that no reply will
+come, because the handle was closed.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +13,7 @@ from dynamokv.wire.messages import Message
 
 
 class ReplyFuture(Protocol):
-    """The future that gets a reply: an asyncio future, or the ``ThreadFuture`` of a blocking
-    call."""
+    """An asyncio future, or any object with these methods, such as one that wakes a thread."""
 
     def done(self) -> bool:
         """Whether it has a result already, or was cancelled."""

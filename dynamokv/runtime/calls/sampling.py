@@ -1,7 +1,11 @@
-"""Bernoulli sampling of keys, in bounded memory, and at no cost while nobody looks.
+"""Finds the most used keys of a process, in bounded memory, and at no cost while nobody looks.
 
-A *tap* shadows a method of one object with a function that also notes the key. Without taps, the
-paths of calls have no instruction for sampling.
+While an operator asks for hot keys, the process's observer sets *taps*. A tap shadows a method of
+one object, such as the ``get`` of a cache, with a function that also adds the key to a
+``KeySample``. A member adds up the samples of several processes in ``KeyCounts``. Without taps, a
+call runs no instruction for sampling.
+
+A *name* is a key with its bucket, as bytes.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ class KeyCounts:
         self.by_name = Counter[bytes]()
 
     def add(self, total: int, names: list[bytes], counts: list[int]) -> None:
-        """Add the ``hottest`` of other calls."""
+        """Add a sample, or the ``hottest`` of other counts."""
         self.total += total
         self.by_name.update(dict(zip(names, counts, strict=True)))
         if len(self.by_name) > 2 * SAMPLE_MAX:
@@ -44,13 +48,14 @@ class KeySample:
 
     def __init__(self) -> None:
         self._random = Random().random  # its own, because the application may seed the global one
+        # The names, and how many calls each stands for. One tuple, so that both change at once.
         self._kept: tuple[list[bytes], int] = [], 1
 
     def add(self, name: bytes) -> None:
         names, weight = self._kept
         if self._random() * weight < 1:
             names.append(name)
-            if len(names) >= SAMPLE_MAX:
+            if len(names) >= SAMPLE_MAX:  # keep a random half, each with twice the weight
                 self._kept = [it for it in names if self._random() * 2 < 1], weight * 2
 
     def add_hit(self, look_up: Callable[..., Any], name: bytes, *arguments: Any) -> Any:
@@ -78,7 +83,7 @@ class Taps:
 
     def set(self, target: object, method: str, tap: Callable[..., Any]) -> None:
         """Call ``tap`` instead of a method, with that as its first argument. An earlier target,
-        such as the table of a member that has ended, is released."""
+        such as the cache of a member that has ended, is released."""
         if self._targets.get(method) is target:
             return
         if method in self._targets:

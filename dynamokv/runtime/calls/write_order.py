@@ -1,15 +1,20 @@
-"""Per-key FIFO order for the atomic writes of one process: stop-and-wait, with batching.
+"""Keeps the atomic writes that one process makes to one key in their order (stop-and-wait).
 
-Sending them in order is not enough. At the coordinator, one write may need a Prepare that the next
-is spared, and a batch may be sent back to be repeated. So a key has one request in flight.
+An *atomic* write is decided by consensus among its key's owners. To send such writes in order is
+not enough: one may need a round trip more than the next, or be sent back to be repeated. So a key
+has one request in flight, and later writes wait in its *line*.
+
+``Calls`` passes each atomic write to ``add``, with its *ticket* (the number of the call) and its
+*waiter* (the future for its reply). ``_on_end`` gets the reply, and ``_advance`` sends the next.
 
 Rules:
-    - The writes that have waited share the next request, whose calls are decided in their order.
-      So a busy key does not take a round trip for each write.
+    - The writes that have waited share the next request, a *batch* whose calls are decided in their
+      order. So a busy key does not take a round trip for each write.
     - A write that has to be repeated keeps its place. It is repeated here, because its caller would
-      come back behind the later writes.
+      come back behind the later writes. If it may have been applied, it is marked ``again``. The
+      owners recognise it by its unique token, and do not apply it twice.
     - A cancelled write that was sent may still be applied, so the next one waits for its answer.
-    - Waiting counts towards the call's ``timeout``, and is bounded as in ``call_queue``.
+    - Waiting uses up the call's timeout (``budget_ms``), and is bounded in calls and in bytes.
     - Locks and elections take no part. Their writes name the version that they replace, and a
       renewal must not wait for an attempt to acquire.
 """
@@ -39,7 +44,10 @@ CANCELLED_SECONDS: Final = 1.0
 """A cancelled write holds up its key for this long at most: a few round trips between regions."""
 
 _SEND_AGAIN: Final = (m.FailedCode.REGROUP, m.FailedCode.REPEAT)
+"""The failures that ask the sender for another attempt."""
+
 _UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
+"""The failures after which the write may have been applied."""
 
 _TOO_LATE: Final = Refusal(
     "overloaded_waiting", "the call's time was over while it waited for earlier writes of its key"
@@ -80,7 +88,7 @@ class _KeyLine(deque[_OrderedWrite]):
 
 
 class _SentWrites:
-    """The ``ReplyFuture`` of one request. ``on_end`` gets it with its reply or exception."""
+    """The waiter of one request in flight. ``on_end`` gets it with its reply or exception."""
 
     ticket = 0
 
@@ -145,11 +153,11 @@ class WriteOrder:
         write = self._writes.pop(ticket, None)
         if write is None:
             return False
-        if (sent := write.sent) is None:
+        if (sent := write.sent) is None:  # it is still in its line
             self._end_wait(write)
-        elif self._is_unsent(sent.ticket):
+        elif self._is_unsent(sent.ticket):  # the other writes of its batch return to the line
             self._withdraw(sent)
-        elif not any(it.ticket in self._writes for it in sent.writes):
+        elif not any(it.ticket in self._writes for it in sent.writes):  # all are cancelled
             self._loop.call_at(self._loop.time() + CANCELLED_SECONDS, partial(self._withdraw, sent))
         return True
 
@@ -203,10 +211,12 @@ class WriteOrder:
         writes, size, now = list[_OrderedWrite](), 0, self._now()
         while line and len(writes) < most:
             write, request = line[0], line[0].request
-            if write.timer is None:
+            if write.timer is None:  # it was cancelled or refused
                 line.popleft()
             elif write.deadline - now < min(line.seconds, request.budget_ms / 1000 * SHARE_LEFT):
-                self._refuse(write, _TOO_LATE)  # its timeout would make a whole batch uncertain
+                # It has less time left than a request takes, and has used up much of its timeout.
+                # If it ran out in flight, the outcome of its whole batch would be unknown.
+                self._refuse(write, _TOO_LATE)
             else:
                 size += len(request.content)
                 if writes and (size > limits.BATCH_GROUP_BYTES or not _may_share(writes[0], write)):
@@ -222,7 +232,14 @@ class WriteOrder:
             request = first._replace(budget_ms=budget_ms)
         else:
             calls = [atomic.encode_call(it.request) for it in writes]
-            request = m.AtomicBatch(0, 0, budget_ms, first.names * len(calls), calls, [])
+            request = m.AtomicBatch(
+                id=0,
+                version=0,
+                budget_ms=budget_ms,
+                names=first.names * len(calls),
+                calls=calls,
+                confirmed=[],
+            )
         sent = _SentWrites(writes, now, self._on_end)
         sent.ticket = self._submit(request, sent)
 
@@ -242,14 +259,14 @@ class WriteOrder:
             self._answer(writes[0], reply)
         else:
             for write in reversed(self._answer_or_repeat(writes, reply)):
-                if write.ticket in self._writes:
+                if write.ticket in self._writes:  # not cancelled: back to the front of the line
                     write.sent = None
                     self._begin_wait(write)
                     line.appendleft(write)
         line.in_flight -= 1
         if line:
             line.seconds = 0.0 if type(reply) is m.Failed else self._now() - sent.began
-            # Not at once, because the core is in the middle of a step.
+            # Not at once, because the protocol core is still handling this reply.
             self._loop.call_soon(partial(self._advance, name))
         elif not line.in_flight:
             del self._lines[name]
@@ -258,6 +275,7 @@ class WriteOrder:
         """Answer the writes that have ended with this reply, and return the others."""
         repeated, now = [], self._now()
         if type(reply) is m.AtomicBatchDone:
+            # An empty or missing outcome says that this write has to be sent again, alone.
             outcomes = chain(reply.outcomes, repeat(atomic.ALONE))
             for write, outcome in zip(writes, outcomes, strict=False):
                 if outcome:
@@ -268,7 +286,7 @@ class WriteOrder:
             return repeated
         # A batch may have failed for its size, or for the shortest timeout of its calls.
         may_repeat = type(reply) is m.Failed and (len(writes) > 1 or reply.code in _SEND_AGAIN)
-        writes[0].is_alone = True  # only a single request can prepare the key under a new ballot
+        writes[0].is_alone = True  # only a single request can restart the consensus on its key
         for write in writes:
             if may_repeat and write.deadline - now >= 0.001:
                 repeated.append(write)
@@ -292,8 +310,8 @@ class WriteOrder:
 
 
 def _may_share(first: _OrderedWrite, later: _OrderedWrite) -> bool:
-    """Whether two writes may be in one batch. It hands back an increment of what is no number, and
-    that must not be repeated after a later put."""
+    """Whether two writes may be in one batch. Increments and puts may not: an increment of a value
+    that is no number is sent back, and would be repeated after a later put of its batch."""
     return first.request.action == later.request.action and not (first.is_alone or later.is_alone)
 
 
