@@ -66,18 +66,21 @@ def encode_single(frame_head: bytes, message: Message) -> bytes:
 
 
 def encode_timed(
-    frame_head: bytes, messages: list[Message], stamp: Callable[[], tuple[int, int]]
+    frame_head: bytes, messages: list[Message], life: int, now: Callable[[], float]
 ) -> bytes:
-    """``encode_frame``. If a message has a time budget, a ``Stamp`` with these fields comes first,
-    which says when the frame was sent (``protocol.overload.queue_delay``)."""
+    """``encode_frame``. If a message has a time budget, a ``Stamp`` comes first. It has the
+    sender's ``life``, and says when the frame was sent (``protocol.overload.queue_delay``)."""
     if len(messages) == 1:
         [message] = messages
         if (kind := type(message)) in _TIMED:
-            stamped = frame_head, b"\x82", *WRITERS[Stamp](stamp()), *WRITERS[kind](message)
-            return b"".join(stamped)
+            stamp = WRITERS[Stamp]((life, int(now() * 1000)))
+            return b"".join((frame_head, b"\x82", *stamp, *WRITERS[kind](message)))
         return b"".join((frame_head, b"\x81", *WRITERS[kind](message)))
     is_timed = not _TIMED.isdisjoint(map(type, messages))
-    return encode_frame(frame_head, [Stamp._make(stamp()), *messages] if is_timed else messages)
+    return encode_frame(
+        frame_head,
+        [Stamp(life=life, sent_ms=int(now() * 1000)), *messages] if is_timed else messages,
+    )
 
 
 def read_head(frame: bytes) -> tuple[bytes, bytes]:

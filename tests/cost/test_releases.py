@@ -27,7 +27,7 @@ BOUNDS = {
     "synced put": {
         "ThreadFuture.wait": 1,
         "Selector.poll": 5,  # both loops wait for their commit threads as well
-        "InlineCommits.next_job": 2,  # each commit thread, unless the loop syncs
+        "_CommitThreadState._next_job": 2,  # each commit thread, unless the loop syncs
         WRITE_THROUGH: 2,
     },
 }

@@ -17,6 +17,7 @@ from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.node import MemberNode
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
+from dynamokv.runtime.commits.store_tasks import StoreTasks
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.testing.simulation.table import DictTable
@@ -149,7 +150,7 @@ class Bench:
             if type(effect) is e.Write:
                 self.store.write(effect)
             elif type(effect) is e.DropRange:
-                self.store.drop_range(*effect)
+                StoreTasks(self.store).drop_range(*effect)
             elif type(effect) is e.Requeue:
                 done += self.step(effect.event)
         self.last = done

@@ -165,7 +165,7 @@ def test_messages_share_a_stamp_if_any_has_a_budget():
     assert unpack(frames.encode_single(head, fetch)) == [fetch]
     for sent in ([done], [done, done], [fetch], [done, fetch]):
         stamps = [m.Stamp(7, 8)] if fetch in sent else []
-        assert unpack(frames.encode_timed(head, sent, lambda: (7, 8))) == [*stamps, *sent]
+        assert unpack(frames.encode_timed(head, sent, 7, lambda: 0.008)) == [*stamps, *sent]
 
 
 def peak_bytes(call, *arguments):

@@ -1,1 +1,8 @@
-"""Group commit: the way of writes and of streamed tables from the core to the storage engine."""
+"""The way from the protocol core to a member's storage engine.
+
+``commit_queue``  group commit, from a write to its acknowledgement. Begin here.
+``store_view``    what the core reads, with or without the writes that are not durable yet.
+``store_tasks``   changes of the store other than writes, such as the drop of a key range.
+``committer``     the threads that wait for the disk.
+``heads``         reads of a record's versions without their values.
+"""

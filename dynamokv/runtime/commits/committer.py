@@ -1,15 +1,15 @@
-"""``CommitQueue`` on an asyncio loop, with a thread for the blocking work.
+"""The threads on which a member waits for its disk, so that its event loop goes on.
 
-Rules:
-    - Only one thread at a time uses the engine. The commit thread does what may block. That is
-      every write to a disk, because one without an fsync blocks too if the file system hangs.
-    - A loop of this library saves the thread switch for quick writes, under the watch of the
-      commit thread (``inline.py``). Any loop writes to a store in memory itself.
-    - Jobs of streams run on a second thread, which waits for the store's worker process. The first
-      job starts it, and it stays: to start a thread blocks the loop until that thread has run.
-    - All other code runs on the loop.
-    - The result of a job returns through a pipe that the loop watches. ``call_soon_threadsafe``
-      would do, but takes both threads twice the time.
+``CommitQueue`` decides what is written, and calls the ``_start`` methods here with a *job*. That is
+a pair: work that may block and returns an error text, and a callback for that text. The callback
+always runs on the loop. The work runs on one of three threads:
+
+- The *commit thread* does it by default, one job at a time. Even a write without an fsync may
+  block, if the file system hangs.
+- The loop's own thread does a quick write *inline*, between two rounds of the loop. To pass it to
+  the commit thread and back would take about as long as the fsync of a fast disk. The commit thread
+  is then the watchdog: if the write takes long after all, it runs the loop meanwhile.
+- The *stream thread* prepares bulk transfers of rows between members, beside the writes.
 """
 
 from __future__ import annotations
@@ -17,46 +17,39 @@ from __future__ import annotations
 import asyncio
 import os
 import queue
+import threading
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from time import perf_counter
+from typing import Final
 
 from dynamokv.errors import ResourceExhausted
 from dynamokv.ports import StorageEngine
-from dynamokv.runtime.commits.commit_queue import CommitQueue, Job, text_of
-from dynamokv.runtime.commits.inline import InlineCommits
+from dynamokv.runtime.commits.commit_queue import CommitQueue, Job, log, text_of
 from dynamokv.runtime.threads.event_loop import MayBlock
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.types import Durability
 from dynamokv.util import gil
-from dynamokv.util.logs import get_logger
 from dynamokv.util.resources import start_thread
 from dynamokv.util.threads import OwnThread
 
-log = get_logger("dynamokv.storage")
+QUICK_SECONDS: Final = 0.002
+"""A disk whose average sync takes longer gets no inline syncs."""
 
+SMOOTHING: Final = 8
+"""The average is taken over about this many syncs."""
 
-class _Pipe:
-    """A pipe that stays open until the thread has ended, or until neither side refers to it. Closed
-    earlier, its descriptor number could belong to another file when the thread writes to it."""
+STUCK_SECONDS: Final = 0.05
+"""Time between two looks of the watchdog. A stuck disk stops the loop for twice that at most."""
 
-    ends: tuple[int, ...] = ()
-
-    def __init__(self) -> None:
-        self.ends = self.readable, self.writable = os.pipe()
-        os.set_blocking(self.readable, False)
-
-    def close(self) -> None:
-        """A second call does nothing."""
-        ends, self.ends = self.ends, ()
-        for end in ends:
-            os.close(end)
-
-    __del__ = close
+_WATCH: Final[Callable[[], str]] = str
+"""In place of work: wakes the commit thread, to be the watchdog."""
 
 
 class Committer(CommitQueue):
-    """The write path of one node. Raises ``ResourceExhausted`` when no thread can be started.
+    """The write path of a real member. Raises ``ResourceExhausted`` if no thread can be started.
 
     Attributes:
         on_job_done: called when a job is done and its effects are released. It sends what these
@@ -75,67 +68,58 @@ class Committer(CommitQueue):
         super().__init__(engine, durability)
         self.read_through(rows)
         self.loop = loop
-        self._settled: asyncio.Event | None = None
-        # Not a pool's thread: pools refuse work while the interpreter shuts down. The thread does
-        # not refer to the committer, so that a committer that was never closed can be collected.
-        self._inline, self._own_loop = InlineCommits(), loop if isinstance(loop, MayBlock) else None
-        self._jobs, self._then = self._inline.jobs, asyncio.Handle(self._end, (), loop)
-        self._on_result: Callable[[str], None] | None = None
-        self._answers = _Pipe()
-        self._thread = OwnThread("dynamokv-commit", _work, self._inline, self._answers, engine)
+        # Only a loop of this library writes inline, never that of an application.
+        self._own_loop = loop if isinstance(loop, MayBlock) else None
+        self._after_inline = asyncio.Handle(self._end, (True,), loop)
+        self._on_result: Callable[[str], None] | None = None  # the callback of the running job
+        self._job_ended = asyncio.Event()
+        self._shared = _CommitThreadState()
+        # Not a pool's thread: pools refuse work while the interpreter shuts down.
+        self._thread = OwnThread("dynamokv-commit", self._shared.run, engine)
         start_thread(self._thread)
-        weakref.finalize(self, self._jobs.put, None).atexit = False
         self._stream_jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._has_stream_thread = False
-        weakref.finalize(self, self._stream_jobs.put, None).atexit = False
-        loop.add_reader(self._answers.readable, self._answered)
-
-    @property
-    def job(self) -> object:
-        """What identifies the job that the thread is working on; None while it is idle."""
-        return self._on_result
-
-    async def wait_idle(self) -> None:
-        """Return when no write is queued or in progress."""
-        self._settled = self._settled or asyncio.Event()
-        while not self.idle:
-            self._settled.clear()
-            await self._settled.wait()
-
-    def close(self) -> None:
-        """End the thread, which closes the engine. Blocks as long as the disk does. Writes that are
-        still queued are dropped; they were never acknowledged."""
-        self._closed = True
-        self._stream_jobs.put(None)
-        self._jobs.put(None)
-        self._thread.join()
-        try:
-            self.loop.call_soon_threadsafe(self._let_go)
-        except RuntimeError:  # the loop ended first, and all callers with it
-            self._answers.close()
-
-    def _let_go(self) -> None:
-        """Close the pipe, on the loop, after the thread has ended."""
-        if not self._answers.ends:
-            return
-        if self._on_result is not None:
-            # A job that was queued after the end marker never runs and has no result.
-            with suppress(BlockingIOError):
-                self._answered()
-        self.loop.remove_reader(self._answers.readable)
-        self._answers.close()
+        for jobs in self._shared.jobs, self._stream_jobs:  # end the threads, also without ``close``
+            weakref.finalize(self, jobs.put, None).atexit = False
+        loop.add_reader(self._shared.readable, self._end)
 
     def _start(self, job: Job) -> None:
         work, self._on_result = job
-        self._jobs.put(work)
+        self._shared.jobs.put(work)
 
-    def _start_batch(self, job: Job, *, is_lone: bool) -> None:
+    def _start_batch(self, job: Job, *, waits: bool, is_lone: bool) -> None:
+        """``waits``: the batch needs an fsync, or room. ``is_lone``: it is one small write."""
         work, self._on_result = job
-        self._inline.begin(work, self._own_loop if is_lone else None, self._then)
+        shared, loop = self._shared, self._own_loop
+        # The member answers nothing during an inline sync. So recent syncs must have been quick,
+        # and the disk must have rested for as long, which it does not under load.
+        is_quick = not waits or (
+            is_lone
+            and shared.sync_seconds < min(QUICK_SECONDS, perf_counter() - shared.ended)
+            and not self.engine.congested
+        )
+        if loop is None or loop.job or not is_quick:
+            shared.jobs.put(partial(shared.write, work, waits))
+            return
+        # The loop runs its ``job`` after this round, and then the callback that this returns.
+        loop.job = partial(self._write_inline, work, waits)
+        if shared.watched is None:
+            shared.watched = loop
+            shared.jobs.put(_WATCH)
 
-    def _start_unsynced(self, job: Job) -> None:
-        work, self._on_result = job
-        self._inline.begin(work, self._own_loop, self._then, is_synced=False)
+    def _write_inline(self, work: Callable[[], str], waits: bool) -> asyncio.Handle:
+        self._shared.result = self._shared.write(work, waits)
+        return self._after_inline
+
+    def _end(self, was_inline: bool = False) -> None:
+        """The work of a job is done: run its callback."""
+        if not was_inline:
+            gil.read(self._shared.readable, 1)  # the byte by which the commit thread woke the loop
+        on_result, self._on_result = self._on_result, None
+        assert on_result is not None, "there is one answer to each job"
+        on_result(self._shared.result)
+        self.on_job_done()
+        self._job_ended.set()
 
     def _start_aside(self, job: Job) -> None:
         work, on_result = job
@@ -151,6 +135,7 @@ class Committer(CommitQueue):
                 self.loop.call_soon_threadsafe(finish, error)
 
         try:
+            # It stays once it is there: to start a thread blocks the loop until that has run.
             if not self._has_stream_thread:
                 start_thread(OwnThread("dynamokv-stream", _run_each, self._stream_jobs))
         except ResourceExhausted as error:
@@ -159,35 +144,120 @@ class Committer(CommitQueue):
             self._has_stream_thread = True
             self._stream_jobs.put(run)
 
-    def _answered(self) -> None:
-        """A job has finished. Called on the loop."""
-        gil.read(self._answers.readable, 1)
-        self._end()
+    @property
+    def job(self) -> object:
+        """What identifies the running job, for the slow log; None if there is none."""
+        return self._on_result
 
-    def _end(self) -> None:
-        on_result, self._on_result = self._on_result, None
-        assert on_result is not None, "there is one answer to each job"
-        on_result(self._inline.result)
-        self.on_job_done()
-        if self._settled is not None:
-            self._settled.set()
+    async def wait_idle(self) -> None:
+        """Return when no write is queued or in progress."""
+        while not self.idle:
+            self._job_ended.clear()
+            await self._job_ended.wait()
+
+    def close(self) -> None:
+        """End the thread, which closes the engine. Blocks as long as the disk does. Writes that are
+        still queued are dropped; they were never acknowledged."""
+        self._closed = True
+        self._stream_jobs.put(None)
+        self._shared.jobs.put(None)
+        self._thread.join()
+        try:
+            self.loop.call_soon_threadsafe(self._let_go)
+        except RuntimeError:  # the loop ended first, and all callers with it
+            self._shared.close_pipe()
+
+    def _let_go(self) -> None:
+        """Close the pipe, on the loop, after the thread has ended."""
+        if not self._shared.pipe:
+            return
+        if self._on_result is not None:
+            # A job that was queued after the end marker never runs and has no result.
+            with suppress(BlockingIOError):
+                self._end()
+        self.loop.remove_reader(self._shared.readable)
+        self._shared.close_pipe()
+
+
+class _CommitThreadState:
+    """The code of the commit thread, and what it shares with the loop. It does not refer to the
+    committer, so that one which was never closed can be collected.
+
+    Attributes:
+        jobs: work for the thread. ``None`` ends it.
+        result: the error text of the last job.
+        pipe: gets a byte after each job of the thread, which wakes the loop.
+            ``call_soon_threadsafe`` would take both threads twice the time.
+        sync_seconds, ended: the average duration of a sync, and when the last batch ended.
+        watched: the loop, for as long as it keeps writing inline.
+    """
+
+    pipe: tuple[int, ...] = ()
+
+    def __init__(self) -> None:
+        self.jobs: queue.SimpleQueue[Callable[[], str] | None] = queue.SimpleQueue()
+        self.result = ""
+        self.pipe = self.readable, self._writable = os.pipe()
+        os.set_blocking(self.readable, False)
+        self.sync_seconds, self.ended = 2 * QUICK_SECONDS, 0.0  # an unknown disk counts as slow
+        self.watched: MayBlock | None = None
+        self._writing, self._is_closed = threading.Lock(), False
+
+    def write(self, work: Callable[[], str], waits: bool) -> str:
+        """Write a batch, on either thread, and time it."""
+        with self._writing:
+            began = perf_counter()
+            error = "the store was closed" if self._is_closed else work()
+            self.ended = perf_counter()
+        if waits:
+            self.sync_seconds += (self.ended - began - self.sync_seconds) / SMOOTHING
+        return error
+
+    def run(self, engine: StorageEngine) -> None:
+        """The commit thread: run one job at a time, then close the engine."""
+        while (work := self._next_job()) is not None:
+            self.result = work()
+            del work  # it refers to the rows, which may be large
+            # The write cannot block: the byte of the previous job has been read.
+            gil.write(self._writable, b".")
+        with self._writing:  # an inline write may be under way
+            self._is_closed = True
+        try:
+            engine.close()
+        except Exception as raised:  # nothing more can be done: the process drops its files anyway
+            log.error("closing the store failed: %s", text_of(raised))
+
+    def _next_job(self) -> Callable[[], str] | None:
+        """Wait for work, and be the watchdog meanwhile."""
+        while True:
+            loop, ended = self.watched, self.ended
+            inline_job = loop and loop.job
+            try:
+                if (work := self.jobs.get(timeout=STUCK_SECONDS if loop else None)) is not _WATCH:
+                    return work
+            except queue.Empty:
+                assert loop is not None
+                if inline_job is not None:
+                    loop.stand_in(inline_job)  # runs the loop, if its thread is still in that job
+                elif ended == self.ended:
+                    # Nothing was written, so stop looking. In this order, a new inline job either
+                    # wakes this thread, or is seen here.
+                    self.watched = None
+                    if loop.job is not None:
+                        self.watched = loop
+
+    def close_pipe(self) -> None:
+        """Only after the thread has ended, or it might write to another file that has got the same
+        descriptor. A second call does nothing."""
+        ends, self.pipe = self.pipe, ()
+        for end in ends:
+            os.close(end)
+
+    __del__ = close_pipe
 
 
 def _run_each(jobs: queue.SimpleQueue[Callable[[], None] | None]) -> None:
+    """The stream thread."""
     while (run := jobs.get()) is not None:
         run()
-        del run  # it refers to the committer, and to a block
-
-
-def _work(inline: InlineCommits, answers: _Pipe, engine: StorageEngine) -> None:
-    """The commit thread: run one job at a time, then close the engine."""
-    while (work := inline.next_job()) is not None:
-        inline.result = work()
-        del work  # it refers to the rows, which may be large
-        # The write cannot block: the byte of the previous job has been read.
-        gil.write(answers.writable, b".")
-    inline.close()
-    try:
-        engine.close()
-    except Exception as raised:  # nothing more can be done: the process drops its files anyway
-        log.error("closing the store failed: %s", text_of(raised))
+        del run  # it refers to the committer, and to many rows

@@ -1,7 +1,12 @@
-"""Reads of records without their values, from any engine.
+"""Reads the versions of records without their values, from any storage engine.
 
-An engine with ``ports.ReadsHeads`` cuts large rows at a fixed length, and knows nothing of records.
-So a record whose head is longer than that, because of many siblings or actors, is read whole.
+A stored record begins with its *head*, which lists its versions. The values follow, and may have
+megabytes. Merkle trees and listings need only heads, and ``StoreView`` reads them by ``heads_of``.
+
+Some engines can return just the first ``ROW_HEAD_BYTES`` of a large row. They know nothing of
+records, so that cut may fall inside a head with many versions. Such a record is read again, whole.
+
+``get`` reads one key, ``scan`` a key range in order, and ``walk`` a range in either direction.
 """
 
 from __future__ import annotations
@@ -17,7 +22,7 @@ from dynamokv.wire.stored.record import head_bytes
 
 
 class WholeRows:
-    """For an engine without that extension: a whole record begins with its head too."""
+    """For an engine that cannot cut rows: a whole record begins with its head too."""
 
     def __init__(self, engine: StorageEngine) -> None:
         self._engine = engine
@@ -31,19 +36,20 @@ class WholeRows:
 
 
 class CutRows:
-    """For an engine with it."""
+    """For an engine that can cut rows (``ports.ReadsHeads``)."""
 
     def __init__(self, engine: StorageEngine) -> None:
         self._engine, self._heads = engine, cast("ReadsHeads", engine)
 
     def get(self, key: bytes) -> bytes | None:
         row = self._heads.head(key)
+        # The row was cut, and its head says that it is longer than that.
         is_short = row and len(row) == ROW_HEAD_BYTES < head_bytes(row)
         return self._engine.get(key) if is_short else row
 
     def scan(self, start: bytes, end: bytes, *, snapshot: bool) -> Iterator[tuple[bytes, bytes]]:
         rows = self._heads.scan_heads(start, end)
-        if not snapshot:
+        if not snapshot:  # later writes may show, so a row may be gone at its second read
             return (row for row in _completed(rows, self._engine.get) if row[1])  # type: ignore[misc]
         # A get might see a later write. This second scan reads nothing unless it is needed.
         whole = self._engine.scan(start, end)
@@ -55,15 +61,19 @@ class CutRows:
 
 
 def heads_of(engine: StorageEngine) -> WholeRows | CutRows:
+    """The cheapest way to read heads from this engine."""
+    # A subclass that overrides only ``get`` or ``scan`` must not be bypassed by inherited methods.
     has_heads = has_own(engine, "head", "get") and has_own(engine, "scan_heads", "scan")
     return CutRows(engine) if has_heads else WholeRows(engine)
 
 
 def reads_of(engine: StorageEngine) -> StoreReads:
+    """All reads of this engine, for the cache of rows in front of it."""
     heads = heads_of(engine)
     return StoreReads(engine.get, heads.get, engine.scan, heads.scan, heads.walk)
 
 
 def _completed(rows: Iterator[Row], whole: Callable[[bytes], bytes | None]) -> Iterator[Row]:
+    """These rows, with the ``whole`` record in place of each that was cut inside its head."""
     for key, row in rows:
         yield key, whole(key) if row and len(row) == ROW_HEAD_BYTES < head_bytes(row) else row

@@ -69,6 +69,7 @@ class DiskWorkingSet:
         pinned: the rows of all requests, the most needed first.
         on_wait: called before the event loop waits for the disk after all.
         writing: the rows of the batch under way, which the store may show at any moment.
+        added_bytes: since the last ``trim``. The next one is due above ``added_bytes_max``.
         extra_reads: by how many the core's reads exceed those that the engine has counted. A hit
             here adds one. A miss, a fetch and a check ahead each take one off.
     """
@@ -93,7 +94,8 @@ class DiskWorkingSet:
         self._calls: dict[Hashable, DiskFetch] = {}
         # Of ``cached``. Its caller makes a request next, which need not miss the row again.
         self._latest_miss: tuple[bytes | None, tuple[int, ...]] = None, ()
-        self._added_bytes = self.extra_reads = 0
+        self.added_bytes = self.extra_reads = 0
+        self.added_bytes_max = LOOSE_BYTES
 
     def load(self) -> None:
         """Read what the member needs to start. Call it on another thread, before any write."""
@@ -131,9 +133,9 @@ class DiskWorkingSet:
                 size = len(row) if row else 0
                 if head and size == ROW_HEAD_BYTES:
                     self._heads[key] = row  # type: ignore[assignment]
-                elif self._added_bytes < PINNED_BYTES_MAX or size < SMALL_BYTES:
+                elif self.added_bytes < PINNED_BYTES_MAX or size < SMALL_BYTES:
                     self._rows[key] = row
-                self._added_bytes += size + ENTRY_BYTES
+                self.added_bytes += size + ENTRY_BYTES
                 return row
             finally:
                 this_thread.may_wait = True
@@ -223,7 +225,8 @@ class DiskWorkingSet:
         self, keys: list[bytes], head: bool, missed: tuple[int, ...] = ()
     ) -> DiskFetch | None:
         def finish() -> None:
-            self.trim()
+            if self.added_bytes > self.added_bytes_max:
+                self.trim()
             self.extra_reads -= len(rows.found) + rows.misses
             for key in keys:
                 if self._fetching.get(key) is fetch:
@@ -245,7 +248,7 @@ class DiskWorkingSet:
         if isinstance(row, Exception):
             self._errors[key] = row
             return
-        self._added_bytes += len(row or b"") + ENTRY_BYTES
+        self.added_bytes += len(row or b"") + ENTRY_BYTES
         if head and row and len(row) == ROW_HEAD_BYTES:
             self._heads[key] = row
         else:
@@ -302,7 +305,7 @@ class DiskWorkingSet:
         for key, row in rows.items():
             if key >= row_keys.BALLOTS and not row_keys.HINTS <= key < row_keys.END_OF_HINTS:
                 self._own[key] = row
-            self._added_bytes += len(row) + ENTRY_BYTES if row else ENTRY_BYTES
+            self.added_bytes += len(row) + ENTRY_BYTES if row else ENTRY_BYTES
         for outdated in (self._heads, self._errors, self._fetching):
             for key in outdated.keys() & rows.keys() if outdated else ():
                 del outdated[key]
@@ -315,7 +318,7 @@ class DiskWorkingSet:
     ) -> Iterator[Callable[[], None]]:
         """A job has changed these ranges. Yields work for another thread, until their entries are
         current again, and include the ``staged`` rows. No batch may begin meanwhile."""
-        self._drop_loose()
+        self.trim()
         self._ranges.forget(ranges)
         self._calls.clear()
         is_changed = partial(_within, ranges)
@@ -337,21 +340,17 @@ class DiskWorkingSet:
 
     # --- bounds -----------------------------------------------------------------------------------
 
-    def trim(self) -> None:
-        """Keep the memory within its bound. Call it between two steps."""
-        if self._added_bytes > LOOSE_BYTES:
-            self._drop_loose()
-
     def expire(self) -> None:
         """Drop what nobody has come back for. Call it once a second, between two steps."""
         self._wanted = {}, self._wanted[0]
         self._calls = {call: it for call, it in self._calls.items() if not it.is_done}
         self._ranges.expire()
-        self._drop_loose()
+        self.trim()
 
-    def _drop_loose(self) -> None:
+    def trim(self) -> None:
+        """Drop the entries that are not pinned. Call it between two steps."""
         rows, heads, errors, room = self._rows, self._heads, self._errors, PINNED_BYTES_MAX
-        self._rows, self._heads, self._errors, self._added_bytes = {}, {}, {}, 0
+        self._rows, self._heads, self._errors, self.added_bytes = {}, {}, {}, 0
         for key in chain(self.pinned(), *self._wanted):
             if key in rows:
                 row = rows.pop(key)

@@ -18,6 +18,7 @@ from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS, KeySpan
 from dynamokv.protocol.replica.saved_trees import SavedTrees
 from dynamokv.protocol.replica.trees import MerkleTrees
 from dynamokv.ring.record import RingRecord
+from dynamokv.runtime.commits.store_tasks import StoreTasks
 from dynamokv.testing.disk_loss import PowerCut
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import messages as m
@@ -147,7 +148,7 @@ def test_loaded_trees_equal_the_store_after_any_history(
                 run.settle()
                 run.save()
             case 6:
-                run.store.drop_range(*partition_range(partition))
+                StoreTasks(run.store).drop_range(*partition_range(partition))
             case 7:
                 run.trees.forget(partition)
             case 8:
@@ -281,7 +282,7 @@ def test_a_saved_tree_is_gone_before_a_table_is_installed(is_forgotten: bool) ->
     def install() -> None:
         starts.append(run.disk.survivor(PowerCut(0, 0)).rows | table)
 
-    run.store.run_between_batches(install, [partition_range(1)], lambda *_: e.Written(0))
+    run.store.add_task(install, [partition_range(1)])
     run.settle()
     assert [Run(rows).loaded for rows in starts] == [WITHOUT_1]
 
@@ -300,7 +301,7 @@ def test_a_full_disk_needs_no_write_to_drop_a_partition_that_it_gave_away() -> N
 def test_a_quarantine_costs_the_trees_that_it_touches(key: bytes, left: list[int]) -> None:
     run = busy()
     assert run.next_start(damaged=key) == left
-    run.store.lift_quarantine([(key, key + b"\0")])
+    StoreTasks(run.store).lift_quarantine([(key, key + b"\0")])
     run.settle()
     assert run.next_start() == left
 

@@ -11,6 +11,7 @@ from dynamokv.errors import CorruptionError, DiskFull
 from dynamokv.ports import Changes, Quarantines, ReportsLoss, Row
 from dynamokv.protocol.base.effects import PromisesStored, Write, Written
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
+from dynamokv.runtime.commits.store_tasks import StoreTasks
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
@@ -209,7 +210,7 @@ def test_a_row_that_was_read_for_one_batch_does_not_count_for_the_next() -> None
 
 def test_a_row_that_was_read_before_a_quarantine_ended_is_read_again() -> None:
     queue, _, book = with_book()
-    queue.lift_quarantine([(b"", b"\xff")])
+    StoreTasks(queue).lift_quarantine([(b"", b"\xff")])
     queue.newest(KEY)
     queue.put(b"2")
     queue.finish()
@@ -278,14 +279,14 @@ def test_quarantined_ranges_are_left_out_of_scans_and_can_be_ended() -> None:
     queue = ImmediateQueue(engine, Durability.OS)
     assert [key for key, _ in queue.scan_readable(b"1", b"9")] == [b"1", b"4", b"5", b"8"]
     lost = engine.quarantined()
-    queue.lift_quarantine(lost)
+    StoreTasks(queue).lift_quarantine(lost)
     assert engine.healed == lost
     assert len(list(queue.scan_readable(b"", b"a"))) == 10
 
 
 def test_an_engine_without_a_quarantine_has_nothing_to_end() -> None:
     queue = ImmediateQueue(MemoryEngine({b"1": b"row"}), Durability.OS)
-    queue.lift_quarantine([(b"", b"a")])
+    StoreTasks(queue).lift_quarantine([(b"", b"a")])
     assert list(queue.scan_readable(b"", b"a")) == [(b"1", b"row")]
     assert queue.idle
 
@@ -298,7 +299,7 @@ def test_engines_with_a_quarantine_offer_the_port(engine: type[object]) -> None:
 
 def test_an_engine_that_reports_no_loss_needs_no_acknowledgement() -> None:
     queue = ImmediateQueue(MemoryEngine(), Durability.OS)
-    queue.acknowledge_loss()
+    StoreTasks(queue).acknowledge_loss()
     assert queue.idle
     assert issubclass(LSMEngine, ReportsLoss)
     assert not issubclass(MemoryEngine, ReportsLoss)
@@ -307,7 +308,7 @@ def test_an_engine_that_reports_no_loss_needs_no_acknowledgement() -> None:
 def test_a_drop_deletes_the_rows_before_it_and_none_that_is_staged_later() -> None:
     queue, later = Queue(), KEY + b"2"
     queue.put(b"1")
-    queue.drop_range(b"", b"\xff")
+    StoreTasks(queue).drop_range(b"", b"\xff")
     queue.write(Write([(later, b"2")]))
     queue.release = lambda _: queue.commit()
     while queue.jobs:
@@ -322,7 +323,7 @@ def test_a_drop_follows_a_flush_and_the_listener_loses_track_of_its_range() -> N
     calls = Mock()
     queue = ImmediateQueue(calls.engine, Durability.OS)
     queue.change_listener = calls.listener
-    queue.drop_range(b"a", b"b")
+    StoreTasks(queue).drop_range(b"a", b"b")
     assert calls.mock_calls == [
         call.engine.flush(),
         call.engine.drop(b"a", b"b"),
@@ -336,7 +337,7 @@ def test_a_drop_that_is_missing_or_fails_is_no_failed_write(error: Exception | N
     if error:
         engine.drop.side_effect = error
     queue = ImmediateQueue(engine, Durability.OS)
-    queue.drop_range(b"a", b"b")
+    StoreTasks(queue).drop_range(b"a", b"b")
     assert (queue.failures, queue.idle, queue.is_changing(b"a", b"b")) == (0, True, False)
 
 

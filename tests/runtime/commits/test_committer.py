@@ -421,12 +421,12 @@ def test_one_that_nobody_closed_lets_go_of_its_store(tmp_path: Path) -> None:
 @pytest.mark.asyncio
 async def test_a_job_that_came_behind_the_end_holds_up_nobody() -> None:
     committer = Committer(MemoryEngine(), Durability.FSYNC, asyncio.get_running_loop())
-    committer._jobs.put(None)
+    committer._shared.jobs.put(None)
     committer._thread.join()
     committer.write(Write([(b"k", b"v")]))
     committer.commit()
     committer._let_go()
-    assert not committer._answers.ends
+    assert not committer._shared.pipe
 
 
 ROUNDS = 1000

@@ -8,9 +8,8 @@ import pytest
 
 import dynamokv
 from dynamokv.protocol.base.effects import Write, Written
-from dynamokv.runtime.commits import inline
 from dynamokv.runtime.commits.commit_queue import LONE_BYTES
-from dynamokv.runtime.commits.committer import Committer
+from dynamokv.runtime.commits.committer import SMOOTHING, Committer
 from dynamokv.runtime.threads import event_loop
 from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture
 from dynamokv.storage.memory import MemoryEngine
@@ -52,7 +51,7 @@ class Store:
         self.disk, self.thread, self.released = disk, LoopThread(LOOP), []
         self.committer = self.thread.call(Committer, disk, Durability.FSYNC, self.thread.loop)
         self.committer.release, self.committer.on_job_done = self.released.extend, bool
-        for _ in range(inline.SMOOTHING):
+        for _ in range(SMOOTHING):
             self.write()
 
     def begin(self, *values):
@@ -80,7 +79,7 @@ class Store:
 @pytest.fixture
 def store(monkeypatch):
     disk = Disk()
-    monkeypatch.setattr(inline, "perf_counter", disk.clock)
+    monkeypatch.setattr("dynamokv.runtime.commits.committer.perf_counter", disk.clock)
     made = Store(disk)
     yield made
     disk.go.set()
@@ -104,7 +103,7 @@ def test_after_a_slow_sync_the_loop_waits_for_quick_ones(store):
     store.disk.seconds = 0.02
     assert store.write() == LOOP
     store.disk.seconds = 0.0001
-    threads = [store.write() for _ in range(2 * inline.SMOOTHING)]
+    threads = [store.write() for _ in range(2 * SMOOTHING)]
     assert (threads[0], threads[-1]) == (COMMIT, LOOP)
 
 
@@ -114,7 +113,7 @@ def test_the_commit_thread_runs_the_loop_while_the_disk_is_stuck(store, was_idle
         return store.thread.call(lambda: threading.current_thread().name, seconds=SECONDS)
 
     if was_idle:
-        until(lambda: store.committer._inline._watched is None, "the commit thread rests")
+        until(lambda: store.committer._shared.watched is None, "the commit thread rests")
     store.thread.loop.set_debug(True)
     store.get_stuck()
     count = len(store.released)
@@ -169,7 +168,7 @@ def test_the_loop_ends_while_the_disk_is_stuck_and_the_store_closes_after_its_wr
 @pytest.mark.slow
 def test_a_member_answers_reads_while_its_loops_thread_is_stuck(tmp_path, monkeypatch):
     disk = Disk()
-    monkeypatch.setattr(inline, "perf_counter", disk.clock)
+    monkeypatch.setattr("dynamokv.runtime.commits.committer.perf_counter", disk.clock)
 
     def put():
         disk.now += 1

@@ -9,6 +9,7 @@ from dynamokv.errors import CorruptionError
 from dynamokv.limits import MiB
 from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Write
+from dynamokv.runtime.commits.store_tasks import StoreTasks
 from dynamokv.runtime.working_set import fetches, ranges, rows
 from dynamokv.wire.stored.keys import IDENTITY_ROW
 from tests.protocol.cold import ColdStore
@@ -48,7 +49,7 @@ def test_reads_equal_the_store_in_any_order_of_events(seed, monkeypatch):
     for _ in range(400):
         key, draw = random.choice(KEYS), random.random()
         if draw < 0.02:
-            store.drop_range(*sorted(random.sample(KEYS, 2)))
+            StoreTasks(store).drop_range(*sorted(random.sample(KEYS, 2)))
             while not store.idle:
                 store.finish()
         elif draw < 0.2:

@@ -483,7 +483,7 @@ LOST_WRITES = (
     Mutant(
         "a step does not see its own writes",
         Edit(
-            "dynamokv.runtime.commits.commit_queue:CommitQueue.stage",
+            "dynamokv.runtime.commits.store_view:StoreView.stage",
             "self.staged.update(staged)",
             "pass",
         ),
