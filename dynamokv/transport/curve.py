@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 import zmq
 
@@ -21,8 +21,8 @@ from dynamokv.ports import ROUTE_BYTES
 from dynamokv.security.keyring import Keyring, KeyRole
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.links import Owner, Router
-from dynamokv.transport.nonblocking import NOBLOCK
-from dynamokv.transport.sockets import LOCAL_DOMAIN, ZAP_ENDPOINT, Watched
+from dynamokv.transport.nonblocking import NOBLOCK, Watched
+from dynamokv.transport.sockets import LOCAL_DOMAIN, ZAP_ENDPOINT
 from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.transport")
@@ -95,9 +95,7 @@ class KeyHandler(Watched):
         socket.bind(ZAP_ENDPOINT)
         super().__init__(loop, socket)
 
-    def take(self) -> None:
-        question = nonblocking.receive(self.socket)
-        self.readable()
+    def handle(self, question: list[bytes]) -> None:
         route, delimiter, version, id = question[:4]
         key = ""
         if len(question) == _QUESTION_PARTS and question[7] == b"CURVE":
@@ -133,16 +131,17 @@ class CheckedRouter(Router):
         clients: by route, the keys of the last clients that had one of their own.
     """
 
+    _receive = staticmethod(nonblocking.receive_with_user)
+
     def __init__(self, transport: Owner, socket: zmq.Socket[bytes], keyring: Keyring) -> None:
         self.refused = 0
         self.clients: dict[bytes, bytes] = {}
         self._keyring = keyring
         super().__init__(transport, socket)
 
-    def take(self) -> None:
-        """Take one frame, if the key of its sender is admitted now."""
-        (source, *received), key = nonblocking.receive_with_user(self.socket)
-        self.waits = nonblocking.readable(self.socket)
+    def handle(self, message: Any) -> None:
+        """Pass a frame on, if the key of its sender is admitted now."""
+        (source, *received), key = message
         transport, frame = self.transport, parts.join(received) if received[1:] else received[0]
         if frame is None:
             transport.frames_rejected += 1

@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Final, Protocol
 import zmq
 
 from dynamokv.config import split_address
-from dynamokv.transport import nonblocking, parts
+from dynamokv.transport import parts
 from dynamokv.transport.host_names import HostNames, literal
 from dynamokv.transport.monitor import ATTEMPT_EVENTS, LINK_EVENTS, LinkChange, LinkMonitor
+from dynamokv.transport.nonblocking import Watched
 from dynamokv.transport.reserve import Reserve
-from dynamokv.transport.sockets import Watched, encrypt
+from dynamokv.transport.sockets import encrypt
 from dynamokv.util.logs import get_logger
 from dynamokv.util.resources import NO_DESCRIPTOR
 
@@ -133,10 +134,9 @@ class Router(Watched):
         self.transport = transport
         super().__init__(transport.loop, socket)
 
-    def take(self) -> None:
-        route, *received = nonblocking.receive(self.socket)
-        self.readable()
-        transport, frame = self.transport, parts.join(received)
+    def handle(self, routed: list[bytes]) -> None:
+        route, *received = routed
+        transport, frame = self.transport, parts.join(received) if received[1:] else received[0]
         if frame is None:
             transport.frames_rejected += 1
         elif transport.listener is not None:
@@ -176,9 +176,8 @@ class Connection(Watched):
         except zmq.ZMQError as error:
             log.error("cannot connect to %r: %s", link.address, error.strerror)
 
-    def take(self) -> None:
-        transport, frame = self.link.transport, parts.join(nonblocking.receive(self.socket))
-        self.readable()
+    def handle(self, received: list[bytes]) -> None:
+        transport, frame = self.link.transport, parts.join(received)
         if frame is None:
             transport.frames_rejected += 1
         elif transport.listener is not None:

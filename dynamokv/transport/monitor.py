@@ -11,9 +11,9 @@ from typing import Final
 
 import zmq
 
-from dynamokv.transport import nonblocking
-from dynamokv.transport.sockets import Watched
+from dynamokv.transport.nonblocking import Watched
 
+# Events are not parsed by ``zmq.utils.monitor``, whose import also loads the asyncio part of pyzmq.
 _EVENT: Final = Struct("=Hi")
 """The event, and its value: for most events a descriptor."""
 
@@ -45,14 +45,6 @@ class LinkChange(Enum):
     """TCP has connected, and the handshake begins. Only reported with ``ATTEMPT_EVENTS``."""
 
 
-def receive_event(socket: zmq.Socket[bytes]) -> tuple[int, int]:
-    """The next event and its value. Raises ``zmq.Again`` if there is none."""
-    # Not by ``zmq.utils.monitor``, whose import also loads the asyncio part of pyzmq.
-    event, _ = nonblocking.receive(socket)
-    kind, number = _EVENT.unpack(event)
-    return kind, number
-
-
 class LinkMonitor(Watched):
     """Reports the changes of a link's connection."""
 
@@ -66,10 +58,8 @@ class LinkMonitor(Watched):
         self._is_new = True
         super().__init__(loop, socket)
 
-    def take(self) -> None:
-        """Take one event."""
-        event, value = receive_event(self.socket)
-        self.readable()
+    def handle(self, message: list[bytes]) -> None:
+        event, value = _EVENT.unpack(message[0])
         is_first, self._is_new = self._is_new, False
         if event == zmq.EVENT_CONNECT_RETRIED and not is_first:
             # The failure has been reported, unless no socket could be opened, as without IPv6.
@@ -113,10 +103,8 @@ class ConnectionMonitor(Watched):
         self._reported = False
         super().__init__(loop, socket)
 
-    def take(self) -> None:
-        """Take one event."""
-        event, descriptor = receive_event(self.socket)
-        self.readable()
+    def handle(self, message: list[bytes]) -> None:
+        event, descriptor = _EVENT.unpack(message[0])
         if event == zmq.EVENT_LISTENING:
             self._listening(descriptor)
         elif event == zmq.EVENT_ACCEPTED:

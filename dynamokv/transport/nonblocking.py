@@ -10,18 +10,30 @@ Rules:
     - The address of a socket is never stored. pyzmq sets it to null when the socket is closed, and
       libzmq refuses that.
     - No ``zmq_msg_t`` outlives the call that made it.
+
+``Watched`` receives on an asyncio loop:
+    - The descriptor of a ZeroMQ socket is edge-triggered and only signals that something changed.
+      So the socket is drained until no message is left. The number of messages at once is bounded;
+      the rest follows in the next round of the loop.
+    - libzmq is asked once for each message whether more waits, before the message is handled. A
+      later arrival signals again. Each such check costs several times as much as receiving.
+    - The loop stops watching the descriptor before the socket is closed, because another file may
+      get its number.
 """
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 import zmq
 
+from dynamokv import limits
 from dynamokv.util.gil import c_function
 
 NOBLOCK: Final = int(zmq.NOBLOCK)
@@ -104,6 +116,73 @@ def readable(socket: zmq.Socket[bytes]) -> bool:
     while _getsockopt(socket.underlying, _EVENTS, events, _INT_BYTES) < 0:
         _raise_unless_interrupted()
     return bool(events[0] & _POLLIN)
+
+
+class Watched:
+    """A socket that is drained on the event loop.
+
+    Attributes:
+        waits: whether a message waits, as of the last check.
+    """
+
+    _receive: Callable[..., Any] = staticmethod(receive)
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, socket: zmq.Socket[bytes]) -> None:
+        self.loop = loop
+        self.socket = socket
+        self.descriptor = int(socket.getsockopt(zmq.FD))
+        self.closed = self.waits = False
+        loop.add_reader(self.descriptor, self.drain)
+        loop.call_soon(self.drain)
+
+    def drain(self) -> None:
+        """Receive all waiting messages, up to the bound."""
+        if self.closed:
+            return
+        try:
+            for _ in range(limits.DRAIN_FRAMES_MAX):
+                self.take()
+                if self.closed:  # by the effects of the frame
+                    return
+                if not self.waits:
+                    break
+            else:
+                self.loop.call_soon(self.drain)
+        except zmq.Again:
+            pass
+        self.drained()
+
+    def readable(self) -> bool:
+        """Whether a message waits. This costs less than the exception of a failed attempt to
+        receive."""
+        self.waits = waits = readable(self.socket)
+        return waits
+
+    def check_after_send(self) -> None:
+        """Check for messages after a send, because a send may consume the signal of an arrival."""
+        if self.readable():
+            self.loop.call_soon(self.drain)
+
+    def take(self) -> None:
+        """Receive and handle one message. Raises ``zmq.Again`` if there is none."""
+        message = self._receive(self.socket)
+        self.waits = readable(self.socket)
+        self.handle(message)
+
+    def handle(self, message: Any, /) -> None:
+        """A message has arrived: the list of its parts, unless ``_receive`` is another function."""
+        raise NotImplementedError
+
+    def drained(self) -> None:
+        """All messages are received, for now."""
+
+    def close(self, linger_ms: int) -> None:
+        """Stop watching the descriptor, then close the socket."""
+        if not self.closed:
+            self.closed = True
+            if not self.loop.is_closed():
+                self.loop.remove_reader(self.descriptor)
+            self.socket.close(linger=linger_ms)
 
 
 def _receive_parts(socket: zmq.Socket[bytes], message: Any) -> list[bytes]:

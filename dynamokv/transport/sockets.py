@@ -1,26 +1,16 @@
-"""ZeroMQ sockets: their limits and timeouts, and how they are drained on an asyncio loop.
+"""The options of ZeroMQ sockets: limits, timeouts and keys.
 
-Rules:
-    - The descriptor of a ZeroMQ socket is edge-triggered and only signals that something changed.
-      So the socket is drained until no message is left. The number of messages at once is bounded;
-      the rest follows in the next round of the loop.
-    - libzmq is asked once for each message whether more waits, before the message is handled. A
-      later arrival signals again. Each such check costs several times as much as receiving.
-    - The loop stops watching the descriptor before the socket is closed, because another file may
-      get its number.
-    - Only ZMTP 3 is accepted. Older versions need no greeting, so libzmq would take any bytes for a
-      peer and its messages. Setting a ZAP domain makes libzmq refuse them.
+Only ZMTP 3 is accepted. Older versions need no greeting, so libzmq would take any bytes for a peer
+and its messages. Setting a ZAP domain makes libzmq refuse them.
 """
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 
 import zmq
 
 from dynamokv import limits
-from dynamokv.transport import nonblocking
 
 if TYPE_CHECKING:
     from dynamokv.security.keyring import Door
@@ -81,63 +71,3 @@ def configured(socket: zmq.Socket[bytes], *, has_domain: bool = True) -> zmq.Soc
     if has_domain:
         socket.setsockopt(zmq.ZAP_DOMAIN, ZAP_DOMAIN)
     return socket
-
-
-class Watched:
-    """A socket that is drained on the event loop.
-
-    Attributes:
-        waits: whether a message waits, as of the last call of ``readable``.
-    """
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, socket: zmq.Socket[bytes]) -> None:
-        self.loop = loop
-        self.socket = socket
-        self.descriptor = int(socket.getsockopt(zmq.FD))
-        self.closed = self.waits = False
-        loop.add_reader(self.descriptor, self.drain)
-        loop.call_soon(self.drain)
-
-    def drain(self) -> None:
-        """Receive all waiting messages, up to the bound."""
-        if self.closed:
-            return
-        try:
-            for _ in range(limits.DRAIN_FRAMES_MAX):
-                self.take()
-                if self.closed:  # by the effects of the frame
-                    return
-                if not self.waits:
-                    break
-            else:
-                self.loop.call_soon(self.drain)
-        except zmq.Again:
-            pass
-        self.drained()
-
-    def readable(self) -> bool:
-        """Whether a message waits. This costs less than the exception of a failed attempt to
-        receive."""
-        self.waits = waits = nonblocking.readable(self.socket)
-        return waits
-
-    def check_after_send(self) -> None:
-        """Check for messages after a send, because a send may consume the signal of an arrival."""
-        if self.readable():
-            self.loop.call_soon(self.drain)
-
-    def take(self) -> None:
-        """Receive one message, call ``readable``, and handle the message. Raises ``zmq.Again`` if
-        there is none."""
-        raise NotImplementedError
-
-    def drained(self) -> None:
-        """All messages are received, for now."""
-
-    def close(self, linger_ms: int) -> None:
-        """Stop watching the descriptor, then close the socket."""
-        if not self.closed:
-            self.closed = True
-            if not self.loop.is_closed():
-                self.loop.remove_reader(self.descriptor)
-            self.socket.close(linger=linger_ms)

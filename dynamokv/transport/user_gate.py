@@ -27,8 +27,9 @@ import zmq
 
 from dynamokv.transport import nonblocking
 from dynamokv.transport.monitor import ConnectionMonitor
+from dynamokv.transport.nonblocking import Watched
 from dynamokv.transport.socket_users import SocketAddress, is_tcp, plain_address, user_of
-from dynamokv.transport.sockets import LOCAL_DOMAIN, ZAP_ENDPOINT, Watched
+from dynamokv.transport.sockets import LOCAL_DOMAIN, ZAP_ENDPOINT
 from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.transport")
@@ -53,9 +54,7 @@ class UserGate(Watched):
         self._monitor, self._address = monitor, address
         monitor.on_accepted, monitor.on_ended = self._unadmitted.add, self._on_ended
 
-    def take(self) -> None:
-        question = nonblocking.receive(self.socket)
-        self.readable()
+    def handle(self, question: list[bytes]) -> None:
         if question[4] == LOCAL_DOMAIN:
             self._answer(question)
             return

@@ -20,7 +20,7 @@ from dynamokv import limits
 from dynamokv.errors import AddressInUse, ConfigError
 from dynamokv.ports import ROUTE_BYTES
 from dynamokv.transport import zeromq
-from dynamokv.transport.sockets import Watched
+from dynamokv.transport.nonblocking import Watched
 from tests.transport.ends import End, ends, open_descriptors, raw_socket
 from tests.waiting import until_async
 

@@ -25,7 +25,8 @@ from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.settings import described
 from dynamokv.runtime.threads.file_changes import FileChanges
 from dynamokv.transport import nonblocking, parts
-from dynamokv.transport.sockets import LOCAL_DOMAIN, Watched
+from dynamokv.transport.nonblocking import Watched
+from dynamokv.transport.sockets import LOCAL_DOMAIN
 from dynamokv.util.logs import get_logger
 from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
@@ -126,9 +127,8 @@ class Workers(Watched):
         _bind(self.socket, self._path)
         self.check_after_send()
 
-    def take(self) -> None:
-        route, *received = nonblocking.receive(self.socket)
-        self.readable()
+    def handle(self, routed: list[bytes]) -> None:
+        route, *received = routed
         frame = parts.join(received) or b""
         self._heard_at = self.loop.time()
         self._routes.setdefault(route, FEATURE_LEVEL)
