@@ -19,6 +19,7 @@ from dynamokv.api.replies import receipt_in, shown
 from dynamokv.api.resolvers import Resolver, ResolverName
 from dynamokv.api.ring_level import has_key_kinds, require_key_kinds
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.view import for_tasks, for_threads
 from dynamokv.errors import UsageError
 from dynamokv.util.durations import Duration
 from dynamokv.wire.stored.key_kinds import split_item
@@ -48,7 +49,7 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
     def blocking(self) -> BlockingStore[V]:
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
-        return Bucket(self._session.for_threads(), self._scope)
+        return Bucket(for_threads(self._session), self._scope)
 
     @overload
     async def get(
@@ -103,7 +104,7 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         if record is not None:
             return calls.value_of(scope, record, default, calls.NO_SEAL, key)
         request = calls.get_request(scope, key, consistency, timeout)
-        return calls.value_in(scope, await session.request(request), default, key)
+        return calls.value_in(scope, (await session.requests([request]))[0], default, key)
 
     async def read(
         self,
@@ -249,7 +250,7 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
             await self._open()
         started = scope.clock.monotonic()
         try:
-            reply = await session.request(request)
+            [reply] = await session.requests([request])
         finally:
             if scope.copies:
                 scope.note_writes(request.names)
@@ -728,8 +729,6 @@ class AsyncView(AsyncStore[V]):
     """The asyncio view of a blocking store, which ``kv.asyncio`` returns."""
 
     def __init__(self, store: BlockingStore[V]) -> None:
-        from dynamokv.api.sessions.any_loop import for_tasks
-
         self._store = store
         self._session = for_tasks(store._session)
         self._scope = store._scope
@@ -751,7 +750,7 @@ class AsyncBucket(AsyncStore[V]):
     def blocking(self) -> Bucket[V]:
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
-        return Bucket(self._session.for_threads(), self._scope)
+        return Bucket(for_threads(self._session), self._scope)
 
     async def clear(self, prefix: Key = "") -> int:
         """Delete the keys that start with ``prefix``, by default all, and the items under such
@@ -780,7 +779,7 @@ class AsyncCopiedBucket(AsyncBucket):
     def blocking(self) -> Bucket[V]:
         """A blocking version of this object, for ``def`` handlers and other threads. It uses the
         same local copies. Its methods raise ``UsageError`` on the event loop's own thread."""
-        return CopiedBucket(self._session.for_threads(), self._scope, self._max_stale)
+        return CopiedBucket(for_threads(self._session), self._scope, self._max_stale)
 
     async def get(
         self,

@@ -15,9 +15,9 @@ from dynamokv.api import calls
 from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.generics import StatusT
 from dynamokv.api.node import AsyncNode, Node, RealMember
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.opener import Life, Opener, StillJoining
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions.lifecycle import ConnectionState, Life, StillJoining
 from dynamokv.config import NodeConfig
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.reports import metrics, owners
@@ -63,7 +63,7 @@ class BackgroundAsyncNode(_Joining, AsyncNode):
 
     def __init__(self, address: str | None, startup_wait: Duration | None, **settings: Any) -> None:
         super().__init__(address, **settings)
-        self._session.opener.startup_wait = _checked(startup_wait)
+        self._session.lifecycle.startup_wait = _checked(startup_wait)
 
     async def start(self) -> Self:
         """Begin to join. A second call returns when this member can serve."""
@@ -83,20 +83,20 @@ class BackgroundNode(_Joining, Node):
 
     def __init__(self, address: str | None, startup_wait: Duration | None, **settings: Any) -> None:
         self._startup_wait = _checked(startup_wait)
-        self._first: ProcessSession | None = None
+        self._first: RingConnection | None = None
         super().__init__(address, **settings)
 
-    def _new_session(self, seconds: float) -> ProcessSession:
+    def _new_session(self, seconds: float) -> RingConnection:
         session = super()._new_session(seconds)
         if self._first is None:
             self._first = session
-            session.opener.startup_wait = self._startup_wait
+            session.lifecycle.startup_wait = self._startup_wait
         elif not self._first.opened:
-            session.opener.startup_wait = CHILD_WAIT_SECONDS
+            session.lifecycle.startup_wait = CHILD_WAIT_SECONDS
         return session
 
 
-def _member(join: Opener) -> Runtime:
+def _member(join: ConnectionState) -> Runtime:
     """The member that is starting. Raises ``Unavailable``, with the reason, if there is none."""
     runtime = join.starting
     if join.life is Life.FAILED:
@@ -109,7 +109,7 @@ def _member(join: Opener) -> Runtime:
     return runtime
 
 
-def _status(join: Opener, config: NodeConfig) -> Status:
+def _status(join: ConnectionState, config: NodeConfig) -> Status:
     """Until the join is over, the process never reports that it is ready."""
     found = node_status(_member(join), config)
     reason = found["not_ready_because"] or "joining: this member is connecting to the other members"
@@ -117,7 +117,7 @@ def _status(join: Opener, config: NodeConfig) -> Status:
     return {**found, "state": "joining"}
 
 
-def _metrics(join: Opener, node: RealMember) -> dict[str, Any]:
+def _metrics(join: ConnectionState, node: RealMember) -> dict[str, Any]:
     return with_own_metrics(
         metrics.node_metrics(_member(join), node.config), node._session, node._scope
     )
@@ -126,5 +126,5 @@ def _metrics(join: Opener, node: RealMember) -> dict[str, Any]:
 def join_error(store: object) -> Exception | None:
     """What has ended the background join of this store without success, or None."""
     session = getattr(store, "_session", None)
-    join = session.joining if isinstance(session, (ProcessSession, LazySession)) else None
+    join = session.joining if isinstance(session, (RingConnection, LazySession)) else None
     return join.error if join is not None and join.life is Life.FAILED else None

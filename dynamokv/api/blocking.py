@@ -15,7 +15,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Paged, Pages, PartitionKeys
 from dynamokv.api.ordered.ranges import RangePages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
-from dynamokv.api.replies import shown
+from dynamokv.api.replies import receipt_in, shown
 from dynamokv.api.resolvers import Resolver, ResolverName
 from dynamokv.api.ring_level import gated
 from dynamokv.api.sessions.access import Access
@@ -246,8 +246,19 @@ class BlockingStore(BaseStore, PointsAtCalls, Generic[V]):
             Indeterminate: too few owners confirmed in time; the write may still take effect.
             Unavailable, UsageError, Overloaded: nothing was written.
         """
-        options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
-        return self._run(calls.put(options, key, value, context))
+        session, scope = self._session, self._scope
+        options = calls.writing(scope, ttl, consistency, sloppy, timeout)
+        if scope.kind is ITEM:  # the ring may first have to allow ordered buckets
+            return self._run(calls.put(options, key, value, context))
+        request = calls.put_request(options, key, value, context)
+        session.running()  # opens a lazy handle, which is no part of the put's duration
+        started = scope.clock.monotonic()
+        try:
+            [reply] = session.call_all([request])
+        finally:
+            if scope.copies:
+                scope.note_writes(request.names)
+        return receipt_in(reply, scope.clock.monotonic() - started, request)
 
     def delete(
         self,

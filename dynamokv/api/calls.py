@@ -3,8 +3,8 @@ replies to results.
 
 A call is a generator, which ``waiting`` runs. It yields requests, and receives the replies. Its
 return value is the result. So the blocking and the asyncio API differ only in how they wait.
-``get`` and ``put`` are also available as two halves, because in the asyncio API a generator would
-cost as much as a message.
+``get`` and ``put`` are also available as two halves, one before the request and one after the
+reply, because a generator would cost these frequent calls as much as a message.
 """
 
 from __future__ import annotations
@@ -50,8 +50,6 @@ PutContexts: TypeAlias = Contexts | Literal[b"replace nothing"]
 T = TypeVar("T")
 
 Call: TypeAlias = Generator[Any, Any, T]
-
-_new: Final = tuple.__new__
 
 NO_SEAL = bytes(SEAL_BYTES)
 SYSTEM_CLOCK = SystemClock()
@@ -243,7 +241,7 @@ class Scope(NamedTuple):
             False,
             self.chose_resolver or resolver is not None,
         )
-        return _new(Scope, changed + self[len(changed) :])
+        return tuple.__new__(Scope, changed + self[len(changed) :])
 
     def atomic(self, name: Key, ttl: Duration | None, timeout: Duration | None) -> Scope:
         """The settings of an atomic bucket; the one without a name is ``""``."""
@@ -337,8 +335,10 @@ def get_request(
     for one."""
     level = scope.level if consistency is None else scope.level_of(consistency)
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)
-    fields = (0, 0, budget_ms, level, scope.resolver is keep_all, [scope.name(key)])
-    return _new(m.GetRequest, fields)
+    sealed, names = scope.resolver is keep_all, [scope.name(key)]
+    return m.GetRequest(
+        id=0, version=0, budget_ms=budget_ms, level=level, sealed=sealed, names=names
+    )
 
 
 def read_here(
@@ -515,9 +515,19 @@ class Writing(NamedTuple):
     def request(
         self, names: list[bytes], values: list[bytes], contexts: list[bytes]
     ) -> m.PutRequest:
-        _, ttl_ms, level, sloppy, budget_ms, delete, until_ms = self
-        fields = (0, 0, budget_ms, level, sloppy, delete, ttl_ms, names, values, contexts, until_ms)
-        return _new(m.PutRequest, fields)
+        return m.PutRequest(
+            id=0,
+            version=0,
+            budget_ms=self.budget_ms,
+            level=self.level,
+            sloppy=self.sloppy,
+            delete=self.delete,
+            ttl_ms=self.ttl_ms,
+            names=names,
+            values=values,
+            contexts=contexts,
+            expires_ms=self.expires_ms,
+        )
 
 
 def writing(
@@ -533,9 +543,7 @@ def writing(
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)
     if sloppy not in (None, True, False):
         raise errors.UsageError(f"sloppy must be True, False or None, not {sloppy!r}")
-    return _new(
-        Writing, (scope, ttl_ms, level, sloppy is None or bool(sloppy), budget_ms, False, 0)
-    )
+    return Writing(scope, ttl_ms, level, sloppy is None or bool(sloppy), budget_ms)
 
 
 def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[Receipt]:
@@ -555,7 +563,19 @@ def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -
     name, data = scope.name(key), encode_value(value, scope.serializer)
     if scope.evict:
         data = evictable_value(data)
-    return options.request([name], [data], [] if context is None else [checked_context(context)])
+    return m.PutRequest(
+        id=0,
+        version=0,
+        budget_ms=options.budget_ms,
+        level=options.level,
+        sloppy=options.sloppy,
+        delete=options.delete,
+        ttl_ms=options.ttl_ms,
+        names=[name],
+        values=[data],
+        contexts=[] if context is None else [checked_context(context)],
+        expires_ms=options.expires_ms,
+    )
 
 
 def delete(options: Writing, key: Key, context: bytes | None) -> Call[Receipt]:

@@ -12,8 +12,9 @@ from dynamokv.api import calls
 from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
 from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.management import AsyncClientRole, BlockingClientRole
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions.policy import SharingPolicy
 from dynamokv.api.views import ClientView
 from dynamokv.config import ClientConfig
 from dynamokv.config.url import BOTH_TIMEOUTS
@@ -28,16 +29,16 @@ CONNECT_SECONDS = 10.0
 THREAD_NAME = "dynamokv-client"
 
 
-def _session(config: ClientConfig, seconds: float) -> ProcessSession:
+def _session(config: ClientConfig, seconds: float) -> RingConnection:
     opener, hint = partial(open_client, config, seconds), "this client is not connected"
-    return ProcessSession(opener, hint, switch_interval=config.switch_interval)
+    return RingConnection(opener, hint, switch_interval=config.switch_interval)
 
 
 class RealClient(ABC):
     """What ``Client`` and ``AsyncClient`` share."""
 
     config: ClientConfig
-    _session: ProcessSession | LazySession
+    _session: RingConnection | LazySession
 
     def __init__(
         self,
@@ -74,7 +75,7 @@ class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
     key, and fails over to other members. It connects at its first call, or in ``async with``. The
     arguments are those of ``connect``."""
 
-    _session: ProcessSession
+    _session: RingConnection
 
     def _set_up(self, seconds: float) -> None:
         self._session = _session(self.config, seconds)
@@ -115,7 +116,7 @@ class Client(RealClient, BlockingClientRole, ThreadHandle):
     """The blocking, thread-safe client of a ring. It stores no data, and sends its calls to a
     member that stores the key. ``Client(...)`` is the same as ``connect(...)``."""
 
-    _session: ProcessSession | LazySession
+    _session: RingConnection | LazySession
 
     def _set_up(self, seconds: float) -> None:
         self._session = _session(self.config, seconds)
@@ -127,7 +128,9 @@ class Client(RealClient, BlockingClientRole, ThreadHandle):
         client = cls.__new__(cls)
         client.config, client._scope = config, calls.scope_of(config)
         seconds = calls.milliseconds("timeout", timeout) / 1000
-        client._session = LazySession(partial(_session, config, seconds), THREAD_NAME, key)
+        client._session = LazySession(
+            SharingPolicy(partial(_session, config, seconds), THREAD_NAME, key)
+        )
         return client
 
     def ring(self) -> dict[str, Any]:

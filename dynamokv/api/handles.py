@@ -8,8 +8,8 @@ from typing import Any, NoReturn, Self, SupportsIndex
 
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.errors import UsageError
 from dynamokv.runtime.threads.thread import LoopThread
 
@@ -67,7 +67,7 @@ class Closing(Handle, ABC):
 class ThreadHandle(Closing):
     """A blocking handle, whose session runs on a thread of its own."""
 
-    _session: ProcessSession | LazySession
+    _session: RingConnection | LazySession
 
     @property
     def _thread(self) -> LoopThread:

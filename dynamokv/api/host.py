@@ -23,9 +23,10 @@ from typing import Any, Final, Literal
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.client import Client
 from dynamokv.api.node import THREAD_NAME, Node
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.opener import Life, Opener
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions.lifecycle import ConnectionState, Life
+from dynamokv.api.sessions.policy import SharingPolicy
 from dynamokv.api.url import key_of
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
@@ -48,15 +49,16 @@ milliseconds if it runs."""
 
 
 def member_of_host(config: NodeConfig, timeout: float, *, last_resort: bool = False) -> Node:
-    """A handle that is a guest until its session is told to ``keep_open``."""
+    """A handle that is a guest until its policy is told to ``keep_open``."""
     node = HostNode._lazy(config, timeout, None)
-    node._session = HostSession(config, timeout, last_resort)
+    node._policy = HostPolicy(config, timeout, last_resort)
+    node._session = LazySession(node._policy)
     return node
 
 
 def actual_handle(store: BlockingStore) -> BlockingStore:
     """A ``Client`` with the same session for a guest that uses the seeds, or else the store."""
-    return store._client if isinstance(store, HostNode) and store._session.is_client() else store
+    return store._client if isinstance(store, HostNode) and store._policy.is_client() else store
 
 
 def is_missed(config: NodeConfig) -> bool:
@@ -82,7 +84,7 @@ def _directory(config: NodeConfig) -> SharedDirectory:
 class HostNode(Node):
     """A handle whose calls about the member itself first make sure that there is one."""
 
-    _session: HostSession
+    _policy: HostPolicy
 
     @cached_property
     def _client(self) -> Client:
@@ -92,27 +94,28 @@ class HostNode(Node):
         return client
 
     def _running(self) -> Runtime:
-        self._session.need_member()
+        self._policy.need_member()
         return super()._running()
 
     def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
-        self._session.need_member()
+        self._policy.need_member()
         return super()._report(part)
 
     def _limit(
         self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
     ) -> None:
-        self._session.need_member()
+        self._policy.need_member()
         super()._limit(limit, bucket, each_client)
 
     def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
-        self._session.need_member()
+        self._policy.need_member()
         return super().ring()
 
 
-class HostSession(LazySession):
-    """The session of a server. As long as the process is a guest, calls use other connections.
+class HostPolicy(SharingPolicy):
+    """Chooses among three connections: the server's, which is ``current``; the guest's; and the
+    *detour*, which a guest takes once the member that it was attached to has stopped.
 
     Args:
         last_resort: a guest also runs the member if no seed answers. It may be a server that was
@@ -127,14 +130,14 @@ class HostSession(LazySession):
         self._is_alone = config.shared is True and _is_alone(config)
         self._has_detour = self._is_alone or bool(config.seeds)
         super().__init__(*self._way("server", partial(open_shared, config, JOIN_SECONDS)))
-        self._guest = LazySession(*self._way("guest", self._open_as_guest))
-        self._detour = LazySession(*self._way("detour", self._open_without_member))
+        self._guest = self.interim = SharingPolicy(*self._way("guest", self._open_as_guest))
+        self._detour = SharingPolicy(*self._way("detour", self._open_without_member))
 
     def _way(
         self, name: str, open_runtime: Callable[[], Coroutine[Any, Any, Runtime]]
-    ) -> tuple[Callable[[], ProcessSession], str, Hashable]:
+    ) -> tuple[Callable[[], RingConnection], str, Hashable]:
         make = partial(
-            ProcessSession,
+            RingConnection,
             open_runtime,
             "",
             switch_interval=self._config.switch_interval,
@@ -156,7 +159,7 @@ class HostSession(LazySession):
 
     def is_client(self) -> bool:
         """Whether the next call goes to the seeds. Opens its connection."""
-        return not isinstance(self.running(), WorkerRuntime)
+        return not isinstance(self.choose().running(), WorkerRuntime)
 
     def need_member(self) -> None:
         """Let the next call go to the member of this host, or raise ``JoinTimeout``."""
@@ -168,14 +171,14 @@ class HostSession(LazySession):
                     "command does not start it: start the application here"
                 )
 
-    def end(self) -> None:
+    def release(self) -> bool:
         """Release all its connections."""
         self._serves_from = math.inf
         if self._timer is not None:
             self._timer.cancel()
-        self._guest.end()
-        self._detour.end()
-        super().end()
+        self._guest.release()
+        self._detour.release()
+        return super().release()
 
     # --- the connections of a guest ---------------------------------------------------------------
 
@@ -203,7 +206,7 @@ class HostSession(LazySession):
                     ) from None
         return await open_shared(config, self._timeout)
 
-    def _of_guest(self) -> LazySession | None:
+    def _of_guest(self) -> SharingPolicy | None:
         """The connection for the next call, unless that is the server's. A new server keeps the
         one that it had as a guest until its member serves."""
         if not self._persists and time.monotonic() >= self._serves_from:
@@ -220,15 +223,15 @@ class HostSession(LazySession):
     @property
     def opened(self) -> bool:
         """Whether the next call has a connection."""
-        if (connection := self._connection) is not None and connection.opener.has_started:
+        if (connection := self.current) is not None and connection.lifecycle.has_started:
             return True
         return (guest := self._of_guest()) is not None and guest.opened
 
     def peek(self) -> tuple[Life, Runtime | None]:
         """That of the guest's connection, until there is one of the server."""
-        return super().peek() if self._connection else self._guest.peek()
+        return super().peek() if self.current else self._guest.peek()
 
-    def open_soon(self) -> Opener:
+    def open_soon(self) -> ConnectionState:
         """Begin to open the connection of the next call."""
         return guest.open_soon() if (guest := self._of_guest()) else super().open_soon()
 
@@ -251,19 +254,15 @@ class HostSession(LazySession):
             f"the member of this host is not ready yet: {start.waits_for if start else 'it starts'}"
         )
 
-    def _session(self) -> ProcessSession:
-        while (connection := self._connection) is None or not connection.opener.has_started:
+    def choose(self) -> RingConnection:
+        """The server's connection once that is open, and until then a guest's."""
+        while (connection := self.current) is None or not connection.lifecycle.has_started:
             if guest := self._of_guest():
-                return guest._session()
+                return guest.choose()
             self.wait_until_open()
-        return connection.session
-
-    def copy_of(self, name: bytes) -> bytes | None:
-        """The copy in the table of the host's member."""
-        connection = self._connection or self._guest._connection
-        return connection.session.copy_of(name) if connection else None
+        return connection
 
 
-def _has_lost_member(guest: LazySession) -> bool:
-    runtime = guest.running() if guest.opened else None
+def _has_lost_member(guest: SharingPolicy) -> bool:
+    runtime = guest.choose().running() if guest.opened else None
     return isinstance(runtime, WorkerRuntime) and not runtime.core.linked

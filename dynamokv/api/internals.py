@@ -18,7 +18,8 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.hints import hint_holders
 from dynamokv.api.large.calls import LargeEntries
 from dynamokv.api.management import BlockingManagement
-from dynamokv.api.sessions.access import Access, BlockingAccess
+from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.values import CBOR
 from dynamokv.errors import DynamoKVError
@@ -55,7 +56,7 @@ class Internals:
 
     def allows_threads(self) -> bool:
         """Whether calls may run on further threads. A simulated ring has only one."""
-        return isinstance(self._session, BlockingAccess)
+        return isinstance(self._session, (RingConnection, LazySession))
 
     def known_topology(self) -> RingRecord | None:
         """The ring's id, name and members; None unless the handle is open and usable."""
@@ -152,7 +153,7 @@ class LazyOpening(Protocol):
 def lazy_opening(store: object) -> LazyOpening | None:
     """None for any object but a handle that opens at its first call."""
     session = getattr(store, "_session", None)
-    return session if isinstance(session, LazySession) else None
+    return session.policy if isinstance(session, LazySession) else None
 
 
 class HandleWithSession(BaseStore):

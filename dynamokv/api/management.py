@@ -17,8 +17,8 @@ from dynamokv.api.asynchronous import AsyncStore, AsyncView
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.generics import StatusT
-from dynamokv.api.sessions.access import BlockingAccess
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions.connection import RingConnection
+from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.config.parsing import member, region
 from dynamokv.errors import UsageError
 from dynamokv.runtime.reports import owners
@@ -35,7 +35,7 @@ PLAN_SECONDS = 10.0
 class AsyncManagement(AsyncStore):
     """An asyncio store that can change the ring's membership."""
 
-    _session: ProcessSession
+    _session: RingConnection
 
     async def remove(self, member: str, *, timeout: Duration | None = None) -> None:
         """Remove a member that is permanently down, and wait until the other members have restored
@@ -139,7 +139,7 @@ class AsyncHandleView(AsyncView[Any]):
 class BlockingManagement(BlockingStore):
     """A blocking store that can change the ring's membership."""
 
-    _session: BlockingAccess
+    _session: RingConnection | LazySession
 
     @property
     def asyncio(self) -> AsyncHandleView:

@@ -13,8 +13,9 @@ from dynamokv.api.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES,
 from dynamokv.api.generics import StatusT
 from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.management import AsyncMemberRole, BlockingMemberRole, MemberRole
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions.policy import SharingPolicy
 from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit
@@ -37,16 +38,16 @@ JOIN_SECONDS = 30.0
 THREAD_NAME = "dynamokv-node"
 
 
-def _session(node: RealMember, seconds: float, hint: str) -> ProcessSession:
+def _session(node: RealMember, seconds: float, hint: str) -> RingConnection:
     interval, hands_over = node.config.switch_interval, may_hand_over(node.config)
     if node.config.shared:
-        return ProcessSession(
+        return RingConnection(
             lambda: _open_worker(node, seconds),
             hint,
             switch_interval=interval,
             hands_over=hands_over,
         )
-    return ProcessSession(
+    return RingConnection(
         lambda: open_node(node.config, seconds),
         hint,
         lambda lost: rejoin(lost, node.config, seconds),
@@ -68,7 +69,7 @@ class RealMember(MemberRole):
     """What ``Node`` and ``AsyncNode`` share."""
 
     config: NodeConfig
-    _session: ProcessSession | LazySession
+    _session: RingConnection | LazySession
     _scope: calls.Scope
 
     def __init__(
@@ -161,7 +162,7 @@ class AsyncNode(RealMember, AsyncMemberRole, AsyncClosing):
     """A member of the ring, which stores its share of the data and runs on the current asyncio
     event loop. It takes the arguments of ``join``, and joins in ``async with`` or ``start()``."""
 
-    _session: ProcessSession
+    _session: RingConnection
 
     def _set_up(self, seconds: float) -> None:
         self._session = _session(
@@ -208,16 +209,17 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
     """A member of the ring, which stores its share of the data and runs on a background thread. Its
     methods block and are thread-safe. ``Node(...)`` is the same as ``join(...)``."""
 
-    _session: ProcessSession | LazySession
+    _session: RingConnection | LazySession
 
     def _set_up(self, seconds: float) -> None:
         if self.config.shared:
             # A forked child opens it again.
-            self._session = LazySession(lambda: self._new_session(seconds), THREAD_NAME)
+            policy = SharingPolicy(lambda: self._new_session(seconds), THREAD_NAME)
+            self._session = LazySession(policy)
             if uwsgi.is_preloading():
-                self._session.keep_open()
+                policy.keep_open()
             else:
-                self._session.open()
+                policy.open()
         else:
             self._session = self._new_session(seconds)
             self._session.start(THREAD_NAME)
@@ -228,10 +230,12 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
         node = cls.__new__(cls)
         node.config, node._scope = config, calls.scope_of(config)
         seconds = calls.milliseconds("timeout", timeout) / 1000
-        node._session = LazySession(lambda: node._new_session(seconds), THREAD_NAME, key)
+        node._session = LazySession(
+            SharingPolicy(lambda: node._new_session(seconds), THREAD_NAME, key)
+        )
         return node
 
-    def _new_session(self, seconds: float) -> ProcessSession:
+    def _new_session(self, seconds: float) -> RingConnection:
         return _session(self, seconds, "this member was not started")
 
     def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:

@@ -17,7 +17,8 @@ from dynamokv.api.management import (
     BlockingManagement,
     BlockingMemberRole,
 )
-from dynamokv.api.sessions.requests import STUCK, VIEW_SECONDS
+from dynamokv.api.sessions.view import for_threads
+from dynamokv.api.sessions.waiters import STUCK, VIEW_SECONDS
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import ReadFailed
 from dynamokv.types import RateLimit
@@ -29,8 +30,8 @@ from dynamokv.wire.messages import Management
 class _View(BlockingManagement):
     def __init__(self, handle: AsyncManagement) -> None:
         self._handle: Any = handle
-        self._view = handle._session.for_threads()
-        self._session: Any = self._view
+        self._target = handle._session
+        self._session: Any = for_threads(handle._session)
         self._scope = handle._scope
 
     def _describe(self) -> str:
@@ -59,7 +60,7 @@ class _View(BlockingManagement):
 
     def _await(self, function: Any) -> Any:
         try:
-            return self._view.await_on_loop(function, self._scope.budget_ms / 1000 + VIEW_SECONDS)
+            return self._target.await_on_loop(function, self._scope.budget_ms / 1000 + VIEW_SECONDS)
         except TimeoutError as error:
             raise_interrupt(error)
             if type(error) is TimeoutError:
@@ -70,7 +71,7 @@ class _View(BlockingManagement):
         self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
     ) -> dict[str, Any]:
         change = partial(self._handle._manage, action, names, timeout, **options)
-        result: dict[str, Any] = self._view.await_on_loop(change, None)
+        result: dict[str, Any] = self._target.await_on_loop(change, None)
         return result
 
 

@@ -26,6 +26,7 @@ from typing import Any, Protocol, TypeVar
 from dynamokv.api.calls import Call
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.api.tracing import traced_call
 from dynamokv.errors import UsageError
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.util.durations import Duration, in_seconds
@@ -71,7 +72,7 @@ async def run_async(session: Access, call: Call[T]) -> T:
         step = next(call)
         while True:
             if isinstance(step, tuple):
-                step = call.send(await session.request(step))
+                step = call.send((await session.requests([step]))[0])
             elif isinstance(step, list):
                 step = call.send(await session.requests(step))
             elif isinstance(step, Wait):
@@ -134,12 +135,16 @@ class Until(Wait):
     def wait(self) -> Any:
         """``Wait.wait``."""
         check_may_wait()
+        if call := traced_call.get():
+            call.note_wait()
         self._begin(future := ThreadFuture())
         with self._timing_out:
             return self._scheduler.wait(future, self._seconds)
 
     async def wait_async(self) -> Any:
         """``Wait.wait_async``."""
+        if call := traced_call.get():
+            call.note_wait()
         self._begin(future := self._scheduler.new_future())
         with self._timing_out:
             return await self._scheduler.wait_async(future, self._seconds)

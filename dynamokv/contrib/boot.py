@@ -52,7 +52,7 @@ def start(store: Any) -> None:
         return
     if (role := detect(store.config.server).role) is Role.COMMAND:
         return
-    from dynamokv.api.host import HostSession, is_missed  # as above
+    from dynamokv.api.host import HostPolicy, is_missed  # as above
 
     with ignoring(DynamoKVError):  # the first call reports it
         if role is Role.SERVER or is_missed(store.config):
@@ -60,7 +60,7 @@ def start(store: Any) -> None:
             return
         timer = threading.Timer(UNKNOWN_SECONDS, _serve_if_possible, [store])
         timer.name, timer.daemon = "dynamokv-boot", True
-        if isinstance(opening, HostSession):
+        if isinstance(opening, HostPolicy):
             opening.serve_after(timer)
         resources.start_thread(timer)
 

@@ -25,6 +25,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.tracing import is_background
 from dynamokv.api.waiting import settle
 from dynamokv.errors import ClosedError, HandleError, Overloaded, SerializationError
 from dynamokv.util.logs import get_logger
@@ -92,6 +93,7 @@ class Publisher:
         await asyncio.wrap_future(sent)
 
     def _run(self) -> None:
+        is_background.set(True)
         while (batch := self._next_batch()) is not None:
             try:
                 if batch:
@@ -181,6 +183,7 @@ class Receiver:
         self._stopped.set()
 
     def _run(self, first_attempt: Future[None]) -> None:
+        is_background.set(True)
         pause = BACKOFF_SECONDS[0]
         while not self._stopped.is_set():
             try:

@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from queue import Empty, Queue
 from typing import Any, Final, TypeVar
 
@@ -99,7 +99,8 @@ class ResultWait:
             except BaseException as error:
                 outcomes.put(error)
 
-        threading.Thread(target=work, name="dynamokv-celery-wait", daemon=True).start()
+        run = copy_context().run  # so that a tracer sees the thread as a part of this call
+        threading.Thread(target=run, args=[work], name="dynamokv-celery-wait", daemon=True).start()
         try:
             outcome = outcomes.get(timeout=seconds)
         except Empty:

@@ -1,15 +1,18 @@
 """OpenTelemetry instrumentation: one client span for each call of the application.
 
-Methods are replaced on their classes, and put back afterwards. So tracing costs nothing while it is
-off, and reaches the handles that are open already. A module is patched when it is imported:
-``opentelemetry-instrument`` runs before Django has settings, and must not load unused adapters.
+The methods that get a span are replaced on their classes, and put back afterwards. So a local read
+pays nothing while tracing is off, and tracing reaches the handles that are open already. Nothing
+below these methods is replaced: that code reports to the span through ``api/tracing.py``.
+
+A module is patched when it is imported: ``opentelemetry-instrument`` runs before Django has
+settings, and must not load unused adapters.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from contextlib import ExitStack
-from functools import partial, wraps
+from functools import wraps
 from types import ModuleType
 from typing import Any, Final
 
@@ -29,22 +32,6 @@ __all__ = ["DynamoKVInstrumentor"]
 SCHEMA_URL: Final = "https://opentelemetry.io/schemas/1.33.0"
 """The first release of the semantic conventions in which those for databases are stable."""
 
-HOOKS: Final[tuple[tuple[str, str, Callable[[Tracing, Any], Function]], ...]] = (
-    ("api.sessions.session.ProcessSession", "call_all request requests", Tracing.counting_requests),
-    ("api.sessions.session.ViewSession", "call_all", Tracing.counting_requests),
-    ("api.sessions.any_loop.AnyLoopSession", "requests", Tracing.counting_requests),
-    ("testing.session.SimulatedSession", "call_all requests", Tracing.counting_requests),
-    ("testing.session.SimulatedView", "call_all", Tracing.counting_requests),
-    ("api.sessions.requests.", "reply_from", Tracing.counting_local_replies),
-    ("api.waiting.Until", "wait wait_async", Tracing.noting_waits),
-    ("api.cached.breaker.Breaker", "tolerating", Tracing.noting_outages),
-    ("contrib.django.cache.DynamoCache", "_ignores", Tracing.noting_ignored_errors),
-    ("contrib.celery_waits.ResultWait", "run", Tracing.passing_context),
-    ("contrib.broadcast.Publisher", "_run", Tracing.without_spans),
-    ("contrib.broadcast.Receiver", "_run", Tracing.without_spans),
-)
-"""The internals that are wrapped too. A path that ends with a dot names a module."""
-
 
 class DynamoKVInstrumentor(instrumentor.BaseInstrumentor):  # type: ignore[misc, name-defined]
     """Traces the calls of all handles, buckets, locks and adapters of this process.
@@ -61,9 +48,6 @@ class DynamoKVInstrumentor(instrumentor.BaseInstrumentor):  # type: ignore[misc,
         tracer = trace.get_tracer(__name__, VERSION, kwargs.get("tracer_provider"), SCHEMA_URL)
         self._tracing = tracing = Tracing(tracer)
         self._undo = ExitStack()
-        for path, names, wrap in HOOKS:
-            for name in names.split():
-                self._patch(path, name, partial(wrap, tracing))
         for owner in TRACED:
             for name in owner.methods:
                 self._patch(owner.path, name, TracedMethod(tracing, owner, name).wrap)
@@ -79,7 +63,7 @@ class DynamoKVInstrumentor(instrumentor.BaseInstrumentor):  # type: ignore[misc,
         def patch(module: ModuleType) -> None:
             if not tracing.is_on:
                 return  # an import hook cannot be removed
-            owner = getattr(module, class_name) if class_name else module
+            owner = getattr(module, class_name)
             original = getattr(owner, name)
             wrapper = wraps(original)(wrap(original))
             undo.callback(_restore, owner, name, wrapper, vars(owner).get(name))

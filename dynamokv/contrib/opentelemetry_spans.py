@@ -14,19 +14,18 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator, KeysView
-from contextlib import aclosing, closing, contextmanager
-from contextvars import ContextVar, copy_context
+from contextlib import aclosing, closing
 from functools import partial
 from typing import Any, Final, TypeAlias
 
 from opentelemetry import context, trace
-from opentelemetry.instrumentation.utils import is_instrumentation_enabled, suppress_instrumentation
+from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 
 from dynamokv.api.failed_batches import FailedBatch, unwatched
 from dynamokv.api.internals import Internals
 from dynamokv.api.receipts import Entry, Receipt
+from dynamokv.api.tracing import is_background, traced_call
 from dynamokv.contrib.opentelemetry_calls import CALLBACKS, MISSES, TracedClass
-from dynamokv.errors import DynamoKVError
 
 Function: TypeAlias = Callable[..., Any]
 
@@ -36,30 +35,31 @@ _END: Final = object()
 class CallSpan:
     """The span of one call. What runs within ``with`` is part of that call."""
 
-    def __init__(
-        self, span: trace.Span, current: ContextVar[CallSpan | None], miss: type | None
-    ) -> None:
+    def __init__(self, span: trace.Span, miss: type | None) -> None:
         self.span = span
         self.is_over = False
         self.may_be_local = True
-        self.requests = 0
-        """How many requests the read table has not answered."""
-        self._current = current
         self._miss = miss
         self._callback_failed = False
 
     def __enter__(self) -> None:
-        self._current.set(self)
+        traced_call.set(self)
 
     def __exit__(self, _class: object, error: BaseException | None, _traceback: object) -> None:
         # The garbage collector closes an abandoned coroutine in whatever context it runs in.
-        if self._current.get() is self:
-            self._current.set(None)
+        if traced_call.get() is self:
+            traced_call.set(None)
         if error is not None:
             self.note_error(error)
 
+    def note_wait(self) -> None:
+        """The call was not answered from local memory."""
+        self.may_be_local = False
+
     def note_error(self, error: BaseException) -> None:
         """Mark the span as failed, unless the call was cancelled or the ring has done its part."""
+        if self.is_over:
+            return  # from a task that has outlived the call
         self.may_be_local, kind = False, type(error)
         if isinstance(error, Exception) and kind is not self._miss and not self._callback_failed:
             name = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
@@ -95,101 +95,30 @@ class CallSpan:
 
     def _leave(self) -> Any:
         self.may_be_local, self._callback_failed = False, True  # until it has returned
-        self._current.set(None)
+        traced_call.set(None)
         return context.attach(trace.set_span_in_context(self.span))
 
     def _return(self, result: Any) -> Any:
         self._callback_failed = False
-        self._current.set(self)
+        traced_call.set(self)
         return result
 
 
 class Tracing:
-    """The state of one ``instrument()``, and the wrappers that tell a span how its call went."""
+    """The state of one ``instrument()``."""
 
     def __init__(self, tracer: trace.Tracer) -> None:
         self.tracer = tracer
         self.is_on = True
         """A wrapper outlives ``uninstrument()`` where somebody has kept a bound method."""
-        self.current: ContextVar[CallSpan | None] = ContextVar("dynamokv_call", default=None)
-
-    def call(self) -> CallSpan | None:
-        """The call that is running. A task inherits the one that started it, and may outlive it."""
-        call = self.current.get()
-        return None if call is None or call.is_over else call
 
     def wants_span(self) -> bool:
         """Whether a call that begins now gets a span."""
-        return self.is_on and self.call() is None and is_instrumentation_enabled()
-
-    def counting_requests(self, send: Function) -> Function:
-        """Wraps a session's method that takes a request, or a list of them."""
-
-        def wrapper(session: Any, requests: Any) -> Any:
-            if call := self.call():
-                call.requests += len(requests) if isinstance(requests, list) else 1
-            return send(session, requests)
-
-        return wrapper
-
-    def counting_local_replies(self, reply_from: Function) -> Function:
-        """Wraps the function that answers a request from the read table, if it can."""
-
-        def wrapper(*args: Any) -> Any:
-            reply = reply_from(*args)
-            if reply is not None and (call := self.call()):
-                call.requests -= 1
-            return reply
-
-        return wrapper
-
-    def noting_waits(self, wait: Function) -> Function:
-        """Wraps a wait for something that another process does."""
-
-        def wrapper(*args: Any) -> Any:
-            if call := self.call():
-                call.may_be_local = False
-            return wait(*args)
-
-        return wrapper
-
-    def noting_ignored_errors(self, ignores: Function) -> Function:
-        """Wraps the method to which Django's cache shows each error that it may hide."""
-
-        def wrapper(cache: Any, error: Exception, *args: Any) -> Any:
-            if call := self.call():
-                call.note_error(error)
-            return ignores(cache, error, *args)
-
-        return wrapper
-
-    def noting_outages(self, tolerating: Function) -> Function:
-        """Wraps the context manager that hides an outage from the caller of a cached function."""
-
-        @contextmanager
-        def wrapper(*args: Any) -> Iterator[None]:
-            with tolerating(*args):
-                try:
-                    yield
-                except DynamoKVError as error:
-                    if call := self.call():
-                        call.note_error(error)
-                    raise
-
-        return wrapper
-
-    def passing_context(self, run: Function) -> Function:
-        """Wraps a method that runs part of a call in another thread."""
-        return lambda instance, part: run(instance, partial(copy_context().run, part))
-
-    def without_spans(self, run: Function) -> Function:
-        """Wraps the body of a background thread."""
-
-        def wrapper(*args: Any) -> Any:
-            with suppress_instrumentation():
-                return run(*args)
-
-        return wrapper
+        call = traced_call.get()  # a task inherits the call that started it, and may outlive it
+        is_nested = isinstance(call, CallSpan) and not call.is_over
+        return (
+            self.is_on and not (is_nested or is_background.get()) and is_instrumentation_enabled()
+        )
 
 
 class TracedMethod:
@@ -244,7 +173,7 @@ class TracedMethod:
         run: Function = CallSpan.await_back if self._name == "call_async" else CallSpan.call_back
 
         def wrapper(*args: Any, **kwargs: Any) -> Any:
-            call = self._tracing.call()
+            call = traced_call.get()
             if callable(kwargs.get(name)):
                 kwargs[name] = partial(run, call, kwargs[name])
             elif len(args) > at and callable(args[at]):
@@ -302,12 +231,12 @@ class TracedMethod:
             attributes["db.operation.batch.size"] = size
         tracing = self._tracing
         span = tracing.tracer.start_span(name, kind=trace.SpanKind.CLIENT, attributes=attributes)
-        return CallSpan(span, tracing.current, MISSES.get(self._operation))
+        return CallSpan(span, MISSES.get(self._operation))
 
     def _end(self, call: CallSpan, instance: Any) -> None:
         call.is_over, span = True, call.span
         if span.is_recording():
-            is_local = self._is_read and call.may_be_local and not call.requests
+            is_local = self._is_read and call.may_be_local
             span.set_attribute("dynamokv.local", is_local)
             if ring := _ring_name(self._owner.store(instance)):
                 span.set_attribute("db.namespace", ring)  # the first call has opened the store

@@ -26,10 +26,11 @@ from threading import RLock
 from typing import Any, Final, TypeVar
 
 from dynamokv.api.replies import error_without_answer
-from dynamokv.api.sessions.access import Access, ViewAccess
+from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.application_loop import ON_THE_LOOP, running_loop
-from dynamokv.api.sessions.requests import ANSWER_GRACE_SECONDS
 from dynamokv.api.sessions.scheduler import Action, Scheduler, Task
+from dynamokv.api.sessions.waiters import ANSWER_GRACE_SECONDS
+from dynamokv.api.tracing import traced_call
 from dynamokv.api.waiting import Future
 from dynamokv.errors import (
     ClosedDuringWrite,
@@ -243,7 +244,7 @@ class SimulatedSession(Access):
             )
         return self.process
 
-    def scheduler(self) -> SimulatedScheduler:
+    def scheduler(self, *, for_view: bool = False) -> SimulatedScheduler:
         """What runs the leases of the process. Raises as ``running`` does."""
         self.running()
         return self._scheduler
@@ -286,9 +287,19 @@ class SimulatedSession(Access):
         process = self.running()
         limit_core(process.executor, process.watched, self.config)
 
-    def for_threads(self) -> ViewAccess:
-        """The access of the blocking view of an asyncio handle."""
-        return SimulatedView(self)
+    def admit_thread(self) -> None:
+        """A simulated process belongs to no event loop, so ``kv.blocking`` is refused on any loop:
+        a test should fail where production would."""
+        if running_loop() is not None:
+            raise UsageError(ON_THE_LOOP)
+
+    def await_on_loop(
+        self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
+    ) -> T:
+        """Run a coroutine function of the handle on a loop of its own. It ends in virtual time."""
+        self.admit_thread()
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            return runner.run(function())
 
     def end_leases(self) -> None:
         """The process has ended, so its locks are lost."""
@@ -368,51 +379,10 @@ class SimulatedSession(Access):
             return asked.answers()
 
     def _ask(self, messages: list[Any]) -> RequestsInFlight:
+        if messages and (call := traced_call.get()):
+            call.note_wait()
         with self.run.lock:
             return RequestsInFlight(self, self.running(), messages)
-
-
-class SimulatedView(ViewAccess):
-    """The session of ``kv.blocking``. A simulated process belongs to no event loop, so this refuses
-    calls on any loop: a test should fail where production would."""
-
-    def __init__(self, session: SimulatedSession) -> None:
-        self._session = session
-
-    @property
-    def opened(self) -> bool:
-        """Always True, as for the handle."""
-        return True
-
-    @property
-    def connection(self) -> object:
-        """That of the handle, so that atomic updates of threads and tasks take turns."""
-        return self._session
-
-    def running(self) -> Process:
-        """The process. Raises as the handle does, and ``UsageError`` on an event loop."""
-        return self._off_the_loop().running()
-
-    def scheduler(self) -> SimulatedScheduler:
-        """What runs the leases of the process. Raises as ``running`` does."""
-        return self._off_the_loop().scheduler()
-
-    def call_all(self, messages: list[Any]) -> list[Any]:
-        """Run requests concurrently, and wait for all of them."""
-        return self._off_the_loop().call_all(messages)
-
-    def await_on_loop(
-        self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
-    ) -> T:
-        """Run a coroutine function of the handle on a loop of its own. It ends in virtual time."""
-        self._off_the_loop()
-        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-            return runner.run(function())
-
-    def _off_the_loop(self) -> SimulatedSession:
-        if running_loop() is not None:
-            raise UsageError(ON_THE_LOOP)
-        return self._session
 
 
 class RequestsInFlight:

@@ -227,18 +227,19 @@ def test_an_own_touch_is_seen_before_the_watch_reports_it(ring, kv, monkeypatch)
     assert [flags.get("k"), flags.get("k")] == [1, 1]
 
 
-def test_a_write_that_is_interrupted_is_seen_at_once(ring, kv, monkeypatch):
+@pytest.mark.parametrize("write", [lambda it: it.put("k", 1), lambda it: it.batch_put({"k": 1})])
+def test_a_write_that_is_interrupted_is_seen_at_once(ring, kv, monkeypatch, write):
     flags = copied(ring, kv, "k")
     mute_watches(monkeypatch)
-    call = session_of(kv).call
+    call_all = session_of(kv).call_all
 
-    def interrupted(request):
-        call(request)
+    def interrupted(requests):
+        call_all(requests)
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt) as kept:  # noqa: PT012
-        patch.setattr(session_of(kv), "call", interrupted)
-        kv.bucket("flags").put("k", 1)
+        patch.setattr(session_of(kv), "call_all", interrupted)
+        write(kv.bucket("flags"))
     assert flags.get("k") == 1
     assert kept.traceback  # it has kept the call's generator alive
 

@@ -16,8 +16,8 @@ import dynamokv
 from dynamokv import ClosedError, ConfigError, from_url
 from dynamokv.api import client as clients
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.sessions.opener import Opener
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions.connection import RingConnection
+from dynamokv.api.sessions.lifecycle import ConnectionState
 from dynamokv.config.url import parse
 from dynamokv.contrib.wsgi import join_in_background
 from tests import waiting
@@ -224,8 +224,8 @@ def test_equal_settings_share_a_connection_that_the_last_handle_closes(url, atte
 def test_concurrent_callers_share_an_error_and_the_next_call_tries_again(
     url, attempts, monkeypatch
 ):
-    waiters, wait = [], Opener.wait
-    monkeypatch.setattr(Opener, "wait", lambda *its: waiters.append(0) or wait(*its))
+    waiters, wait = [], ConnectionState.wait
+    monkeypatch.setattr(ConnectionState, "wait", lambda *its: waiters.append(0) or wait(*its))
     lost = dynamokv.JoinTimeout("no member answered")
     attempts.errors.append(lost)
     attempts.go_on.clear()
@@ -241,7 +241,7 @@ def test_concurrent_callers_share_an_error_and_the_next_call_tries_again(
 def test_an_interrupted_opening_is_left_to_the_next_caller(url, monkeypatch):
     with from_url(url) as kv:
         with monkeypatch.context() as patch:
-            patch.setattr(ProcessSession, "begin", lambda *_: sys.exit())
+            patch.setattr(RingConnection, "begin", lambda *_: sys.exit())
             with pytest.raises(SystemExit):
                 kv.start()
         assert kv.get("k") is None

@@ -206,6 +206,6 @@ async def test_a_call_waits_for_its_worker_if_the_shared_member_serves_already(
         async with served(shared=True, data_dir=tmp_path, **QUICK) as (kv, _):
             await reached.wait()
             call = as_handler(asyncio.to_thread(kv.blocking.get, "k") if in_thread else kv.get("k"))
-            await until_async(lambda: call.done() or session_of(kv).opener._waiters, "the call")
+            await until_async(lambda: call.done() or session_of(kv).lifecycle._waiters, "the call")
             may_go_on.set()
             assert await call == 1

@@ -15,7 +15,7 @@ import pytest
 from celery import Celery
 
 import dynamokv
-from dynamokv.api.host import HostSession, member_of_host
+from dynamokv.api.host import HostPolicy, member_of_host
 from dynamokv.contrib import boot
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.flask import Sessions
@@ -53,7 +53,7 @@ def attach(tmp_path):
 @pytest.mark.parametrize("at_boot", [False, True])
 def test_celery_names_the_line_that_a_web_host_needs(program, url, at_boot, caplog, monkeypatch):
     program("gunicorn site:app")
-    monkeypatch.setattr(HostSession, "keep_open", lambda _: None)  # the member is slow to start
+    monkeypatch.setattr(HostPolicy, "keep_open", lambda _: None)  # the member is slow to start
     with Celery(broker="memory://", backend=url, set_as_current=False) as app:
         if at_boot:
             assert app.backend
@@ -149,7 +149,7 @@ def test_a_check_of_gunicorn_starts_no_member(program, url):
     program("gunicorn --check-config site:app")
     with boot.store_of(url) as kv:
         boot.serve(kv)
-        assert not session_of(kv)._persists
+        assert not session_of(kv).policy._persists
 
 
 def flask_cache(url):
@@ -195,7 +195,7 @@ def test_a_server_boots_without_its_ring_and_says_what_it_waits_for(program, url
 
 def test_a_server_retries_while_its_port_is_taken(program, url, tmp_path, monkeypatch):
     program("gunicorn")
-    monkeypatch.setattr("dynamokv.api.sessions.opener.RETRY_SECONDS", 0.01)
+    monkeypatch.setattr("dynamokv.api.sessions.lifecycle.RETRY_SECONDS", 0.01)
     [address] = free_addresses(1)
     with ExitStack() as stack:
         with socket.create_server(("127.0.0.1", int(address.split(":")[1]))):

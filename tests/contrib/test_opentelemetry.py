@@ -28,7 +28,7 @@ from dynamokv.contrib.django import DynamoCache
 from dynamokv.contrib.flask import Sessions
 from dynamokv.contrib.key_value import DynamoKVStore
 from dynamokv.contrib.limits import AsyncDynamoKVStorage, DynamoKVStorage
-from dynamokv.contrib.opentelemetry import HOOKS, DynamoKVInstrumentor
+from dynamokv.contrib.opentelemetry import DynamoKVInstrumentor
 from dynamokv.contrib.opentelemetry_calls import TRACED
 from dynamokv.testing import Ring
 from tests.contrib.conftest import close_caches
@@ -488,7 +488,7 @@ def test_uninstrument_leaves_nothing_behind(kv):
             resolved("contrib.django.cache._OWN_METHODS")
         )
 
-    owners = [resolved(path) for path in [it.path for it in TRACED] + [it[0] for it in HOOKS]]
+    owners = [resolved(it.path) for it in TRACED]
     before, spans = functions(), Spans()
     for _ in range(2):
         DynamoKVInstrumentor().instrument(tracer_provider=spans.provider)

@@ -23,8 +23,8 @@ from django.core.cache.backends import redis as django_redis
 import dynamokv
 import dynamokv.contrib.limits
 from benchmarks.harness import servers
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.scheduler import LoopScheduler
-from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.contrib import flask_store
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache
@@ -61,7 +61,7 @@ def server(port):
 
 def round_trips(action, *arguments):
     """To the ring or to Redis, whichever the action uses."""
-    ways = [(ProcessSession, "call_all"), (LoopScheduler, "submit")]
+    ways = [(RingConnection, "call_all"), (LoopScheduler, "submit")]
     ways.append((redis.connection.AbstractConnection, "send_packed_command"))
     with ExitStack() as stack:
         spies = [

@@ -6,7 +6,7 @@ import flask
 import pytest
 
 from dynamokv.api import turns
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache
 from dynamokv.contrib.flask import Sessions
@@ -35,7 +35,7 @@ def test_django_connects_after_an_interrupted_first_call(node, monkeypatch):
 
     cache = DynamoCache([node.address], {"OPTIONS": {"timeout": 19}})
     with monkeypatch.context() as patch:
-        patch.setattr(ProcessSession, "begin", interrupted)
+        patch.setattr(RingConnection, "begin", interrupted)
         with pytest.raises(KeyboardInterrupt):
             cache.get("absent")
     assert cache.get("absent") is None

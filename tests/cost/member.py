@@ -10,7 +10,7 @@ import cbor2
 from benchmarks.micro import samples
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.calls import Scope
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.system.clocks import SystemClock
@@ -100,6 +100,6 @@ class Member(AsyncStore):
         async def opened() -> Runtime:
             return Runtime(loop, core, transport, committer, lambda _: b"")
 
-        self._session = ProcessSession(opened, "")
+        self._session = RingConnection(opened, "")
         self._scope = Scope(level=level, clock=clock)
         loop.run_until_complete(self._session.open())

@@ -14,7 +14,7 @@ from benchmarks.micro import samples
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Scope
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.runtime.process.loop import Runtime
@@ -78,7 +78,7 @@ class Ring:
         self._server._accept()
         assert self._worker.receive() == greeting
         scope = Scope(clock=self.clock).atomic("bucket", None, None)
-        self.bucket = AtomicBucket(self._run, scope, ProcessSession(None, ""))
+        self.bucket = AtomicBucket(self._run, scope, RingConnection(None, ""))
         for member, peer in product(self.members, samples.NODES):
             member.executor.core.receive(peer, m.Features(FEATURE_LEVEL))
         for _ in range(3 * leases):
@@ -110,7 +110,11 @@ class Ring:
         allow_counters(self.members[0])
         store = BlockingStore()
         store._scope = Scope(clock=self.clock)
-        store._session = SimpleNamespace(running=lambda: self.members[0], call=self._call)
+        store._session = SimpleNamespace(
+            running=lambda: self.members[0],
+            call=self._call,
+            call_all=lambda requests: [*map(self._call, requests)],
+        )
         return store
 
     def _call(self, request):

@@ -18,6 +18,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.view import for_threads
 from dynamokv.util.durations import Duration
 
 
@@ -35,7 +36,7 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
     def blocking(self) -> AtomicBucket[V]:
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
-        view = self._session.for_threads()
+        view = for_threads(self._session)
         return AtomicBucket(partial(waiting.run, view), self._scope, view)
 
     @overload

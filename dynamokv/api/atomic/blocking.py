@@ -40,7 +40,7 @@ class AtomicBucket(BaseStore, Generic[V]):
         """An asyncio version of this object, which shares its connection. Its calls can be awaited
         on any event loop, and never block that loop."""
         from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
-        from dynamokv.api.sessions.any_loop import for_tasks
+        from dynamokv.api.sessions.view import for_tasks
 
         view = for_tasks(self._session)
         return AsyncAtomicBucket(partial(waiting.run_async, view), self._scope, view)

@@ -1,7 +1,25 @@
-"""What a factory has bound in a class, or in the decorators of a function.
+"""The part of a cache key that tells apart the classes, or functions, that one factory makes.
 
-Another process may have called the factory with other arguments. Its class or function then has the
-same name as ours, and cannot be compared with ours. So a key holds the values that were bound.
+The key of a cached call names its function, and the classes of its arguments. That is not enough
+for a class that is made inside a function (its *factory*)::
+
+    def tax(percent):
+        class Tax:
+            def on(self, price):
+                return price * percent / 100
+
+        return Tax
+
+``tax(7)`` and ``tax(19)`` are both named ``tax.<locals>.Tax``, and must not share results. They may
+live in two processes, where they cannot be compared. So the key also holds their *bindings*: the
+values that the factory has left in them. Each is written as its *form*, a text that is the same in
+every process. ``of_class`` walks the members, and finds ``percent`` in the closure of ``on``::
+
+    of_class(tax(7)).form == "[('on', ['0x7'])]"
+    of_class(tax(19)).form == "[('on', ['0x13'])]"
+
+A value such as ``object()`` has no form, so ``of_class(tax(object())).missing == {"on"}``.
+``of_decorators`` does the same for the values that the decorators of a function hold.
 
 Rules:
     - A class or function that a module defines under its own name has no bindings. What it holds is

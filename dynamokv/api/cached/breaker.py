@@ -18,8 +18,9 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.cached.claims import log
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.sessions.access import Access
-from dynamokv.api.sessions.opener import Opener
+from dynamokv.api.sessions.lifecycle import ConnectionState
 from dynamokv.api.sessions.scheduler import Scheduler, Task
+from dynamokv.api.tracing import traced_call
 from dynamokv.errors import (
     DiskFull,
     DynamoKVError,
@@ -46,7 +47,7 @@ class Breaker:
     """The breaker of one handle in one process. Any thread may use it."""
 
     def __init__(self) -> None:
-        self._connecting: Opener | None = None
+        self._connecting: ConnectionState | None = None
         self._probing: Scheduler | None = None
         self._next_warning = -math.inf
 
@@ -73,6 +74,8 @@ class Breaker:
         except HandleError:
             raise
         except OUTAGES as error:
+            if call := traced_call.get():
+                call.note_error(error)
             now = scope.clock.monotonic()
             if now >= self._next_warning:
                 self._next_warning = now + WARNING_SECONDS

@@ -15,6 +15,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.ring_level import gated
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.view import for_threads
 from dynamokv.util.durations import Duration
 
 
@@ -32,7 +33,7 @@ class AsyncCounterBucket(BaseStore):
     def blocking(self) -> CounterBucket:
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
-        view = self._session.for_threads()
+        view = for_threads(self._session)
         return CounterBucket(partial(waiting.run, view), self._scope, view)
 
     async def incr(

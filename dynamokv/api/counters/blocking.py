@@ -35,7 +35,7 @@ class CounterBucket(BaseStore):
         """An asyncio version of this object, which shares its connection. Its calls can be awaited
         on any event loop, and never block that loop."""
         from dynamokv.api.counters.asynchronous import AsyncCounterBucket
-        from dynamokv.api.sessions.any_loop import for_tasks
+        from dynamokv.api.sessions.view import for_tasks
 
         view = for_tasks(self._session)
         return AsyncCounterBucket(partial(waiting.run_async, view), self._scope, view)

@@ -22,8 +22,8 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Key
 from dynamokv.api.handles import BaseStore, Handle
 from dynamokv.api.locks.lease import NOT_ACQUIRED, REPLY_SECONDS, Candidacy, Lease, terms_of
-from dynamokv.api.sessions.requests import ANSWER_GRACE_SECONDS, STUCK
 from dynamokv.api.sessions.scheduler import Scheduler, log
+from dynamokv.api.sessions.waiters import ANSWER_GRACE_SECONDS, STUCK
 from dynamokv.api.waiting import Until, seconds_to_wait
 from dynamokv.errors import DynamoKVError, UsageError
 from dynamokv.util.durations import Duration

@@ -1,1 +1,13 @@
-"""Sessions: how a handle reaches its process, from threads, from event loops and after a fork."""
+"""Sessions: the way from a handle (a member, client or bucket that the application holds) to the
+event loop on which its requests run.
+
+- ``access``: the interface of all sessions.
+- ``connection``: one running member or client. Every call of a real handle ends up here.
+- ``lifecycle``: the states of a connection, and the attempts to open it.
+- ``waiters``: submit a connection's requests, and block a thread or suspend a task meanwhile.
+- ``lazy``: the session of a handle that opens at its first call. Its ``policy`` says which
+  connection a call uses. Other handles hold their one connection themselves.
+- ``view``: the session of ``kv.blocking`` and of ``kv.asyncio``.
+- ``application_loop``: how a thread waits for an event loop that the application runs.
+- ``scheduler``: work that goes on between calls, such as the renewal of locks.
+"""

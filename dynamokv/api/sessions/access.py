@@ -1,4 +1,16 @@
-"""Access: what the API classes need of their process, be it real or simulated."""
+"""The interface of a session: all that the calls of a handle need to reach the ring.
+
+A *handle* is what the application holds: a member, a client or a bucket. Its *session* carries its
+requests to the *process*, which here means the member or client that runs behind the handle. There
+are four kinds:
+
+- a ``RingConnection`` owns a real process, and runs it on an event loop;
+- a ``LazySession`` passes each call to a connection that it opens on demand;
+- a ``ViewSession`` lets threads use an asyncio handle, or tasks a blocking one;
+- a ``SimulatedSession`` runs its process in virtual time, for tests.
+
+A *name* is a key with the prefix of its bucket.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +18,10 @@ import abc
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol, TypeVar
 
-from dynamokv.api.sessions.opener import Opener
+from dynamokv.api.sessions.lifecycle import ConnectionState
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.runtime.latency import Latencies
-from dynamokv.runtime.process.loop import Runtime
-from dynamokv.runtime.process.management import manage
 from dynamokv.runtime.reports.owners import RunningProcess
 
 T = TypeVar("T")
@@ -25,8 +35,7 @@ class Stoppable(Protocol):
 
 
 class Access(abc.ABC):
-    """Access of the API classes to their process. ``ProcessSession`` runs it on an event loop, the
-    simulator (``testing``) in virtual time."""
+    """A session. The default methods suit one that is open from its start."""
 
     @property
     @abc.abstractmethod
@@ -35,7 +44,7 @@ class Access(abc.ABC):
 
     @property
     def connection(self) -> object:
-        """The session that serves this access. Handles that share it take turns in their atomic
+        """What serves this session in the end. Handles that share it take turns in their atomic
         updates."""
         return self
 
@@ -44,15 +53,17 @@ class Access(abc.ABC):
         """The running process. Raises a ``HandleError`` if it is not open."""
 
     @abc.abstractmethod
-    def scheduler(self) -> Scheduler:
-        """What runs the leases of the process. Raises as ``running`` does."""
+    def scheduler(self, *, for_view: bool = False) -> Scheduler:
+        """What runs the background work of the process, such as the renewal of locks. Raises as
+        ``running`` does, and off the loop of an asyncio handle unless it is ``for_view``."""
 
     def parts(self) -> dict[type[Any], Any]:
-        """``Scheduler.parts``, for any thread; none while the process is not open."""
+        """What the process has one of, such as its watched keys, by class. Empty while it is not
+        open. Any thread may call."""
         return self.scheduler().parts
 
     def own_latencies(self) -> Latencies | None:
-        """Those of the process, for any thread; None while it is not open."""
+        """How long the calls of the process took; None while it is not open. For any thread."""
         return self.running().latencies
 
     def read_here(self, name: bytes) -> bytes | None:
@@ -66,12 +77,12 @@ class Access(abc.ABC):
         return record
 
     def copy_of(self, name: bytes) -> bytes | None:
-        """The copy of a key under read leases (``wire.read_leases``). ``None`` if the caller has to
-        make a request, which also raises if the handle cannot be used."""
+        """The record of a key from local memory, if a read lease guarantees that it is current.
+        ``None`` if the caller has to make a request, which raises if the handle is unusable."""
         return None
 
     def reads_locally_at(self, level: int) -> bool:
-        """Whether this regional or sloppy level is known to allow local reads in this ring."""
+        """Whether this consistency level is known to allow local reads in this ring."""
         return self.opened and self.running().state.reads_locally_at(level)
 
     def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
@@ -79,19 +90,15 @@ class Access(abc.ABC):
         thread may call."""
         return group(self.running().state, names, sizes, writes=writes)
 
-    async def request(self, message: Any) -> Any:
-        """Run one request. If it is cancelled, its reply is dropped."""
-        return (await self.requests([message]))[0]
-
-    async def requests(self, messages: list[Any]) -> list[Any]:
-        """Run requests concurrently. When all are done, the first error is raised."""
+    def requests(self, messages: list[Any]) -> Coroutine[Any, Any, list[Any]]:
+        """Run requests concurrently, for a task. If that is cancelled, the replies are dropped."""
         raise NotImplementedError("this session is blocking, and cannot be awaited")
 
     async def connect(self) -> None:
         """Open the process for a task, if a call may do that. Raises as ``running`` does."""
         self.running()
 
-    def open_soon(self) -> Opener:
+    def open_soon(self) -> ConnectionState:
         """Begin to ``connect`` in the background. Any thread may call, and none waits."""
         raise NotImplementedError("this session is open from its start")
 
@@ -99,49 +106,31 @@ class Access(abc.ABC):
         """Stop a feed when this handle closes, even if its connection stays open. Raises
         ``ClosedError`` if that has happened."""
 
-    def for_threads(self) -> Access:
-        """The access of the blocking view of an asyncio handle."""
-        raise NotImplementedError("only asyncio handles have a blocking view")
-
     def call(self, message: Any) -> Any:
         """Run one request and wait for it."""
         return self.call_all([message])[0]
 
     @abc.abstractmethod
     def call_all(self, messages: list[Any]) -> list[Any]:
-        """Run requests concurrently, and wait for all of them."""
+        """Run requests concurrently, and block this thread until all are answered."""
 
+    # --- what ``kv.blocking`` and ``kv.asyncio`` ask the session of ``kv`` ------------------------
 
-class ViewAccess(Access):
-    """Access of the blocking view of an asyncio handle. It refuses calls on the event loop."""
+    def copy_for_view(self, name: bytes) -> bytes | None:
+        """``copy_of`` for any thread or task."""
+        return None
 
-    @abc.abstractmethod
+    def serves_this_thread(self) -> bool:
+        """A quick test for local reads: if it is true, ``admit_thread`` can be skipped."""
+        return False
+
+    def admit_thread(self) -> object:
+        """Raise unless this thread may block until the handle's event loop answers."""
+        raise NotImplementedError("only asyncio handles have a blocking view")
+
     def await_on_loop(
         self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
     ) -> T:
-        """Run a coroutine function of the handle, and wait for its result. Raises ``TimeoutError``
-        after ``seconds``."""
-
-
-class BlockingAccess(Access):
-    """Access of a blocking handle to a real process, whose event loop runs on another thread."""
-
-    @abc.abstractmethod
-    def running(self) -> Runtime:
-        """The runtime. Raises a ``HandleError`` if it cannot be used."""
-
-    def open_now(self) -> None:
-        """Open the process now, as the application has asked."""
-        self.running()
-
-    @abc.abstractmethod
-    def view(self, function: Callable[..., T], *arguments: Any) -> T:
-        """Call a function with the runtime on its loop, and wait for the result."""
-
-    @abc.abstractmethod
-    def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine function with the runtime on its loop, and wait for the result."""
-
-    def manage(self, *change: Any, **options: Any) -> dict[str, Any]:
-        """Change the membership, and wait for it. The arguments are those of ``manage``."""
-        return self.run(lambda runtime: manage(runtime, *change, **options))
+        """Run a coroutine function of the handle, and block until it returns. Raises
+        ``TimeoutError`` after ``seconds``."""
+        raise NotImplementedError("only asyncio handles have a blocking view")

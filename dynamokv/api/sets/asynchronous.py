@@ -13,6 +13,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import Entry
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.sessions.view import for_threads
 from dynamokv.api.sets import calls
 from dynamokv.api.sets.blocking import SetBucket
 from dynamokv.util.durations import Duration
@@ -32,7 +33,7 @@ class AsyncSetBucket(BaseStore):
     def blocking(self) -> SetBucket:
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
-        view = self._session.for_threads()
+        view = for_threads(self._session)
         return SetBucket(partial(waiting.run, view), self._scope, view)
 
     async def get(

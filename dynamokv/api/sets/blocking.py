@@ -34,7 +34,7 @@ class SetBucket(BaseStore):
     def asyncio(self) -> AsyncSetBucket:
         """An asyncio version of this object, which shares its connection. Its calls can be awaited
         on any event loop, and never block that loop."""
-        from dynamokv.api.sessions.any_loop import for_tasks
+        from dynamokv.api.sessions.view import for_tasks
         from dynamokv.api.sets.asynchronous import AsyncSetBucket
 
         view = for_tasks(self._session)

@@ -25,8 +25,6 @@ from dynamokv.wire.stored.set_values import SET_HEADER
 ID_BYTES: Final = 8
 """Of the random id of an add. It has to be unique only among the adds of one set."""
 
-_new: Final = tuple.__new__
-
 
 class StoredSet(NamedTuple):
     """What a record holds.
@@ -84,7 +82,8 @@ def decode(version: Version) -> SetState:
             "with kv.bucket(name).delete(key)"
         ) from error
     by_id = {
-        id: _new(Add, (_new(Dot, (actor, time)) if time else version.dot, items))
+        # Without their constructors, which would cost two calls for each addition to a set.
+        id: tuple.__new__(Add, (tuple.__new__(Dot, (actor, time)) if time else version.dot, items))
         for id, actor, time, items in adds
     }
     return SetState(by_id, seen, recent)

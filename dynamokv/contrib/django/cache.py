@@ -58,7 +58,8 @@ from dynamokv.api.large import encoding
 from dynamokv.api.large.bucket import NOT_HERE, LargeBucket, set_all, warn_uncached
 from dynamokv.api.large.upgrades import is_upgraded
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.sessions.session import HITS_IN_A_ROW
+from dynamokv.api.sessions.connection import HITS_IN_A_ROW
+from dynamokv.api.tracing import traced_call
 from dynamokv.api.values import Unencoded
 from dynamokv.config.parsing import cache_timeout, flag
 from dynamokv.contrib.django import checks, mistakes, patterns, process, sessions
@@ -147,6 +148,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def _ignores(self, error: DynamoKVError, key: object = None) -> bool:
         """Whether a call continues as if the cache were empty. Wrong calls always raise."""
+        if call := traced_call.get():
+            call.note_error(error)
         is_too_large = isinstance(error, ValueTooLarge)
         if isinstance(error, UsageError) and not is_too_large:
             return False

@@ -19,7 +19,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.cached import breaker, lookup
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions.connection import RingConnection
 from tests.support.handles import session_of
 from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until, until_async
@@ -88,10 +88,10 @@ def test_a_typed_bucket_returns_its_type_and_replaces_what_does_not_fit(node, ke
 
 def test_a_hit_is_one_request(key, monkeypatch):
     with dynamokv.join(read_lease=0) as node:  # under a lease, it needs none
-        f, sent, call_all = counting(node, key), [], ProcessSession.call_all
+        f, sent, call_all = counting(node, key), [], RingConnection.call_all
         f()
         monkeypatch.setattr(
-            ProcessSession, "call_all", lambda it, ms: sent.extend(ms) or call_all(it, ms)
+            RingConnection, "call_all", lambda it, ms: sent.extend(ms) or call_all(it, ms)
         )
         assert (f(), len(sent)) == (1, 1)
 

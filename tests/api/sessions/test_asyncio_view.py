@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import dynamokv
-from dynamokv.api.sessions import any_loop
-from dynamokv.api.sessions.session import ProcessSession
+from dynamokv.api.sessions import waiters
+from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.testing import Ring
 from tests.support.handles import session_of
 from tests.support.ports import free_addresses
@@ -61,14 +61,14 @@ def test_several_loops_update_and_lock_at_once(lazy, key):
 
 @pytest.mark.asyncio
 async def test_the_loop_runs_while_one_thread_connects_for_all_tasks(lazy, key, monkeypatch):
-    go, starts, open_session = threading.Event(), [], ProcessSession.open
+    go, starts, open_session = threading.Event(), [], RingConnection.open
 
     async def slowly(session):
         starts.append(session)
         assert go.wait(SECONDS)
         return await open_session(session)
 
-    monkeypatch.setattr(ProcessSession, "open", slowly)
+    monkeypatch.setattr(RingConnection, "open", slowly)
     view = lazy.asyncio
     calls = [view.get(key), view.atomic().pop(key), view.bucket("b", max_stale=1).get(key)]
     first, *others = map(asyncio.ensure_future, [view.get(key), *calls])
@@ -134,7 +134,7 @@ def test_on_lost_is_called_after_its_loop_has_ended(node, key):
 
 @pytest.mark.asyncio
 async def test_a_blocked_connection_is_an_error_and_the_call_is_forgotten(node, key, monkeypatch):
-    monkeypatch.setattr(any_loop, "ANSWER_GRACE_SECONDS", 0.0)
+    monkeypatch.setattr(waiters, "ANSWER_GRACE_SECONDS", 0.0)
     go = threading.Event()
     with dynamokv.connect([node.address]) as kv:
         kv._thread.post(go.wait, SECONDS)

@@ -167,7 +167,7 @@ def test_a_with_block_closes_also_after_an_error(tmp_path: Path) -> None:
 async def test_a_close_ends_a_join_that_still_waits(tmp_path: Path) -> None:
     kv = dynamokv.AsyncNode(seeds=[UNUSED], data_dir=tmp_path)
     starting = asyncio.create_task(kv.start())
-    await until_async(lambda: session_of(kv)._opener_task is not None, "it waits for a ring")
+    await until_async(lambda: session_of(kv)._opening_task is not None, "it waits for a ring")
     await kv.aclose()
     with pytest.raises(ClosedError):
         await starting

@@ -9,7 +9,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.replies import error_of
-from dynamokv.api.sessions import requests
+from dynamokv.api.sessions import waiters
 from dynamokv.runtime.shared.server import Answer
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
@@ -32,7 +32,7 @@ CALLS = WRITES | READS
 @pytest.fixture
 def stalled(monkeypatch):
     """A member whose loop does not run."""
-    monkeypatch.setattr(requests, "ANSWER_GRACE_SECONDS", 0)
+    monkeypatch.setattr(waiters, "ANSWER_GRACE_SECONDS", 0)
     resume = threading.Event()
     with dynamokv.join() as kv:
         session_of(kv).thread.post(resume.wait, 60)

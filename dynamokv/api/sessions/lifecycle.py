@@ -1,13 +1,17 @@
-"""The opener: a session opens in a task of its own event loop, and any thread or task waits for it.
+"""The life cycle of a connection: its table of states, and the attempts to open it.
+
+A *connection* is the running member or client behind a handle. Each has one ``ConnectionState``.
+Its ``begin`` opens the connection in a task of the event loop, and any thread or task
+can ``wait`` for that.
 
 Rules:
     - Callers wait for the same attempt, and share its error. With an attempt each, the last one
       would wait for the timeouts of all others. The attempt continues if they give up.
     - An error ends the opening, so a wrong setting fails the start of an application. There are two
       exceptions. While ``JOINING``, a ``JoinTimeout`` begins another attempt, because the other
-      hosts may still come up. An opener that ``persists`` retries after any error.
-    - A caller takes no lock (see ``runtime.thread``). It publishes its future and then reads the
-      state; the loop changes the state and then sets the futures.
+      hosts may still come up. An opening that ``persists`` retries after any error.
+    - A caller takes no lock, because a signal handler may interrupt it and call again. It publishes
+      its future and then reads the state; the loop changes the state and then sets the futures.
 """
 
 from __future__ import annotations
@@ -34,7 +38,7 @@ from dynamokv.runtime.process import readiness
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.shutdown.stopping import is_retried
 from dynamokv.runtime.threads.thread import CLOSED, ThreadFuture
-from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.interrupts import ignoring
 from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
@@ -44,22 +48,36 @@ SETUP_ERRORS: Final = (ConfigError, DataDirLocked, JoinError)
 which would bury it."""
 
 ATTACH_SECONDS: Final = 5.0
-"""How long a call waits for its worker to reach a shared member that serves already."""
+"""How long a call waits for this process to reach the member that the processes of its host
+share, if that member serves already."""
 
 RETRY_SECONDS: Final = 2.0
 """Pause after an attempt that has failed at once, for example at a port that is taken."""
 
 
 class Life(Enum):
-    """The states of a session and of its opener."""
+    """The states of a connection, and what each means for a call."""
 
-    NEW = auto()
+    NEW = auto()  # it has to be opened first
     OPENING = auto()  # calls wait
-    JOINING = auto()  # the start has returned, and calls are refused until it is open
-    OPEN = auto()
-    FAILED = auto()
-    CLOSED = auto()
-    INHERITED = auto()  # a forked child's copy of a session
+    JOINING = auto()  # the start has returned early, and calls are refused until it is open
+    OPEN = auto()  # calls run
+    FAILED = auto()  # calls raise why it could not be opened
+    CLOSED = auto()  # calls raise ``ClosedError``
+    INHERITED = auto()  # never entered: how a forked child sees its parent's connection
+
+
+TRANSITIONS: Final = {
+    # ``await kv.start()`` opens without ``begin``, so OPEN can follow NEW and FAILED directly.
+    Life.NEW: (Life.OPENING, Life.OPEN, Life.CLOSED),
+    Life.OPENING: (Life.JOINING, Life.OPEN, Life.FAILED, Life.CLOSED),
+    Life.JOINING: (Life.OPEN, Life.FAILED, Life.CLOSED),
+    Life.FAILED: (Life.OPEN, Life.CLOSED),
+    Life.OPEN: (Life.CLOSED,),
+    Life.CLOSED: (),
+}
+"""The states that can follow each state. Any other has come too late, and is ignored: for example,
+an attempt may succeed just after ``close``."""
 
 
 class StillJoining(Unavailable):
@@ -69,10 +87,11 @@ class StillJoining(Unavailable):
         return self.detail
 
 
-class Opener:
-    """One opening.
+class ConnectionState:
+    """The state of one connection, and the callers that wait for it to change.
 
     Attributes:
+        life: the state, which only ``enter`` changes.
         startup_wait: seconds from ``OPENING`` to ``JOINING``; None: never.
         persists: it retries after any error, because the ring needs this member.
         has_started: it has reached ``JOINING`` or ``OPEN``, so callers no longer wait.
@@ -99,8 +118,8 @@ class Opener:
 
     @property
     def is_attaching(self) -> bool:
-        """Whether only this worker is still joining. Another one may have passed the host's
-        readiness probe, so calls wait for the next state, and are not refused."""
+        """Whether the host's shared member serves, and this process is about to reach it. Another
+        process may have passed the host's readiness probe, so calls wait, and are not refused."""
         starting = self.starting
         return self.life is Life.JOINING and starting is not None and starting.is_about_to_serve()
 
@@ -111,11 +130,8 @@ class Opener:
 
     def wait(self, seconds: float | None = None) -> bool:
         """Whether it starts within this time. Raises the error of an attempt that fails first."""
-        with self._waiting(future := ThreadFuture()):
-            try:
-                future.wait(seconds if self.is_waited_for else 0)
-            except TimeoutError as error:
-                raise_interrupt(error)
+        with self._waiting(future := ThreadFuture()), ignoring(TimeoutError):
+            future.wait(seconds if self.is_waited_for else 0)
         return self._outcome()
 
     async def wait_async(self, seconds: float | None = None) -> bool:
@@ -127,11 +143,8 @@ class Opener:
 
     def wait_if_attaching(self) -> None:
         """Wait while ``is_attaching``, but for at most ``ATTACH_SECONDS``."""
-        with self._waiting(future := ThreadFuture()):
-            try:
-                future.wait(ATTACH_SECONDS if self.is_attaching else 0)
-            except TimeoutError as error:
-                raise_interrupt(error)
+        with self._waiting(future := ThreadFuture()), ignoring(TimeoutError):
+            future.wait(ATTACH_SECONDS if self.is_attaching else 0)
 
     async def wait_if_attaching_async(self) -> None:
         """``wait_if_attaching`` for a task of any loop."""
@@ -161,15 +174,26 @@ class Opener:
 
     # --- on the loop ------------------------------------------------------------------------------
 
+    def enter(self, life: Life) -> None:
+        """Change the state, if ``TRANSITIONS`` allows that."""
+        if life not in TRANSITIONS[self.life]:
+            return
+        if life is Life.CLOSED and self.is_waited_for:
+            self.error = ClosedError(CLOSED)
+        self.has_started |= life in (Life.JOINING, Life.OPEN)
+        self.life = life  # last, because other threads read it first
+        if not self.is_waited_for:
+            self._wake()
+
     def begin(
         self, attempt: Callable[[], Awaitable[Any]], on_failed: Callable[[], None] | None
     ) -> None:
         """Make attempts. ``on_failed`` is called if the opening fails before it has started."""
-        self.life = Life.OPENING
+        self.enter(Life.OPENING)
         self._task = task = asyncio.create_task(self._open(attempt, on_failed))
         task.add_done_callback(self._on_done)
         if self.startup_wait is not None:
-            timer = task.get_loop().call_later(self.startup_wait, self._stop_waiting)
+            timer = task.get_loop().call_later(self.startup_wait, self.enter, Life.JOINING)
             task.add_done_callback(lambda _: timer.cancel())
 
     async def stop(self) -> None:
@@ -182,49 +206,45 @@ class Opener:
     async def _open(
         self, attempt: Callable[[], Awaitable[Any]], on_failed: Callable[[], None] | None
     ) -> None:
+        # Through these context variables, an attempt shows its process before that can serve, and
+        # learns whether another attempt would follow it.
         readiness.on_start.set(self._on_start)
         is_retried.set(lambda: self.persists or self.has_started)
         while True:
             try:
                 await attempt()
-                return self._enter(Life.OPEN)
+                return self.enter(Life.OPEN)
             except Exception as error:  # for the callers that wait
                 is_new = repr(error) != repr(self.error)
                 self._traceback = None if isinstance(error, SETUP_ERRORS) else error.__traceback__
                 self.error = error
             if isinstance(self.error, JoinTimeout) and (self.persists or self.has_started):
                 log.warning("this member has not joined yet, and retries: %s", self.error)
-                self._enter(self.life)
+                self._wake()
             elif self.persists and not isinstance(self.error, HandleError):
                 if is_new:
                     log.error("the member failed to start, retrying: %s", self.error)
-                self._enter(self.life)
+                self._wake()
                 await asyncio.sleep(RETRY_SECONDS)
             else:
                 if not self.has_started and on_failed is not None:
                     on_failed()
                 elif self.has_started and not isinstance(self.error, ClosedError):
                     log.error("this member cannot join, and refuses all requests: %s", self.error)
-                return self._enter(Life.FAILED)
+                return self.enter(Life.FAILED)
 
     def _on_start(self, runtime: Runtime) -> None:
-        if self.life is not Life.OPEN:  # tasks of the member inherit the context, and start others
+        # Tasks of the open member inherit the context, and may start other processes.
+        if self.life in (Life.OPENING, Life.JOINING):
             self.starting = runtime
-
-    def _stop_waiting(self) -> None:
-        if self.life is Life.OPENING:
-            self._enter(Life.JOINING)
 
     def _on_done(self, task: asyncio.Task[None]) -> None:
         self.starting = None
         if task.cancelled() or task.exception() is not None:
-            self.error = ClosedError(CLOSED)
-            self._enter(Life.CLOSED)
+            self.enter(Life.CLOSED)
 
-    def _enter(self, life: Life) -> None:
-        """Change the state, and wake the callers."""
-        self.has_started |= life in (Life.JOINING, Life.OPEN)
-        self.life = life
+    def _wake(self) -> None:
+        """Let the waiting callers see the new state, or the error of the last attempt."""
         for future in list(self._waiters):
             self._waiters.discard(future)
             future.set_result(None)
