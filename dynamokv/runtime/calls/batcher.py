@@ -57,14 +57,13 @@ waits for a quarter of a round trip at most."""
 SMOOTHING: Final = 8
 """The average size of a read is taken over about this many batches."""
 
-_new: Final = tuple.__new__
-"""Builds a message from its fields in order. For loops over keys, where keywords cost too much."""
-
 _INCREMENT: Final = [counters.INCREMENT]
 """An increment travels as a put, with this in place of its contexts."""
 
-_GET_OPTIONS: Final = attrgetter("budget_ms", "level", "sealed")
-_PUT_OPTIONS: Final = attrgetter("budget_ms", "level", "sloppy", "delete", "ttl_ms")
+_GET_OPTIONS: Final[attrgetter[Any]] = attrgetter("budget_ms", "level", "sealed")
+_PUT_OPTIONS: Final[attrgetter[Any]] = attrgetter(
+    "budget_ms", "level", "sloppy", "delete", "ttl_ms"
+)
 
 _NOT_TOGETHER: Final = (m.FailedCode.REGROUP, m.FailedCode.RATE_LIMITED)
 """Nothing was done, and a single call may succeed."""
@@ -336,7 +335,7 @@ class Batcher:
                 self._begin(caller, request._replace(budget_ms=left))
                 continue
             done = (caller, epoch, needed, replicas, [records[at]], seals and [seals[at]])
-            self._answer(caller, _new(m.GetDone, done))
+            self._answer(caller, tuple.__new__(m.GetDone, done))  # keywords cost 1 µs a key
 
     def _begin_each(self, batch: _Batch, reply: m.Failed) -> None:
         """Repeat each call alone. Some key of the batch cannot be read, has no room, or its bucket
@@ -368,7 +367,7 @@ class Batcher:
             at = indexes[request.names[0]]
             context, error = contexts[at : at + 1], errors and errors[at : at + 1]
             done = (caller, epoch, needed, replicas, sloppy, hinted, context, error)
-            self._answer(caller, _new(m.PutDone, done))
+            self._answer(caller, tuple.__new__(m.PutDone, done))  # keywords cost 1 µs a key
 
 
 def _added_up(increments: list[m.PutRequest]) -> m.PutRequest:
