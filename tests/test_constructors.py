@@ -10,7 +10,9 @@ from pathlib import Path
 PACKAGE = Path(__file__).resolve().parents[1] / "dynamokv"
 
 UNCHECKED = {
+    "protocol/base/effects.py": 1,  # a local hit of the store
     "protocol/coordinator/new_versions.py": 1,  # each row of a put
+    "protocol/router.py": 1,  # a local hit of the store
     "wire/generated.py": 1,  # decoders, which are generated from the fields
     "wire/messages/atomic.py": 1,  # a local hit of an atomic key
     "wire/stored/registers.py": 1,  # each row of a batch or a listing

@@ -186,7 +186,7 @@ class RequestRouter:
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """Route a request of this process. Its reply will carry the ticket."""
         node, state, kind = self._node, self._state, type(message)
-        origin = Origin(LOCAL, ticket)
+        origin = tuple.__new__(Origin, (LOCAL, ticket))  # saves a call in a local hit of the store
         if state.features.strict and is_sloppy(message):
             return [e.answer(origin, state.upgrade_needed(ticket))]
         no_time = kind in _WRITES and state.health.why_no_time

@@ -601,7 +601,8 @@ Effect: TypeAlias = (
 def answer(origin: Origin, message: Message) -> Send | Reply:
     """The reply to a request, by the route it came. ``message`` already carries the origin's id."""
     peer, id = origin
-    return Reply(id, message) if peer == LOCAL else Send(peer, message)
+    # Bypassing the constructor saves a call in a local hit of the store.
+    return tuple.__new__(Reply, (id, message)) if peer == LOCAL else Send(peer, message)
 
 
 def refuse(

@@ -113,7 +113,7 @@ def make(
     held = state.store.read_for_write(key, head=not is_counter)
     if is_counter:
         return _make_counter(state, request, key, value, token, held, None)
-    if token == sealed_context(held or records.ABSENT, key, _context_key(state)):
+    if token == _token_for(state, key, held or records.ABSENT):
         # The usual case: the writer has seen just what is here, so it replaces all of that.
         return make_plain(state, request, [key], [value])[0]
     if held and len(held) == limits.ROW_HEAD_BYTES:
@@ -123,7 +123,7 @@ def make(
         # The version vector has many entries.
         record = with_floor(state, key, made.record)
         is_whole = not own_dot(made.token)  # The writer gets the record's context, so prune both.
-        token = sealed_context(record, key, _context_key(state)) if is_whole else made.token
+        token = _token_for(state, key, record) if is_whole else made.token
         return NewVersion(record, token)
     return made
 
@@ -136,7 +136,7 @@ def make_as_fallback(
     partition, actors = partition_of(key), state.hints.actors
     held = state.hints.newest_record(key, state.ring.replicas(partition))
     actor = actors[partition] = actors.get(partition) or new_fallback_actor(state.rng)
-    token = token or sealed_context(held, key, _context_key(state))
+    token = token or _token_for(state, key, held)
     make_one = _make_counter if token[:1] in counters.CHANGES else _make_over
     return make_one(state, request, key, value, token, held, actor)
 
@@ -225,7 +225,7 @@ def _make_over(
     if siblings == 1:
         # The write has replaced all that the context covers. Unlike a dot apart, a context adds no
         # entry if the next coordinator lacks the write.
-        return NewVersion(record, sealed_context(record, key, context_key))
+        return NewVersion(record, _token_for(state, key, record))
     return NewVersion(record, token_after(token, version.dot, key, context_key))
 
 
@@ -246,8 +246,8 @@ def make_plain(
         )
         if record[ENTRY_COUNT] > SHORT:
             record = with_floor(state, key, record)
-        # This runs for each row of a batch, so it saves the call of the constructor.
-        made.append(tuple.__new__(NewVersion, (record, sealed_context(record, key, context_key))))
+        token = sealed_context(records.context_bytes(record), key, context_key)
+        made.append(tuple.__new__(NewVersion, (record, token)))  # saves a call for each row
     return made
 
 
@@ -300,7 +300,7 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     version = version._replace(dot=Dot(state.dots.actor, state.dots.mint(context)))
     if not replaced:
         record = records.encode(update(KeyState(versions=(), context=context), None, version))
-        return NewVersion(record, sealed_context(record, key, _context_key(state)))
+        return NewVersion(record, _token_for(state, key, record))
     # Replace only the first version and what was shown, so that the concurrent write stays.
     seen = join_contexts(records.context_of(made.record), shown)
     after = records.encode(update(records.decode(held), seen, version))
@@ -324,6 +324,11 @@ def _check_amnesia(state: NodeState, key: bytes, claimed: Context, known: Contex
     # horizon. Below it, the write may be missing only because its tombstone was collected.
     if state.horizons.forgets(key, claimed.get(actor, 0), known_until(known, actor)):
         state.dots.take_new_actor()
+
+
+def _token_for(state: NodeState, key: bytes, record: bytes) -> bytes:
+    """The token with which a later put replaces all versions of this record."""
+    return sealed_context(records.context_bytes(record), key, _context_key(state))
 
 
 def _context_key(state: NodeState) -> bytes:

@@ -61,5 +61,6 @@ def replicate(
         staged = state.reader.stage(rows)  # Later writes see the rows before they are durable.
         failed = WriteFailed(id, reason="")  # The runtime fills in the reason.
         effects.append(Write(staged, then=Written(id), otherwise=failed))
-    effects += [Send(peer, message) for peer in peers]
+    for peer in peers:
+        effects.append(Send(peer, message))
     return effects + state.sent_with_write(peers)

@@ -64,10 +64,9 @@ def context_in(token: bytes) -> Context:
     return records.decode_context(token[_HEAD_BYTES:])
 
 
-def sealed_context(record: bytes, row_key: bytes, context_key: bytes) -> bytes:
-    """The same for a new record of this key: computes the checksum."""
-    body = records.context_bytes(record)
-    return READ_TOKEN + seal_of(body, row_key, context_key) + body
+def sealed_context(context: bytes, row_key: bytes, context_key: bytes) -> bytes:
+    """The token of an encoded context of this key. Unlike ``token_of``, it computes the seal."""
+    return READ_TOKEN + seal_of(context, row_key, context_key) + context
 
 
 def token_after(token: bytes, dot: Dot, row_key: bytes, context_key: bytes) -> bytes:
