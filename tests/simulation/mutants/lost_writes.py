@@ -224,8 +224,8 @@ LOST_WRITES = (
         "a page that is refused counts as delivered",
         Edit(
             "dynamokv.protocol.repair.hinted_handoff.delivery:HintDelivery._on_outcome",
-            "m.Refused(reason=m.RefusedReason.OUTDATED)",
-            "m.Refused()",
+            "if is_receipt(",
+            "if type(answer) is m.Refused or is_receipt(",
         ),
         "protocol/repair/hinted_handoff/test_delivery.py::"
         "test_a_page_that_is_refused_comes_again_later_and_smaller",
@@ -372,9 +372,9 @@ LOST_WRITES = (
     Mutant(
         "a removal counts on an owner that is away",
         Edit(
-            "dynamokv.protocol.membership.leaving.removals:Removals._obstacle",
-            "peer in missing and",
-            "False and",
+            "dynamokv.protocol.membership.leaving.removals:Removals._risk",
+            "peer not in missing or",
+            "True or",
         ),
         "protocol/membership/leaving/test_removals.py::test_it_stays_while_a_second_owner_is_away",
     ),

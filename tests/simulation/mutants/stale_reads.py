@@ -77,8 +77,8 @@ STALE_READS = (
         "a put on the fast path waits for no holder",
         Edit(
             "dynamokv.protocol.fast_path.put:start",
-            "(keys, records, put.yes,",
-            "((), records, put.yes,",
+            "(keys, records, confirmed=",
+            "((), records, confirmed=",
         ),
         "leases",
     ),
@@ -86,8 +86,8 @@ STALE_READS = (
         "an atomic write on the fast path waits for no holder",
         Edit(
             "dynamokv.protocol.fast_path.atomic_write:FastAtomicWrite.start",
-            "written = cached, made,",
-            "written = (), made,",
+            "keys=cached,",
+            "keys=(),",
         ),
         "protocol/extensions/leases/test_answers.py::test_an_atomic_write_waits_for_the_holder",
     ),
@@ -223,8 +223,8 @@ STALE_READS = (
         "the caller's member waits for no holder",
         Edit(
             "dynamokv.protocol.fast_path.submitted:on_proposal",
-            "write.yes, write.owners,",
-            "write.owners, write.owners,",
+            "confirmed=write.yes,",
+            "confirmed=write.owners,",
         ),
         "simulation/schedules/test_round_trips.py::test_a_holder_hears_nothing_of_the_write",
     ),
