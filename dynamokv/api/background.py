@@ -19,7 +19,7 @@ from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.lifecycle import ConnectionState, Life, StillJoining
 from dynamokv.config import NodeConfig
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.reports import metrics, owners
 from dynamokv.runtime.reports.status import node_status
 from dynamokv.util.durations import Duration
@@ -96,14 +96,14 @@ class BackgroundNode(_Joining, Node):
         return session
 
 
-def _member(join: ConnectionState) -> Runtime:
+def _member(join: ConnectionState) -> MemberRuntime:
     """The member that is starting. Raises ``Unavailable``, with the reason, if there is none."""
     runtime = join.starting
     if join.life is Life.FAILED:
         raise join.refusal()
     if runtime is None or runtime.closed:
         raise StillJoining(1, 0, (), "joining: this member is opening its store")
-    if runtime.committer is None:
+    if not isinstance(runtime, MemberRuntime):
         text = "joining: this process waits for the shared member of its host"
         raise StillJoining(1, 0, (), text)
     return runtime

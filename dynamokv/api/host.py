@@ -30,9 +30,9 @@ from dynamokv.api.sessions.policy import SharingPolicy
 from dynamokv.api.url import key_of
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.loop import Hooks, Runtime
 from dynamokv.runtime.shared.directory import SharedDirectory
-from dynamokv.runtime.shared.host import WorkerRuntime, open_shared
+from dynamokv.runtime.shared.worker import WorkerRuntime, open_shared
 from dynamokv.runtime.shutdown.leaving import may_hand_over
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.other_site import check_command
@@ -134,7 +134,7 @@ class HostPolicy(SharingPolicy):
         self._detour = SharingPolicy(*self._way("detour", self._open_without_member))
 
     def _way(
-        self, name: str, open_runtime: Callable[[], Coroutine[Any, Any, Runtime]]
+        self, name: str, open_runtime: Callable[[Hooks], Coroutine[Any, Any, Runtime]]
     ) -> tuple[Callable[[], RingConnection], str, Hashable]:
         make = partial(
             RingConnection,
@@ -182,29 +182,29 @@ class HostPolicy(SharingPolicy):
 
     # --- the connections of a guest ---------------------------------------------------------------
 
-    async def _open_as_guest(self) -> Runtime:
+    async def _open_as_guest(self, hooks: Hooks) -> Runtime:
         config = self._config
         try:
             if not self._has_detour or _directory(config).is_taken():
-                return await open_shared(replace(config, shared="attach"), self._brief)
+                return await open_shared(replace(config, shared="attach"), self._brief, hooks)
         except DynamoKVError as error:
             if isinstance(error, UsageError) or not self._has_detour:
                 raise
-        return await self._open_without_member()
+        return await self._open_without_member(hooks)
 
-    async def _open_without_member(self) -> Runtime:
+    async def _open_without_member(self, hooks: Hooks) -> Runtime:
         config = self._config
         if not self._is_alone:
             await check_command(config, _directory(config).is_taken, self._brief / 2)
             try:
-                return await open_client(client_of(config), self._brief)
+                return await open_client(client_of(config), self._brief, hooks)
             except JoinTimeout as error:
                 if not self._last_resort:
                     raise JoinTimeout(
                         "the member of this host does not serve, and a command does not start it: "
                         f"start the application here, or on the seeds. Of the seeds: {error}"
                     ) from None
-        return await open_shared(config, self._timeout)
+        return await open_shared(config, self._timeout, hooks)
 
     def _of_guest(self) -> SharingPolicy | None:
         """The connection for the next call, unless that is the server's. A new server keeps the

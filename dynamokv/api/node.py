@@ -20,7 +20,7 @@ from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit
 from dynamokv.config.url import load_member
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.loop import Hooks, Runtime
 from dynamokv.runtime.process.rate_limits import apply_limits, changed
 from dynamokv.runtime.reports import metrics, status
 from dynamokv.runtime.servers import uwsgi
@@ -32,7 +32,7 @@ from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
     from dynamokv.config.keywords import NodeOverrides
-    from dynamokv.runtime.shared.host import WorkerRuntime
+    from dynamokv.runtime.shared.worker import WorkerRuntime
 
 JOIN_SECONDS = 30.0
 THREAD_NAME = "dynamokv-node"
@@ -42,13 +42,13 @@ def _session(node: RealMember, seconds: float, hint: str) -> RingConnection:
     interval, hands_over = node.config.switch_interval, may_hand_over(node.config)
     if node.config.shared:
         return RingConnection(
-            lambda: _open_worker(node, seconds),
+            lambda hooks: _open_worker(node, seconds, hooks),
             hint,
             switch_interval=interval,
             hands_over=hands_over,
         )
     return RingConnection(
-        lambda: open_node(node.config, seconds),
+        lambda hooks: open_node(node.config, seconds, hooks),
         hint,
         lambda lost: rejoin(lost, node.config, seconds),
         switch_interval=interval,
@@ -56,10 +56,10 @@ def _session(node: RealMember, seconds: float, hint: str) -> RingConnection:
     )
 
 
-async def _open_worker(node: RealMember, seconds: float) -> Runtime:
-    from dynamokv.runtime.shared.host import open_shared  # most members are not shared
+async def _open_worker(node: RealMember, seconds: float, hooks: Hooks) -> Runtime:
+    from dynamokv.runtime.shared.worker import open_shared  # most members are not shared
 
-    worker = cast("WorkerRuntime", await open_shared(node.config, seconds))
+    worker = await open_shared(node.config, seconds, hooks)
     if isinstance(node, AsyncNode):  # its status() cannot wait for the member
         worker.keep_reports_current()
     return worker

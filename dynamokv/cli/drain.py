@@ -9,7 +9,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import logging
-from typing import Final, cast
+from typing import Final
 
 import dynamokv
 from dynamokv.cli.text import show
@@ -54,7 +54,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
     from dynamokv.runtime.shared.directory import SharedDirectory
-    from dynamokv.runtime.shared.host import WorkerRuntime, open_shared
+    from dynamokv.runtime.shared.worker import open_shared
     from dynamokv.runtime.shutdown.drain_request import DrainRequest  # these load the store
 
     directory = SharedDirectory(config)
@@ -66,7 +66,7 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
     # systemd runs ExecStop also after a crash, and restarts the service only when that has ended.
     if directory.is_abandoned():
         raise dynamokv.JoinError(f"no process runs the member {directory}: nothing is handed over")
-    worker = cast("WorkerRuntime", await open_shared(config, timeout))
+    worker = await open_shared(config, timeout)
     try:
         # The running member decides: without the setting, it could not join again.
         for_good = worker.document.get("settings", {}).get("leave_on_exit") == "True"

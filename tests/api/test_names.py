@@ -41,7 +41,7 @@ def test_all_adapters_have_a_name_with_dynamokv(path: str) -> None:
 
 @pytest.mark.parametrize("name", ["connect_timeout", "timeout"])
 def test_both_names_limit_the_wait_to_connect(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def open_client(config: object, seconds: float) -> None:
+    async def open_client(config: object, seconds: float, hooks: object) -> None:
         raise dynamokv.JoinTimeout(f"waited {seconds}")
 
     monkeypatch.setattr(clients, "open_client", open_client)

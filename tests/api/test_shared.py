@@ -280,8 +280,8 @@ def test_a_start_that_is_cancelled_at_its_end_leaves_nothing_open(
         node = dynamokv.AsyncNode(data_dir=tmp_path, shared=shared)
         opener = session_of(node)._open_runtime
 
-        async def opened() -> Any:
-            runtime = await opener()
+        async def opened(hooks: Any) -> Any:
+            runtime = await opener(hooks)
             asyncio.get_running_loop().call_soon(task.cancel)  # a timer of the same round
             return runtime
 

@@ -16,7 +16,7 @@ from fastapi.testclient import TestClient
 
 import dynamokv
 from dynamokv.contrib import asgi, wsgi
-from dynamokv.runtime.shared.host import WorkerRuntime
+from dynamokv.runtime.shared.worker import WorkerRuntime
 from tests.support.handles import session_of
 from tests.support.ports import free_addresses
 from tests.waiting import POLL_SECONDS, SECONDS, pass_time, until, until_async

@@ -6,13 +6,18 @@ import asyncio
 from typing import Any
 
 import cbor2
+import pytest
 
 from benchmarks.micro import samples
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.calls import Scope
 from dynamokv.api.sessions.connection import RingConnection
+from dynamokv.runtime.calls.observer import CallObserver
+from dynamokv.runtime.cold_reads.read_pool import ReadPool
 from dynamokv.runtime.commits.commit_queue import CommitQueue
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.loop import NO_HOOKS
+from dynamokv.runtime.process.member import MemberRuntime
+from dynamokv.runtime.read_table.files import MemberCopyTable
 from dynamokv.runtime.system.clocks import SystemClock
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
@@ -85,6 +90,24 @@ class Writes(CommitQueue):
         raise AssertionError("a write was handed to another thread")
 
 
+def bare_member(loop: Any, core: Any, transport: Any, committer: Any) -> MemberRuntime:
+    """A runtime without keys, a table or background jobs."""
+    return MemberRuntime(
+        loop,
+        core,
+        transport,
+        NO_HOOKS,
+        keys=None,
+        committer=committer,
+        read_pool=ReadPool(loop),
+        member_table=MemberCopyTable(),
+        describe=lambda _: b"",
+        make_observer=lambda _: CallObserver(),
+        make_stop=lambda _: None,
+        make_client=lambda _: pytest.fail("it has left its ring"),
+    )
+
+
 class Member(AsyncStore):
     """What an application holds."""
 
@@ -97,8 +120,8 @@ class Member(AsyncStore):
         core.state.trees.unknown.clear()
         transport: Any = Peers(loop)
 
-        async def opened() -> Runtime:
-            return Runtime(loop, core, transport, committer, lambda _: b"")
+        async def opened(_: object) -> MemberRuntime:
+            return bare_member(loop, core, transport, committer)
 
         self._session = RingConnection(opened, "")
         self._scope = Scope(level=level, clock=clock)

@@ -17,7 +17,6 @@ from dynamokv.api.calls import Scope
 from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.runtime.commits.commit_queue import CommitQueue
-from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.shared.direct_server import DirectServer
 from dynamokv.runtime.shared.server import Answer
 from dynamokv.runtime.shared.unix_stream import UnixStream
@@ -26,7 +25,7 @@ from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Durability
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import FEATURE_LEVEL
-from tests.cost.member import Loop, Peers, Still
+from tests.cost.member import Loop, Peers, Still, bare_member
 from tests.support.handles import scope_of
 
 TERM = 0.5
@@ -92,7 +91,7 @@ class Ring:
         core.state.peers.slow.clear()
         core.state.features.levels.update(dict.fromkeys(samples.NODES, FEATURE_LEVEL))
         core.state.trees.unknown.clear()
-        member = Runtime(self.loop, core, Wires(self, core.state.node_id), disk, lambda _: b"")
+        member = bare_member(self.loop, core, Wires(self, core.state.node_id), disk)
         member.executor.perform([])  # by which it learns the tag of its ring
         return member
 

@@ -1,5 +1,5 @@
 """Direct calls of simulated clients and workers, as their blocking calls make them
-(``runtime.process.client``, ``runtime.shared.direct_worker``).
+(``runtime.process.client``, ``runtime.shared.worker``).
 
 A call borrows a line, which is a further connection of its process, and waits there past the core.
 Only the threads and sockets are simulated. The core decides which calls may go this way, and takes
@@ -23,8 +23,8 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.client import Attempt, ClientNode
 from dynamokv.protocol.worker import MEMBER, LostRequest, WorkerNode
 from dynamokv.runtime.process.client import SUCCESSES
-from dynamokv.runtime.shared.direct_worker import is_refusal
 from dynamokv.runtime.shared.unix_stream import REQUESTS
+from dynamokv.runtime.shared.worker import is_refusal
 from dynamokv.testing.simulation.process import LINE, Process, SimulatedTimer
 from dynamokv.testing.simulation.schedule import MILLISECOND, nanoseconds
 from dynamokv.transport.lines import LINES_PER_MEMBER

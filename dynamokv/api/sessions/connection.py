@@ -25,7 +25,7 @@ import contextlib
 from collections.abc import Callable, Coroutine
 from functools import partial
 from time import monotonic
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from dynamokv.api.calls import Copies
 from dynamokv.api.sessions.access import Access
@@ -41,7 +41,7 @@ from dynamokv.api.sessions.waiters import (
 )
 from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed, UsageError
 from dynamokv.runtime.latency import Latencies
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.loop import Hooks, Runtime
 from dynamokv.runtime.process.management import manage
 from dynamokv.runtime.servers.detection import at_exit, is_web_server
 from dynamokv.runtime.shutdown import stopping
@@ -51,6 +51,9 @@ from dynamokv.runtime.threads.thread import CLOSED, LoopThread
 from dynamokv.util import forks
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.threads import check_may_wait
+
+if TYPE_CHECKING:  # a client does not load the store
+    from dynamokv.runtime.process.member import MemberRuntime
 
 T = TypeVar("T")
 
@@ -91,9 +94,9 @@ class RingConnection(Access):
 
     def __init__(
         self,
-        open_runtime: Callable[[], Coroutine[Any, Any, Runtime]],
+        open_runtime: Callable[[Hooks], Coroutine[Any, Any, Runtime]],
         hint: str,
-        again: Callable[[Runtime], Coroutine[Any, Any, Runtime]] | None = None,
+        again: Callable[[MemberRuntime], Coroutine[Any, Any, Runtime]] | None = None,
         *,
         switch_interval: float | None = None,
         hands_over: bool = False,
@@ -278,7 +281,11 @@ class RingConnection(Access):
                 self.note_loop()
                 if self.thread is None:
                     self._prepare_for_stop()
-                await self._run(self._open_runtime())
+                hooks = Hooks(
+                    on_ring_lost=lambda: self._scheduler.lose_ring() if self._scheduler else None,
+                    local_copies=lambda: self._scheduler and self._scheduler.parts.get(Copies),
+                )
+                await self._run(self._open_runtime(hooks))
         return self.running()
 
     async def connect(self) -> None:
@@ -316,10 +323,11 @@ class RingConnection(Access):
             switch_interval.lower(self, self._switch_interval)
             self._scheduler = self._scheduler or LoopScheduler(runtime, self.thread)
             self._scheduler.runtime = runtime
-            runtime.observer.local_copies = partial(self._scheduler.parts.get, Copies)
             self._runtime = runtime  # after the scheduler, because other threads read it
             if self._again is not None:
-                runtime.when_place_is_lost(self._on_place_lost)
+                cast("MemberRuntime", runtime).needs_successor.add_done_callback(
+                    self._on_place_lost
+                )
             # Some servers skip ``atexit``, but it has data to hand over, or read leases to return.
             if runtime.before_close is not None or runtime.table is not None:
                 at_exit(_end_started)
@@ -327,7 +335,7 @@ class RingConnection(Access):
         finally:
             self._opening_task = None
 
-    def _on_place_lost(self) -> None:
+    def _on_place_lost(self, _: object) -> None:
         self._rejoining = asyncio.create_task(self._rejoin())
 
     async def _rejoin(self) -> None:
@@ -335,7 +343,7 @@ class RingConnection(Access):
         assert self._again is not None
         async with self._opening:
             if self._runtime is not None and self.life is not Life.CLOSED:
-                await self._run(self._again(self._runtime))
+                await self._run(self._again(cast("MemberRuntime", self._runtime)))
 
     async def close(self) -> None:
         """Close, even if it is just being opened. Every call returns when all is closed. A

@@ -229,7 +229,6 @@ class LoopScheduler(Scheduler):
     def __init__(self, runtime: Runtime, thread: LoopThread | None) -> None:
         super().__init__(runtime.state.rng)
         self.runtime = runtime
-        runtime.on_ring_lost = self.lose_ring
         self._loop = runtime.loop
         self._thread = thread
         self._from_outside = thread or ApplicationLoop(runtime.loop)

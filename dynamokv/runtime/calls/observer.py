@@ -37,8 +37,8 @@ class CallObserver:
         local_copies: returns the copies of the buckets with ``max_stale``, or None.
     """
 
-    def __init__(self) -> None:
-        self.local_copies: Callable[[], object] = lambda: None
+    def __init__(self, local_copies: Callable[[], object] = lambda: None) -> None:
+        self.local_copies = local_copies
         self._process = f"{os.uname().nodename}/{os.getpid()}"
         self._unreported: deque[SlowCall] = deque(maxlen=SLOW_CALLS_MAX)
         self._local_reads, self._taps = KeySample(), Taps()

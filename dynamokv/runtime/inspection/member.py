@@ -27,7 +27,7 @@ from dynamokv.runtime.calls.sampling import KeyCounts, KeySample
 from dynamokv.runtime.inspection import stored
 from dynamokv.runtime.inspection.reporter import GREETING_SECONDS
 from dynamokv.runtime.inspection.waits import SAMPLE_SECONDS, Blame, WaitLog
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import inspection as wire
 from dynamokv.wire.messages.atomic import READ
@@ -55,8 +55,8 @@ class _Asker:
 class MemberObserver(CallObserver):
     """The observer of a member. It answers each ``Inspect``."""
 
-    def __init__(self, runtime: Runtime) -> None:
-        super().__init__()
+    def __init__(self, runtime: MemberRuntime) -> None:
+        super().__init__(runtime.hooks.local_copies)
         self._runtime = runtime
         self._waits = WaitLog(runtime)
         self._samples = {"local": self._local_reads, "reads": KeySample(), "writes": KeySample()}
@@ -66,7 +66,7 @@ class MemberObserver(CallObserver):
         self._slow: deque[tuple[wire.SlowCall, Blame]] = deque(maxlen=SLOW_CALLS_MAX)
         self._logged = 0
         self._topics = {
-            **stored.topics(runtime.member),
+            **stored.topics(runtime.core),
             wire.InspectTopic.ACTIVITY: self._activity,
             wire.InspectTopic.WAITS: self._waited_for,
         }
@@ -100,7 +100,7 @@ class MemberObserver(CallObserver):
     def _on_message(self, effect: Observe) -> None:
         origin, message = effect
         if type(message) is wire.Inspect:
-            state = self._runtime.member.state
+            state = self._runtime.core.state
             stored.serve(state, self._topics, effect, self._runtime.executor.perform)
         else:
             self.on_report(origin.peer, message, self._send, of_client=True)
@@ -161,7 +161,7 @@ class MemberObserver(CallObserver):
         runtime = self._runtime
         self._tap_local_reads(runtime.table)
         self._taps.set(runtime.state, "read_here", self._local_reads.add_hit)
-        self._taps.set(runtime, "stored_copy", self._local_reads.add_hit)
+        self._taps.set(runtime.core.read_leases, "stored_copy", self._local_reads.add_hit)
         self._taps.set(runtime.calls, "submit", self._on_submit)
         self._taps.set(runtime.core, "receive", self._on_receive)
         for heard, send in self._reporters.values():

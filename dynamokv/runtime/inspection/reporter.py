@@ -34,7 +34,7 @@ class CallReporter(CallObserver):
     """The observer of a worker or a client. ``members`` returns those that it can reach."""
 
     def __init__(self, runtime: Runtime, members: Callable[[], Collection[bytes]]) -> None:
-        super().__init__()
+        super().__init__(runtime.hooks.local_copies)
         self._runtime, self._members = runtime, members
         self._member = b""
         self._greets_at = self._samples_until = -inf

@@ -25,7 +25,7 @@ from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.ring.record import replicas_of
 from dynamokv.runtime.calls.observer import SHARE_MIN, SLOW_SECONDS, names_of
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.gil import HAS_GIL
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
@@ -75,7 +75,7 @@ _Sighting: TypeAlias = tuple[Hashable, Blame, Any]
 class WaitLog:
     """The recent waits of one member."""
 
-    def __init__(self, runtime: Runtime) -> None:
+    def __init__(self, runtime: MemberRuntime) -> None:
         self._runtime = runtime
         self._spans: deque[_WaitSpan] = deque(maxlen=SPANS_MAX)
         self._stalls: deque[_WaitSpan] = deque(maxlen=SPANS_MAX)
@@ -112,14 +112,14 @@ class WaitLog:
         leaky bucket. Those of the disk count from the last write, so that collecting tombstones a
         minute later is no work."""
         (made, commits), committer, calls = self._work, self._runtime.committer, self._runtime.calls
-        self._work = calls.last_ticket - calls.polls_made, committer.commits if committer else 0
+        self._work = calls.last_ticket - calls.polls_made, committer.commits
         level = max(0.0, self._commit_level - seconds) + self._work[1] - commits
         self._commit_level = min(level, IDLE_COMMITS)
         causes = {span.blame.cause for span in self._seen.values() if span}
         if self._work[0] != made or causes - {"disk"}:
             self._worked = now
         elif causes or level > IDLE_COMMITS:
-            written = wall_ms_of(self._runtime.member.state.hybrid.last) / 1000
+            written = wall_ms_of(self._runtime.core.state.hybrid.last) / 1000
             self._worked = max(self._worked, min(now, written))
 
     def blame(self, name: bytes, since: float, until: float) -> Blame | None:
@@ -163,8 +163,8 @@ def _checksums(message: Any) -> Sequence[int]:
     return array("L", map(crc32, islice(names, NAMES_MAX)))
 
 
-def _waits(runtime: Runtime) -> Iterator[_Sighting]:
-    core, state = runtime.member, runtime.member.state
+def _waits(runtime: MemberRuntime) -> Iterator[_Sighting]:
+    core, state = runtime.core, runtime.core.state
     here = (state.node_id,)
     for id, operation in islice(core.pending.operations.items(), REQUESTS_MAX):
         if names_of(operation.request) and (awaited := _awaited(state, operation)):
@@ -179,7 +179,7 @@ def _waits(runtime: Runtime) -> Iterator[_Sighting]:
             _, its_owners = state.ring.locate(names[0])
             absent = tuple([it for it in its_owners if it not in state.peers.up])
             yield ticket, Blame("peer", absent), call.request
-    if runtime.committer is not None and runtime.committer.job is not None:
+    if runtime.committer.job is not None:
         yield runtime.committer.job, Blame("disk", here), None
     if not runtime.startup.over:
         yield None, Blame("start", here), None

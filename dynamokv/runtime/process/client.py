@@ -1,20 +1,16 @@
-"""The runtime of a client, whose blocking calls go from the calling thread to the coordinator.
+"""The runtime of a client: a process that stores nothing, and sends its calls to the members.
 
-The caller borrows a line to the coordinator (``transport/lines.py``), sends its request, and waits
-there. It decides nothing: it returns a success that comes soon. In every other case it hands the
-line and the request to the event loop, where the core retries, hedges or fails as usual.
+``startup/client.py`` builds it. To what every ``Runtime`` does, it adds *direct calls*: a blocking
+handle calls ``call_directly`` on the application's thread, which saves two switches of thread.
 
-Rules:
-    - Without an idle line, or in a case that is not plain, the call takes the way through the loop.
-    - So does every call under gevent or eventlet. There the loop is a greenlet of the same thread,
-      and a wait in libzmq would stop all greenlets.
-    - So does every call of a client whose limits for requests in flight are lowered, because only
-      the core can count them.
+1. The protocol core plans an *attempt*: the message, the key's owners, and how long to wait.
+2. The thread borrows a *line*, a spare connection to the first owner, sends on it, and waits.
+3. It returns a success that comes in time. It decides nothing else: ``resume`` gives the line and
+   the attempt to the event loop, where the core retries, asks another owner, or fails as usual.
 """
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass
 from functools import partial
 from time import time
@@ -54,22 +50,12 @@ class Sent(Unfinished):
 
 
 class ClientRuntime(DirectRuntime):
-    """A running client."""
+    """A running client. Its parts are those of every ``Runtime``."""
 
     core: ClientNode
     transport: ClientTransport
-    has_links_to_members = True
-
-    def __init__(
-        self, loop: asyncio.AbstractEventLoop, core: ClientNode, transport: ClientTransport
-    ) -> None:
-        super().__init__(loop, core, transport, None, lambda _: b"")
-        settings = core.state.settings
-        self._counts_requests = (
-            settings.in_flight_max < limits.IN_FLIGHT_MAX
-            or settings.in_flight_bytes_max < limits.IN_FLIGHT_BYTES_MAX
-        )
-        self._tag = self._head = b""
+    # The tag that marks frames as those of this ring, and the header of this client's frames.
+    _tag = _head = b""
 
     def on_ready(self) -> None:
         self._learn_tag()
@@ -93,7 +79,7 @@ class ClientRuntime(DirectRuntime):
 
     async def close(self) -> None:
         if not self.closed:
-            self.executor.step(Stop())
+            self.executor.step(Stop())  # so that no write waits for the records that it has cached
             self.executor.flush()
         await super().close()
 
@@ -104,19 +90,28 @@ class ClientRuntime(DirectRuntime):
     # --- on the calling thread --------------------------------------------------------------------
 
     def call_directly(self, request: Any) -> Any:
-        needs_loop = self._counts_requests or time() > self.calls.awake_until or is_patched()
+        settings = self.state.settings
+        needs_loop = (
+            # Only the core can count the requests in flight, for a limit that was lowered.
+            settings.in_flight_max < limits.IN_FLIGHT_MAX
+            or settings.in_flight_bytes_max < limits.IN_FLIGHT_BYTES_MAX
+            # This process may have been suspended, so its connections have to be tested first.
+            or time() > self.calls.awake_until
+            # Under gevent or eventlet, a wait in libzmq would stop all greenlets, and the loop.
+            or is_patched()
+        )
         attempt = None if needs_loop else self.core.attempt(request)
         if attempt is None or (line := self._send(attempt)) is None:
             return Unfinished(request)
         frame = reply = None
         try:
-            attempt.earn(self.state)
+            attempt.earn(self.state)  # each request adds to the budget for retries
             frame = line.receive(attempt.patience)
             reply = self._success(attempt, line, frame)
         except Broken:
             pass  # the loop finds that as well
         except BaseException:
-            line.close()
+            line.close()  # or its next borrower would get this reply
             raise
         if reply is not None:
             now = self.state.clock.monotonic()
@@ -128,9 +123,11 @@ class ClientRuntime(DirectRuntime):
         return Sent(request, is_sent=True, attempt=attempt, line=line, frame=frame)
 
     def _send(self, attempt: Attempt) -> Line | None:
+        """The line on which it was sent; None if no line is idle, or the request is large."""
         pool = self.transport.pools.get(attempt.owners[0])
         if pool is None or message_bytes(attempt.request) > REQUEST_BYTES_MAX:
             return None
+        # By the time of sending, the member measures how long requests wait in its queues.
         stamp = Stamp(self.state.load.queue_delay.life, int(attempt.began * 1000))
         return pool.send(frames.encode_frame(self._head, (stamp, attempt.message)))
 
@@ -151,20 +148,20 @@ class ClientRuntime(DirectRuntime):
             return
         attempt, line = unfinished.attempt, unfinished.line
         future.ticket = self.calls.expect(future)
-        if not future.ticket:
+        if not future.ticket:  # the client is closed, and the future has that error
             line.close()
             return
         self.core.take_over(future.ticket, attempt)
-        # Also after the call has ended: only its answer shows that the owner is no longer silent.
+        # Read on after the call has ended: only an answer shows that the owner responds again.
         seconds = attempt.request.budget_ms / 1000 + limits.ANSWER_LOST_SECONDS
         on_frame, on_lost = partial(self._on_late, attempt, line), partial(self._on_lost, attempt)
         LineReader(self.transport, line, seconds, on_frame, on_lost).read(unfinished.frame)
         if attempt.owners[0] not in self.state.peers.up:
-            on_lost()  # its link broke before the core knew of the attempt
+            on_lost()  # the owner went down before the core knew of the attempt
         self.flush()
 
     def _on_late(self, attempt: Attempt, line: Line, frame: bytes) -> bool:
-        """Handle a frame of a line like one of the link. Returns whether it answers the attempt."""
+        """Pass a frame of the line to the core. Returns whether it answers the attempt."""
         self.executor.on_frame(attempt.owners[0], frame)
         self.flush()
         return any(getattr(one, "id", None) == attempt.id for one in _messages(line, frame))
@@ -179,5 +176,5 @@ def _messages(line: Line, frame: bytes) -> list[Any]:
     try:
         return line.messages(frame)
     except ValueError as error:
-        raise_interrupt(error)
+        raise_interrupt(error)  # if a signal handler has raised it
         return []

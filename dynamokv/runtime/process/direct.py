@@ -3,6 +3,11 @@
 The way through the loop wakes two more threads in each direction, and each of them needs the GIL.
 A direct call handles only the plain case. It hands everything else back to the loop, so that the
 rules for retries and errors stay in the protocol core.
+
+Clients and workers (processes that call the shared member of their host) implement this class. A
+blocking handle first calls ``call_directly``. If that returns an ``Unfinished``, the handle posts
+``resume`` to the loop, and waits for a future. If a signal interrupts that wait, it calls
+``note_interrupt``, and posts ``forget``.
 """
 
 from __future__ import annotations
@@ -19,7 +24,7 @@ class Unfinished:
     """A request that the loop has to finish.
 
     Attributes:
-        request: the request, with the time that is left as its budget.
+        request: the request, with the time that is left as its budget (its timeout).
         is_sent: a member may have applied it. If the handle is closed before its answer, a write
             is reported as indeterminate.
     """
@@ -40,8 +45,8 @@ class DirectRuntime(Runtime):
         raise NotImplementedError
 
     def resume(self, unfinished: Unfinished, future: ThreadFuture) -> None:
-        """Continue a request on the loop. ``future`` gets its reply, and the ticket by which an
-        interrupted caller drops it. A subclass that sends writes adds what the core must know."""
+        """Continue a request on the loop. ``future`` gets its reply, and the *ticket*: the number
+        by which ``forget`` finds the call. A subclass handles the requests that it has sent."""
         future.ticket = self.calls.submit(unfinished.request, future)
 
     def note_interrupt(self, futures: list[ThreadFuture]) -> None:

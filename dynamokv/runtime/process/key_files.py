@@ -1,5 +1,9 @@
 """The keys of a process, read from its settings and their files, and read again while it runs.
 
+A *secret* yields the key pair with which a process encrypts its connections. The optional file
+``authorized_keys`` lists the public keys that may connect. A start calls ``open_keys``, and the
+runtime calls ``follow``, so that keys can be rotated or revoked without a restart.
+
 Rules:
     - A file of secrets that belongs to this user must be closed to all others, as for SSH. Files of
       another user, or on a read-only file system, come from a platform that sets their permissions.
@@ -12,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -19,10 +24,11 @@ from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.config.parsing import secrets_in
 from dynamokv.config.sources import decoded
 from dynamokv.errors import ConfigError
-from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.threads.thread import in_thread
+from dynamokv.runtime.threads.timers import Background
 from dynamokv.security.keyring import KeyPair, Keyring, KeyRole, read_authorized, shown
 from dynamokv.security.secret import Secret
+from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
@@ -40,50 +46,61 @@ _FILE_BYTES_MAX: Final = 1 << 20
 
 
 class ProcessKeys:
-    """The key settings of one process, and the keyring that was made of them."""
+    """The key settings of one process, and the keyring that was made of them.
+
+    Attributes:
+        ring: the keyring, which the transport uses.
+        error: why a changed file was rejected; empty if there is no error.
+    """
 
     def __init__(self, config: NodeConfig | ClientConfig) -> None:
         self._config = config
-        self._remind_at = 0.0
+        self.error, self._remind_at = "", 0.0
+        self._reloading: asyncio.Task[None] | None = None
         self._found = self._read()
         secrets, authorized = self._found
         self.ring = Keyring(secrets, authorized)
-        if authorized is not None and isinstance(config, NodeConfig):
-            self._check_own_key()
+        if (
+            authorized is not None
+            and isinstance(config, NodeConfig)
+            and self.ring.serves_revoked_key
+        ):
+            raise ConfigError(
+                f"authorized_keys {config.authorized_keys} does not name this member, so the "
+                f"others would refuse it: add the line 'member {shown(self.ring.own.public)}'"
+            )
 
-    def follow(self, runtime: Runtime) -> None:
-        """Read the files again while this process runs."""
-        if self._config.secret_file is None and self._config.authorized_keys is None:
-            return
-        polls: set[asyncio.Task[None]] = set()
+    def follow(
+        self, background: Background, transport: ZeroMQTransport, is_closed: Callable[[], bool]
+    ) -> None:
+        """Read the files again periodically, and tell the transport of each change."""
 
         def poll() -> None:
-            if not polls:
-                task = runtime.loop.create_task(self._reload(runtime))
-                polls.add(task)
-                task.add_done_callback(polls.discard)
+            if self._reloading is None or self._reloading.done():  # else the disk is slow
+                self._reloading = background.loop.create_task(self._reload(transport, is_closed))
 
-        runtime.background.every("keys", POLL_SECONDS, poll)
+        if self._config.secret_file is not None or self._config.authorized_keys is not None:
+            background.every("keys", POLL_SECONDS, poll)
 
-    async def _reload(self, runtime: Runtime) -> None:
+    async def _reload(self, transport: ZeroMQTransport, is_closed: Callable[[], bool]) -> None:
         try:
             found = await in_thread("dynamokv-keys", self._read)
         except ConfigError as error:
-            now = runtime.loop.time()
-            if str(error) != runtime.keys_error or now >= self._remind_at:
+            now = transport.loop.time()
+            if str(error) != self.error or now >= self._remind_at:
                 log.error("a key file is invalid, so the keys stay as they are: %s", error)
                 self._remind_at = now + REMIND_SECONDS
-            runtime.keys_error = str(error)
+            self.error = str(error)
             return
-        runtime.keys_error = ""
-        if found == self._found or runtime.closed:
+        self.error = ""
+        if found == self._found or is_closed():
             return
         self._found = found
         secrets, authorized = found
         self.ring.adopt([KeyPair(secret) for secret in secrets], authorized)
-        runtime.transport.keys_changed()
+        transport.keys_changed()
         log.warning("the key files have changed: %d keys may connect now", len(self.ring.roles))
-        if runtime.committer is not None and self.ring.serves_revoked_key:
+        if isinstance(self._config, NodeConfig) and self.ring.serves_revoked_key:
             log.error(
                 "this member's own key is no longer authorized: restart the member with a valid "
                 "secret"
@@ -101,13 +118,6 @@ class ProcessKeys:
             return secrets, read_authorized(text)
         except ValueError as error:
             raise ConfigError(f"authorized_keys {config.authorized_keys}: {error}") from None
-
-    def _check_own_key(self) -> None:
-        if self.ring.serves_revoked_key:
-            raise ConfigError(
-                f"authorized_keys {self._config.authorized_keys} does not name this member, so the "
-                f"others would refuse it: add the line 'member {shown(self.ring.own.public)}'"
-            )
 
 
 async def open_keys(config: NodeConfig | ClientConfig) -> ProcessKeys | None:

@@ -4,6 +4,10 @@ Members close the connections of a frozen or suspended process, which learns of 
 after it resumes. A put that is sent on such a connection fails, because nothing shows whether it
 was applied.
 
+The runtime of a member or a client calls ``beat`` twice a second. After a pause, the check holds
+new calls back, and sends a probe on each *link*, the connection to a member. Until it ends, it is
+the transport's listener, so that it sees the answers, and it passes everything on to the runtime.
+
 Rules:
     - A pause shows as a gap between two beats of a timer. A call may come before the late beat, so
       it looks too. It reads the wall clock, because the monotonic one stops in a suspend.
@@ -17,16 +21,18 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from math import inf
 from time import time
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from dynamokv.protocol.base.effects import Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.threads.timers import DeadlineTimer
+from dynamokv.transport.links import TransportListener
 from dynamokv.transport.sockets import HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId
@@ -44,7 +50,7 @@ CHECK_SECONDS: Final = (2 * HEARTBEAT_MS + HEARTBEAT_TIMEOUT_MS) / 1000
 POLL_SECONDS: Final = 0.02
 
 
-class CheckedProcess(Protocol):
+class CheckedProcess(TransportListener, Protocol):
     """What the check uses of ``Runtime``."""
 
     state: ProcessState
@@ -52,7 +58,6 @@ class CheckedProcess(Protocol):
     executor: Executor
     transport: ZeroMQTransport
     closed: bool
-    on_frame: Any
 
 
 class LinkCheck:
@@ -62,10 +67,12 @@ class LinkCheck:
         self._runtime, self._state, self._calls = runtime, runtime.state, runtime.calls
         self._timer = DeadlineTimer(runtime.transport.loop, self._poll)
         self._beat_at = self._paused_at = self._state.clock.monotonic()
+        # When the check ends at the latest, and when a call needs it to; inf without a check.
         self._ends = self._hurries = inf
         self._probe = m.Identify(0)
-        self._silent: set[NodeId] = set()
+        self._silent: set[NodeId] = set()  # the members that have not answered the probe
         self._has_answer = self._had_links = False
+        # A call that comes after the wall time ``awake_until`` first asks ``must_wait``.
         self._calls.must_wait, self._calls.awake_until = self._must_wait, time() + PAUSE_SECONDS
 
     def beat(self) -> None:
@@ -78,12 +85,8 @@ class LinkCheck:
         elif not is_checking:
             self._calls.awake_until = time() + PAUSE_SECONDS
 
-    def on_link(self, peer: bytes, up: bool) -> None:
-        """Repeat the probe on a new connection."""
-        if up and peer in self._silent:
-            self._runtime.executor.perform([Send(peer, self._probe)])
-
     def _must_wait(self, budget_ms: int) -> bool:
+        """Whether a call with this timeout has to wait for the end of a check."""
         self.beat()
         if self._ends == inf:
             return False
@@ -98,19 +101,32 @@ class LinkCheck:
             return
         self._paused_at, self._ends = paused_at, self._beat_at + CHECK_SECONDS
         self._has_answer, self._probe = False, m.Identify(state.new_id())
+        # Whether any link worked before the pause: it still seems to, or has broken since.
         changed_at = state.peers.changed_at
         self._had_links = any(
             it in state.peers.up or changed_at.get(it, -inf) > paused_at for it in self._silent
         )
-        self._calls.awake_until, runtime.on_frame = -inf, self._on_frame
+        self._calls.awake_until, runtime.transport.listener = -inf, self
         runtime.transport.reconnect()
-        for peer in self._silent:
-            self.on_link(peer, runtime.transport.is_up(peer))
-        runtime.executor.flush()
+        self._send_probes(filter(runtime.transport.is_up, self._silent))
         self._timer.within(POLL_SECONDS)
 
-    def _on_frame(self, source: bytes, frame: bytes, *, is_client: bool = False) -> None:
-        self._runtime.executor.on_frame(source, frame, is_client=is_client)
+    def _send_probes(self, peers: Iterable[bytes]) -> None:
+        self._runtime.executor.perform([Send(peer, self._probe) for peer in peers])
+        self._runtime.executor.flush()
+
+    def on_link(self, peer: bytes, up: bool) -> None:
+        """Repeat the probe on a new connection."""
+        self._runtime.on_link(peer, up)
+        if up and peer in self._silent and not self._runtime.closed:
+            self._send_probes([peer])
+
+    def on_drained(self) -> None:
+        self._runtime.on_drained()
+
+    def on_frame(self, source: bytes, frame: bytes, *, is_client: bool = False) -> None:
+        """Look for the answer to the probe."""
+        self._runtime.on_frame(source, frame, is_client=is_client)
         if source not in self._silent:
             return
         with suppress(ValueError):  # the executor has counted it
@@ -122,6 +138,7 @@ class LinkCheck:
             self._end()
 
     def _poll(self) -> None:
+        """End the check if the silent members cannot be reached, or its time is up."""
         if self._runtime.closed or self._ends == inf:
             return
         self.beat()
@@ -132,6 +149,7 @@ class LinkCheck:
             self._timer.within(POLL_SECONDS)
             return
         if have_failed and not self._has_answer:
+            # The whole ring is gone. Date that back, so that calls do not wait for its restart.
             changed_at = self._state.peers.changed_at
             for peer in self._silent & changed_at.keys():
                 changed_at[peer] = min(changed_at[peer], self._paused_at)
@@ -139,6 +157,6 @@ class LinkCheck:
 
     def _end(self) -> None:
         self._silent, self._ends, self._hurries = set(), inf, inf
-        self._runtime.on_frame = self._runtime.executor.on_frame
+        self._runtime.transport.listener = self._runtime
         self._calls.awake_until = time() + PAUSE_SECONDS
         self._calls.resume()

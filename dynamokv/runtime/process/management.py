@@ -1,5 +1,8 @@
 """Management calls on the caller's side: leave, remove, recover, drop a region, and plan.
 
+Handles call ``manage``, and so does a member that stops. It sends one request, and waits until the
+*voters*, the members that decide on membership, have accepted the change, and its data has moved.
+
 ``change`` is a generator without I/O. ``manage`` runs it on an event loop, and the simulated ring
 runs it in virtual time. The driver of the generator also closes it, so that a cancelled call drops
 its request.
@@ -102,7 +105,8 @@ class RingView(NamedTuple):
 
 
 class TicketWait(NamedTuple):
-    """A wait of at most ``seconds``. The generator receives the ticket's reply, or None."""
+    """A wait of at most ``seconds``. The generator receives the reply to the request whose number
+    is ``ticket``, or None."""
 
     seconds: float
     ticket: int | None = None
@@ -155,6 +159,7 @@ def change(
     until = caller.time() + seconds
     wanted, are_known = _members_meant(caller.state.ring.topology, action, names)
     is_change = action in (*_DEPARTURES, m.Management.RECOVER)
+    # If members are to go, their absence shows success, even when the reply is lost.
     departs = is_change and are_known and bool(wanted)
     may_have_begun = False
     sent = list(names) if action is m.Management.DROP_REGION else wanted
@@ -167,16 +172,18 @@ def change(
         reply = yield from _reply(caller, request, wanted, until)
         if type(reply) is m.StatusReply:
             result: dict[str, Any] = codec.decode(reply.document)
-            if departs and caller.state.node_id.hex() in wanted:
+            if (
+                departs and caller.state.node_id.hex() in wanted
+            ):  # this member has left, and will close
                 yield from _finish_requests(caller)
             return result
-        if reply is None:
+        if reply is None:  # the time is up
             break
         assert type(reply) is m.Failed
         view = yield from _view(caller)
         if departs and view.members and not view.members.keys() & {*wanted}:
-            return {}
-        if reply.code == m.FailedCode.USAGE:
+            return {}  # they are gone, so only the reply was lost
+        if reply.code == m.FailedCode.USAGE:  # refused; any other failure is retried
             if may_have_begun:
                 raise ChangeTimeout(
                     "the membership change was interrupted, and may still take effect: check "
@@ -278,6 +285,8 @@ async def finish_requests(runtime: Runtime) -> None:
 
 
 class _LoopCaller:
+    """The ``Caller`` of a real process."""
+
     def __init__(self, runtime: Runtime) -> None:
         self.state = runtime.state
         self._runtime = runtime
@@ -301,11 +310,10 @@ class _LoopCaller:
             self._runtime.calls.forget(ticket)
 
     def own_view(self) -> RingView | None:
-        runtime = self._runtime
-        return None if runtime.committer is None else RingView.decode(runtime.describe())
+        return RingView.decode(document) if (document := self._runtime.describe()) else None
 
     def is_coordinating(self) -> bool:
-        return bool(self._runtime.member.pending.operations)
+        return bool(self.state.requests.operations)
 
     async def run(self, steps: Steps[T]) -> T:
         with closing(steps):

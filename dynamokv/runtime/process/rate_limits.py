@@ -3,12 +3,16 @@
 Overload protection refuses work that cannot be done. A rate limit refuses work that is not allowed,
 however idle the member is.
 
+``apply_limits`` is called when a member starts, and when a limit changes. It wraps the member's
+protocol core in ``RateLimits``, which passes each request on, or refuses it with the time to wait.
+A *bucket* is a namespace of keys, and a *name* is a key with its bucket in front.
+
 Rules:
     - A call is limited where it enters the ring, and counts once. The work of members for each
       other is not limited.
     - Each limit is a token bucket for calls, and one for bytes. A call needs tokens in all of them,
       or takes none.
-    - A call that is larger than a full bucket overdraws it, and the next ones wait for that.
+    - A call that is larger than a full token bucket overdraws it, and the next ones wait for that.
     - The size of an answer is known afterwards, so it is taken then.
     - A client is one handle with all its connections, known by the number that its frames carry.
       With authorized keys it is a key, whose holder gains nothing by connecting again.
@@ -18,7 +22,7 @@ Rules:
     - A watch or a subscription counts as one call when it begins. Waiting takes no tokens.
     - A question of ``explain`` or ``buckets`` reads the store, and counts as a call. Those of
       ``top`` do not count, because it has to show what uses the limit up.
-    - With a limit of the member or of a bucket, callers do not read the table of copies themselves.
+    - With a limit of the member or of a bucket, even a cached record is read by a request.
     - Without limits, requests go to the core directly and pay nothing.
 """
 
@@ -35,7 +39,7 @@ from dynamokv.ports import ROUTE_BYTES
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.runtime.executor import Core, Executor
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.types import RateLimit
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
@@ -73,7 +77,7 @@ class Allowance:
     def __init__(self, limit: RateLimit, now: float) -> None:
         self.limit = limit
         self._at = now
-        self._tokens = [self._full(rate) for rate in limit[:2]]
+        self._tokens = [self._full(rate) for rate in limit[:2]]  # for calls, and for bytes
 
     def wait(self, now: float, *wanted: int) -> float:
         """Seconds until this many calls and bytes are allowed; 0 if they are now."""
@@ -149,6 +153,7 @@ class RateLimits:
 
     def receive(self, peer: bytes, message: Any, /) -> list[Effect]:
         """``Core.receive``, if a client's request is allowed."""
+        # Members are known by their ids. Others have a route: ZeroMQ's name for a connection.
         is_client = len(peer) == ROUTE_BYTES and not peer[0]
         if (
             is_client
@@ -165,6 +170,7 @@ class RateLimits:
             return 0.0
         now, names = self._clock.monotonic(), _names_of(message)
         used = len(names), message_bytes(message)
+        # Each limit that applies, with the calls and bytes that it is asked for.
         asked = [(it, used) for it in (self._member, self._client(peer, now)) if it is not None]
         for bucket, count in self._counted(names).items():
             asked.append((self._buckets[bucket], (count, used[1] * count // len(names))))
@@ -253,6 +259,7 @@ def _refusal(id: int, wait: float) -> m.Failed:
 def changed(
     config: NodeConfig, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
 ) -> NodeConfig:
+    """The configuration with one limit set, or removed if ``limit`` is None."""
     if bucket is not None and each_client:
         raise UsageError(
             "a rate limit is for a bucket or for each client: pass bucket or each_client, not both"
@@ -264,17 +271,18 @@ def changed(
     return replace(config, **change)
 
 
-def apply_limits(runtime: Runtime, config: NodeConfig) -> None:
+def apply_limits(runtime: MemberRuntime, config: NodeConfig) -> None:
     """Limit a running member as its configuration says."""
     guard, queue_delay = runtime.transport.guard, runtime.state.load.queue_delay
 
     def client_of(route: bytes) -> bytes:
+        """Its authorized key; else the number in its frames (``life``); else its connection."""
         key = route if guard is None else guard.client_of(route)
         life = queue_delay.life_of(route)
         return key if key != route or life is None else b"%d" % life
 
     limit_core(runtime.executor, runtime.core, config, client_of)
-    if runtime.member_table is not None and (table := runtime.member_table.table) is not None:
+    if (table := runtime.member_table.table) is not None:
         table.set_limited(is_limited=bool(config.rate_limit or config.bucket_rate_limits))
 
 

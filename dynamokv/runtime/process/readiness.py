@@ -1,16 +1,24 @@
-"""Readiness: the wait from a process's first message until it can serve."""
+"""Readiness: the wait from a process's first message until it can serve.
+
+``Runtime.start`` waits here, in two stages. First the protocol core has to report that it is ready:
+it has found its ring, and a new member has copied its share of the data. That may take hours, so
+the timeout counts from the last progress. Then the *links*, its connections to the members, get a
+moment to come up.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from dynamokv.errors import AuthenticationError, ClusterMismatch, JoinRefused, JoinTimeout
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.runtime.executor import Core
+from dynamokv.transport.tcp_probes import why_refused
+from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages import JoinReason
 
@@ -29,18 +37,20 @@ REMIND_SECONDS = 30.0
 POLL_SECONDS = 1.0
 """Interval at which the progress of a copy is polled."""
 
-on_start: ContextVar[Callable[[Any], None] | None] = ContextVar("on_start", default=None)
-"""Called with each process that the present task starts, before that process can serve."""
+on_start: ContextVar[Callable[[Any], None]] = ContextVar("on_start", default=lambda _: None)
+"""Called with each runtime that the present task starts, before it can serve. So a handle that
+joins in the background can report its status meanwhile."""
 
 
 def all_linked(state: ProcessState, *, member: bool) -> bool:
-    """Whether a process that is ready reaches all of its peers. ``member``: as in ``Startup``."""
+    """Whether a process that is ready reaches all of its peers. A ``member`` also needs each peer
+    to have linked back, and to answer in time."""
     members = state.ring.member_ids  # without lost ones, to which no link is kept
     if member and state.node_id not in members:
         return True  # it has left, and needs no links
     peers = state.peers
     linked = (peers.linked & peers.greeted_by) - peers.slow if member else peers.linked
-    linked = linked - state.features.awaited
+    linked = linked - state.features.awaited  # these have yet to say which messages they know
     return all(peer in linked or peer == state.node_id for peer in members)
 
 
@@ -56,34 +66,31 @@ class Startup:
 
     Args:
         member: peers must have linked back, and answered, too.
-        refusal: why the peers refuse the keys of this process; empty if they do not.
 
     Attributes:
-        over: the waiting caller has returned.
-        progress: returns a new value after any progress, which restarts the timeout.
+        over: both stages have passed, and ``wait`` has returned.
     """
 
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
         core: Starting,
+        transport: ZeroMQTransport,
         *,
         member: bool,
-        refusal: Callable[[], Awaitable[str]],
     ) -> None:
         self.loop = loop
-        self._refusal = refusal
+        self._transport = transport
         self.core = core
         self.state = core.state
         self.member = member
         self._ready: asyncio.Future[None] = loop.create_future()
         self._changed = asyncio.Event()
         self.over = False
-        self.progress: Callable[[], object] = self._copied
 
     @property
     def done(self) -> bool:
-        """Whether the start has succeeded or failed permanently."""
+        """Whether the first stage has succeeded or failed permanently."""
         return self._ready.done()
 
     def succeed(self) -> None:
@@ -112,19 +119,18 @@ class Startup:
         """A frame arrived, or a link changed: check the links again."""
         self._changed.set()
 
-    async def _until_ready(self, timeout: float) -> None:
+    async def _until_ready(self, timeout: float, progress: Callable[[], object]) -> None:
         """Wait until the core is ready, as long as its copy makes progress."""
         began = progress_at = self.loop.time()
-        remind_at, progress = began + WARN_AFTER_SECONDS, self.progress()
+        remind_at, reached = began + WARN_AFTER_SECONDS, progress()
         while (left := progress_at + timeout - self.loop.time()) > 0:
             pause = min(left, POLL_SECONDS, max(0.0, remind_at - self.loop.time()))
             await asyncio.wait([self._ready], timeout=pause)
             if self._ready.done():
                 return self._ready.result()
-            if text := await self._refusal():
-                raise AuthenticationError(text)
+            await self._check_keys()
             now = self.loop.time()
-            if progress != (progress := self.progress()):
+            if reached != (reached := progress()):
                 progress_at = now
             if min(now, progress_at + timeout) >= remind_at:  # also if the loop wakes late
                 remind_at = now + REMIND_SECONDS
@@ -136,16 +142,17 @@ class Startup:
         text = f"this process was not ready within {timeout} s: {self.core.why_not_ready()}"
         raise JoinTimeout(text)
 
-    def _copied(self) -> tuple[int, int]:
-        """Changes while this process copies its share: the rows that it has fetched, and the
-        partitions that it owns."""
-        state = self.state
-        owned = sum(state.node_id in owners for owners in state.ring.owners)
-        return state.counters["repaired_by_exchange_fetched"], owned
+    async def _check_keys(self) -> None:
+        """Raise if the seeds refuse the keys of this process, which no wait would mend."""
+        # Not once it knows its ring: a seed that refuses it may then belong to another ring.
+        if self.state.ring.topology is None:
+            has_keys = self._transport.keyring is not None
+            if text := await why_refused(self._transport.refused_links(), has_keys=has_keys):
+                raise AuthenticationError(text)
 
-    async def wait(self, timeout: float) -> None:
+    async def wait(self, timeout: float, progress: Callable[[], object]) -> None:
         """Return when the core can serve and its peers are linked, or after ``LINKS_GRACE_SECONDS``
-        without some of them.
+        without some of them. ``progress`` returns a new value whenever the start has got on.
 
         Raises:
             JoinTimeout: this process is not ready, and there was no progress for ``timeout``
@@ -153,31 +160,10 @@ class Startup:
             AuthenticationError: the members have other keys than this process, or none.
             JoinError: a member refused this process, or its share does not fit into its memory.
         """
-        await self._until_ready(timeout)
+        await self._until_ready(timeout, progress)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LINKS_GRACE_SECONDS):
                 while not all_linked(self.state, member=self.member):
                     self._changed.clear()
                     await self._changed.wait()
         self.over = True
-
-
-class _Process(Protocol):
-    async def start(self, timeout: float) -> None: ...
-
-    async def close(self) -> None: ...
-
-
-P = TypeVar("P", bound=_Process)
-
-
-async def arrived(runtime: P, timeout: float) -> P:
-    """Start a process, and return it once it can serve. If anything fails, nothing is left open."""
-    try:
-        if (notify := on_start.get()) is not None:
-            notify(runtime)
-        await runtime.start(timeout)
-    except BaseException:
-        await runtime.close()
-        raise
-    return runtime

@@ -1,7 +1,8 @@
 """Periodic DNS look-ups of the seeds: they report to the core which processes are behind a name.
 
-The service of an orchestrator has one name, and an address for each process. These change whenever
-the orchestrator moves a process.
+A *seed* is a configured address at which a process looks for its ring. Its name may be *shared*: a
+service of Kubernetes has one name, and an address for each process, which changes when that moves.
+``Runtime.begin`` starts the look-ups.
 
 Rules:
     - A name with one IPv4 and one IPv6 address is one process in both families. So only the family
@@ -46,8 +47,9 @@ class SeedLookUps:
         self._report = report
         self._is_only = is_only_seed(state)
         seeds = [seed for seed in state.settings.seeds if not literal(split_address(seed)[0])]
+        # What the core takes each name for. One that is not shared stands for itself.
         self._reported: dict[str, tuple[str, ...]] = {seed: (seed,) for seed in seeds}
-        self._asked: set[str] = set()
+        self._asked: set[str] = set()  # the look-ups that are under way
         self._due = 0.0
 
     def start(self, background: Background) -> None:
@@ -62,7 +64,7 @@ class SeedLookUps:
         state, now = self._state, self._state.clock.monotonic()
         if now < self._due:
             return
-        if state.peers.up - {state.node_id} and not self._is_only:
+        if state.peers.up - {state.node_id} and not self._is_only:  # it has found its ring
             self._due = now + SETTLED_SECONDS
         for seed in self._reported.keys() - self._asked:
             self._asked.add(seed)

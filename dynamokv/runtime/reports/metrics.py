@@ -19,7 +19,6 @@ from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.runtime.calls.call_queue import CallQueue
 from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.runtime.latency import Latencies, percentile
-from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.reports.local_reads import local_reads, read_counters, read_leases
 from dynamokv.runtime.reports.regions import regions
 from dynamokv.runtime.reports.status import horizons, members, status_and_levels, tree_status
@@ -29,6 +28,7 @@ from dynamokv.wire.status import Status, StatusOfMember
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
+    from dynamokv.runtime.process.member import MemberRuntime
 
 WATCHED = (
     "blocking_reads",
@@ -61,12 +61,11 @@ LAG_SECONDS = 10
 writes of one outage would show until a thousand more have been made."""
 
 
-def node_metrics(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
+def node_metrics(runtime: MemberRuntime, config: NodeConfig) -> dict[str, Any]:
     """What ``Node.metrics()`` returns."""
-    assert runtime.committer is not None
     storage = runtime.committer.engine.stats()
     return metrics_of(
-        runtime.member,
+        runtime.core,
         latencies=runtime.latencies,
         storage=storage,
         fraction=_fraction(config, runtime.committer.engine, storage),
@@ -153,7 +152,7 @@ def _peer(state: ExtendedState, key: str, member: StatusOfMember) -> dict[str, A
     }
 
 
-def counters(runtime: Runtime) -> dict[str, int]:
+def counters(runtime: MemberRuntime) -> dict[str, int]:
     """All event counters of this process, by name."""
     transport, committer = runtime.transport, runtime.committer
     merged = {
@@ -166,9 +165,8 @@ def counters(runtime: Runtime) -> dict[str, int]:
     merged["frames_too_large"] = transport.frames_too_large
     merged["handshakes_failed"] = transport.handshakes_failed
     merged["keys_refused"] = transport.guard.refused if transport.guard is not None else 0
-    if committer is not None:
-        merged["commits"] = committer.commits
-        merged["commit_failures"] = committer.failures
+    merged["commits"] = committer.commits
+    merged["commit_failures"] = committer.failures
     return merged
 
 
@@ -196,7 +194,7 @@ def _fraction(
     return used / (used + free) if used + free else 0.0
 
 
-def document(runtime: Runtime, config: NodeConfig) -> bytes:
+def document(runtime: MemberRuntime, config: NodeConfig) -> bytes:
     """The whole answer. ``Executor`` sends it in a ``StatusReply``."""
     return document_of(*status_and_levels(runtime, config), node_metrics(runtime, config))
 

@@ -29,7 +29,6 @@ from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.ring.service import GroupService
 from dynamokv.runtime.commits.commit_queue import EngineFailure, lacks_space
-from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.reports.local_reads import local_reads, read_leases
 from dynamokv.runtime.reports.regions import copies_wanted, regions
 from dynamokv.runtime.reports.rollback import rollback
@@ -40,6 +39,7 @@ from dynamokv.wire.status import Status, StatusOfMember
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
+    from dynamokv.runtime.process.member import MemberRuntime
 
 
 def members(core: MemberNode) -> dict[str, StatusOfMember]:
@@ -130,15 +130,14 @@ def horizons(state: NodeState) -> dict[str, Any]:
     }
 
 
-def node_status(runtime: Runtime, config: NodeConfig) -> Status:
+def node_status(runtime: MemberRuntime, config: NodeConfig) -> Status:
     """What ``Node.status()`` returns."""
     return status_and_levels(runtime, config)[0]
 
 
-def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[Status, list[int]]:
+def status_and_levels(runtime: MemberRuntime, config: NodeConfig) -> tuple[Status, list[int]]:
     """The status, and the consistency levels that this member can reach now."""
-    assert runtime.committer is not None, "only members have a status of their own"
-    core = runtime.member
+    core, keys_error = runtime.core, runtime.keys.error if runtime.keys else ""
     found, levels = status_of(
         core,
         config,
@@ -147,7 +146,7 @@ def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[Status, lis
         disk_error=runtime.lost_directory or runtime.committer.last_error,
         storage=runtime.committer.engine.stats(),
     )
-    return {**found, "keys_error": runtime.keys_error, "server": detect(config.server).name}, levels
+    return {**found, "keys_error": keys_error, "server": detect(config.server).name}, levels
 
 
 def data_dir_of(config: NodeConfig) -> str:

@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from dynamokv.errors import StorageError
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.servers.base import lasts
 from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shutdown.hand_over import IsGuess
@@ -34,7 +34,7 @@ class MemberLink(Protocol):
 class SharedStop(MemberStop):
     """The stop of a shared member, in the process that runs it."""
 
-    def __init__(self, member: Runtime, directory: SharedDirectory) -> None:
+    def __init__(self, member: MemberRuntime, directory: SharedDirectory) -> None:
         super().__init__(member, directory.config, directory.program)
         self._directory = directory
 

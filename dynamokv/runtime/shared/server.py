@@ -38,9 +38,8 @@ from dynamokv.wire.schema import Trait, having
 from dynamokv.wire.stored.record import fitting
 
 if TYPE_CHECKING:
-    from dynamokv.protocol.node import MemberNode
     from dynamokv.runtime.inspection.member import MemberObserver
-    from dynamokv.runtime.process.loop import Runtime
+    from dynamokv.runtime.process.member import MemberRuntime
 
 log = get_logger("dynamokv.runtime")
 
@@ -90,7 +89,7 @@ class Workers(Watched):
         hand_overs: the answers to the requests to leave at a stop, until ``Host`` has seen them.
     """
 
-    def __init__(self, runtime: Runtime, directory: SharedDirectory) -> None:
+    def __init__(self, runtime: MemberRuntime, directory: SharedDirectory) -> None:
         self.waiting = 0
         self.hand_overs: list[Answer] = []
         self._drained = directory.drained
@@ -203,7 +202,7 @@ class Workers(Watched):
 
     def _send_topology(self, route: bytes, id: int) -> None:
         if self._runtime.state.ring.topology is not None and not self._closing:
-            gossip = cast("MemberNode", self._runtime.core).life.gossip
+            gossip = self._runtime.core.life.gossip
             self._send(route, m.TopologyReply(id, gossip.topology_for(route, self._routes[route])))
 
     def _limit(self, change: list[str]) -> Any:
@@ -261,7 +260,7 @@ class Workers(Watched):
         self._closing = True
         for route in self._routes:
             self._send(route, m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING))
-        self._runtime.executor.perform(self._runtime.member.pending.retries.close())
+        self._runtime.executor.perform(self._runtime.core.pending.retries.close())
         for _ in range(POLLS_MAX):
             await asyncio.sleep(QUIET_SECONDS)
             if not self.waiting and self.loop.time() - self._heard_at >= QUIET_SECONDS:

@@ -29,7 +29,7 @@ from typing import Final
 from dynamokv.config import NodeConfig, has_files
 from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.ring.record_plan import is_joining_beside_others, stepped_aside
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.servers import uvicorn
 from dynamokv.runtime.servers.base import PreForkServer, Program
 from dynamokv.runtime.servers.detection import detect, is_ending
@@ -66,27 +66,28 @@ def is_stop_due(program: Program) -> bool:
     return is_ending() or (isinstance(program, PreForkServer) and bool(program.is_stopping()))
 
 
-def watch_stop(member: Runtime, config: NodeConfig) -> None:
-    """Let a member that is not shared hand over at its stop. Call it before the start."""
-    if not config.shared and may_hand_over(config):
-        program = detect(config.server)
-        program.observe()
-        member.before_close = MemberStop(member, config, program)
+def unshared_stop(member: MemberRuntime, config: NodeConfig) -> MemberStop | None:
+    """The stop of a member that is not shared; None if it never hands over."""
+    if not may_hand_over(config):
+        return None
+    program = detect(config.server)
+    program.observe()
+    return MemberStop(member, config, program)
 
 
 class MemberStop:
-    """The stop of one run of a member, and the ``BeforeClose`` of one that is not shared.
+    """The ``StopPolicy`` of one run of a member.
 
     Attributes:
         returns_at: when it joins again after it has left for a stop, in monotonic seconds.
     """
 
-    def __init__(self, member: Runtime, config: NodeConfig, program: Program) -> None:
+    def __init__(self, member: MemberRuntime, config: NodeConfig, program: Program) -> None:
         self.returns_at: float | None = None
         self._member, self._config, self._program = member, config, program
         self._request = DrainRequest(config.data_dir)
         self._for_good = config.leave_on_exit
-        stored = member.member.life.stored_topology
+        stored = member.core.life.stored_topology
         self._was_new = not stored or member.node_id not in stepped_aside(stored).union(
             *stored.owners
         )
@@ -99,8 +100,7 @@ class MemberStop:
         if self._was_called_off:
             # As under that setting, it takes its departure back, or joins as a new member.
             member.state.change_settings(leave_on_exit=True)
-        member.member.state.topology_listeners.append(self._note_company)
-        member.after_failed_start = self._after_failed_start
+        member.core.state.topology_listeners.append(self._note_company)
         member.background.every("stop", POLL_SECONDS, self._poll)
         uvicorn.delay_for(self)
 
@@ -125,7 +125,7 @@ class MemberStop:
             await asyncio.sleep(0)  # it may have an answer for ``drain``
             self._task.cancel()
 
-    async def _after_failed_start(self, error: BaseException) -> None:
+    async def after_failed_start(self, error: BaseException) -> None:
         is_cancelled = isinstance(error, asyncio.CancelledError)
         if is_cancelled or (self._was_new and not stopping.is_retried.get()()):
             await self.hand_over_if_it_ends()
@@ -173,14 +173,14 @@ class MemberStop:
         self._end_join()
 
     def _end_join(self) -> None:
-        life = self._member.member.life
+        life = self._member.core.life
         if life.phase is Phase.LEFT or (self._was_new and life.could_serve):
             self._member.on_ready()
 
     def _go_on(self) -> None:
         """Nothing says that the host stops."""
         member = self._member
-        if member.member.life.phase is Phase.LEFT:
+        if member.core.life.phase is Phase.LEFT:
             if self.returns_at is not None and time.monotonic() > self.returns_at:
                 self._return()
         elif self._was_called_off and member.startup.over and self._mark is not None:
@@ -211,7 +211,7 @@ class MemberStop:
 
     def _is_needed(self) -> bool:
         member = self._member
-        if member.member.life.phase in ENDED:
+        if member.core.life.phase in ENDED:
             return False
         return hand_over.is_needed(member, for_good=self._leaves())
 
@@ -226,7 +226,7 @@ class MemberStop:
 
     def _is_handing_over(self) -> bool:
         """Also at the request of another process."""
-        stop = self._member.member.life.hand_over.stop
+        stop = self._member.core.life.hand_over.stop
         return bool(stop and stop.callers) or (self._call is not None and not self._call.done())
 
     async def _hand_over(self, *, is_guess: hand_over.IsGuess) -> bool:
@@ -262,10 +262,10 @@ class MemberStop:
         """``drain`` waits for this member."""
 
     def _return(self) -> None:
-        if self._member.on_place_lost is not None:
+        if self._member.startup.over:
             log.warning(RETURNS)
             self.returns_at = None
-            self._member.on_place_lost()
+            self._member.ask_for_successor()
 
 
 async def application_ends(program: Program) -> bool:

@@ -17,8 +17,7 @@ from dynamokv.protocol.client import ClientNode
 from dynamokv.runtime.inspection.reporter import CallReporter
 from dynamokv.runtime.process.client import ClientRuntime
 from dynamokv.runtime.process.key_files import open_keys
-from dynamokv.runtime.process.loop import Runtime
-from dynamokv.runtime.process.readiness import arrived
+from dynamokv.runtime.process.loop import NO_HOOKS, Hooks
 from dynamokv.runtime.read_table.table import private_table
 from dynamokv.runtime.system import forked
 from dynamokv.runtime.system.clocks import SystemClock, SystemRng
@@ -27,7 +26,9 @@ from dynamokv.util import resources
 from dynamokv.util.system import require_posix
 
 
-async def open_client(config: ClientConfig, timeout: float) -> Runtime:
+async def open_client(
+    config: ClientConfig, timeout: float, hooks: Hooks = NO_HOOKS
+) -> ClientRuntime:
     """A client that knows its ring's topology.
 
     Raises:
@@ -43,12 +44,17 @@ async def open_client(config: ClientConfig, timeout: float) -> Runtime:
         resources.require(resources.START - resources.LOOP)
         transport = ClientTransport(loop, keyring=keys.ring if keys else None)
         forked.watch(transport)
-        runtime = ClientRuntime(loop, core, transport)
-        runtime.table = table and table.reader()
-        runtime.observer = CallReporter(runtime, lambda: core.state.peers.up)
-        if keys is not None:
-            keys.follow(runtime)
-        return await arrived(runtime, timeout)
+        runtime = ClientRuntime(
+            loop,
+            core,
+            transport,
+            hooks,
+            make_observer=lambda client: CallReporter(client, lambda: core.state.peers.up),
+            keys=keys,
+            table=table and table.reader(),
+        )
+        await runtime.start(timeout)
+        return runtime
 
 
 def client_core(

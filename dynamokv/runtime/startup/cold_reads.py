@@ -9,7 +9,7 @@ from dynamokv.ports import Rng, StorageEngine
 from dynamokv.runtime.cold_reads.gate import ColdReadGate
 from dynamokv.runtime.cold_reads.read_pool import ReadPool
 from dynamokv.runtime.commits.heads import reads_of
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.startup import boot
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -19,7 +19,7 @@ class ColdReadSetup:
     """``working_set`` is ``None`` for other engines, which cannot tell if a read would wait."""
 
     def __init__(self, engine: StorageEngine) -> None:
-        self._pool = pool = ReadPool(asyncio.get_running_loop())
+        self.pool = pool = ReadPool(asyncio.get_running_loop())
         self._engine = engine
         self.working_set: DiskWorkingSet | None = None
         if isinstance(engine, LSMEngine):
@@ -31,7 +31,7 @@ class ColdReadSetup:
             self.working_set.load()
         return boot.remembered(self._engine, rng)
 
-    def attach(self, runtime: Runtime) -> None:
+    def attach(self, runtime: MemberRuntime) -> None:
         if self.working_set is None:
             return
 
@@ -39,9 +39,9 @@ class ColdReadSetup:
             action()
             runtime.flush()
 
-        runtime.read_pool, self._pool.end_round = self._pool, runtime.flush
+        self.pool.end_round = runtime.flush
         gate = ColdReadGate(
-            runtime.member.state,
+            runtime.core.state,
             runtime.executor,
             self.working_set,
             lambda seconds, action: runtime.loop.call_later(seconds, run, action),

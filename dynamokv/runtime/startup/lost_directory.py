@@ -19,7 +19,7 @@ from typing import Final
 from dynamokv.errors import StorageError
 from dynamokv.protocol.membership.phase import ENDED
 from dynamokv.protocol.node import MemberNode
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.startup.set_aside import prepare_replacement
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.storage.files import resolved
@@ -39,19 +39,19 @@ class Replacement(NamedTuple):
     replace: str
 
 
-def replacement_of(member: MemberNode) -> Replacement | None:
+def replacement_of(core: MemberNode) -> Replacement | None:
     """How this member is replaced; None if its peers cannot give its data back."""
-    state, ring = member.state, member.state.ring
+    state, ring = core.state, core.state.ring
     has_only_copy = any({*owners} & {*ring.member_ids} == {state.node_id} for owners in ring.owners)
-    if has_only_copy or member.life.phase in ENDED:
+    if has_only_copy or core.life.phase in ENDED:
         return None
-    return Replacement(member.life.ring_addresses, state.node_id.hex())
+    return Replacement(core.life.ring_addresses, state.node_id.hex())
 
 
 class DirectoryWatch:
     """The background job that checks the directory of a member, and has the member replaced."""
 
-    def __init__(self, runtime: Runtime, data_dir: Path, guard: DirectoryGuard) -> None:
+    def __init__(self, runtime: MemberRuntime, data_dir: Path, guard: DirectoryGuard) -> None:
         self._runtime, self._data_dir, self._guard = runtime, data_dir, guard
         self._was_lost = False
         self._error = ""
@@ -61,17 +61,20 @@ class DirectoryWatch:
         # A loss is handled one turn later, so that the command that deletes the directory
         # can finish. The probe runs on the commit thread, because the disk may hang.
         is_due, self._was_lost = self._was_lost, bool(self._guard.loss)
-        assert runtime.committer is not None
         runtime.committer.probe(self._guard.probe)
-        if not is_due or runtime.closed or runtime.has_lost_place or not runtime.on_place_lost:
+        if (
+            not is_due
+            or runtime.closed
+            or runtime.needs_successor.done()
+            or not runtime.startup.over
+        ):
             return
         if not runtime.state.settings.durable or self._prepare():
             log.warning("this member has lost its data directory, and starts again as a new one")
-            runtime.has_lost_place = True
-            runtime.on_place_lost()
+            runtime.ask_for_successor()
 
     def _prepare(self) -> bool:
-        if (replacement := replacement_of(self._runtime.member)) is None:
+        if (replacement := replacement_of(self._runtime.core)) is None:
             return False
         try:
             if resolved(self._data_dir) != self._guard.directory:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -21,19 +21,20 @@ from dynamokv.errors import (
     JoinTimeout,
 )
 from dynamokv.ports import Bound, Bounded
+from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.ring.record import RingRecord
 from dynamokv.runtime.commits.committer import Committer
 from dynamokv.runtime.inspection.member import MemberObserver
 from dynamokv.runtime.process.key_files import open_keys
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.loop import NO_HOOKS, Hooks
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.process.rate_limits import apply_limits
-from dynamokv.runtime.process.readiness import arrived
 from dynamokv.runtime.read_table.files import MemberCopyTable
 from dynamokv.runtime.reports import metrics
 from dynamokv.runtime.reports.status import why_alone
-from dynamokv.runtime.shutdown.leaving import watch_stop
+from dynamokv.runtime.shutdown.leaving import MemberStop, unshared_stop
 from dynamokv.runtime.startup import (
     access,
     boot,
@@ -45,7 +46,7 @@ from dynamokv.runtime.startup import (
 )
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.cold_reads import ColdReadSetup
-from dynamokv.runtime.startup.forwarding import forward_after_leaving
+from dynamokv.runtime.startup.forwarding import forwarding_client
 from dynamokv.runtime.startup.memory_bounds import memory_budget, store_bound
 from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.startup.set_aside import (
@@ -78,14 +79,16 @@ HINT_SHARE: Final = 1 / 8
 async def open_node(
     config: NodeConfig,
     timeout: float,
+    hooks: Hooks = NO_HOOKS,
     *,
     in_memory: bool = False,
     follows_kill: bool = False,
-    on_built: Callable[[Runtime], None] = lambda member: None,
-) -> Runtime:
+    make_stop: Callable[[MemberRuntime], MemberStop | None] | None = None,
+    start: Callable[[MemberRuntime, float], Awaitable[None]] = MemberRuntime.start,
+) -> MemberRuntime:
     """A member that is ready to serve. If anything fails, nothing is left open. ``in_memory``: its
     directory is lost with the host. ``follows_kill``: workers may still read the table of its
-    earlier run. ``on_built``: gets the member before it starts.
+    earlier run. ``make_stop``, ``start``: a shared member stops and starts in its own way.
 
     Under ``remove_after`` or ``leave_on_exit``, a member that finds that it has lost its place sets
     its data aside, and joins as a new one. So does one that gives way to another history.
@@ -98,30 +101,28 @@ async def open_node(
     with resources.explained():
         resources.require(resources.START - resources.LOOP)
         while True:
-            member = await _member(config, timeout, in_memory, follows_kill)
+            member = await _member(config, timeout, hooks, make_stop, in_memory, follows_kill)
             is_durable = member.state.settings.durable
-            watch_stop(member, config)
-            on_built(member)
             try:
-                await arrived(member, timeout)
+                await start(member, timeout)
             except JoinRefused:
                 if member.state.settings.replace and forget_replacement(config):
                     continue  # the ring has removed that member meanwhile
-                if not (is_durable and member.has_lost_place):
+                if not (is_durable and member.needs_successor.done()):
                     raise
-            if not (is_durable and member.has_lost_place):
+            if not (is_durable and member.needs_successor.done()):
                 break
             await _make_room(member, config, timeout)
-    if is_durable and config.data_dir and not member.member.life.move.correction:
+    if is_durable and config.data_dir and not member.core.life.move.correction:
         former_port.stamp(config.data_dir)
         seedless.stamp(config, config.data_dir)
     access.tell_if_open(config, member.transport)
-    if notice := why_alone(member.member.state):
+    if notice := why_alone(member.core.state):
         tell_alone(config, notice)
     return member
 
 
-async def _make_room(lost: Runtime, config: NodeConfig, timeout: float) -> None:
+async def _make_room(lost: MemberRuntime, config: NodeConfig, timeout: float) -> None:
     """Close a member that has lost its place, and set its data aside."""
     log.warning(
         "this member is no longer in the ring: its old data is set aside in %s, and it joins again "
@@ -129,7 +130,7 @@ async def _make_room(lost: Runtime, config: NodeConfig, timeout: float) -> None:
         Path(config.data_dir or "", REMOVED),
     )
     await lost.close()
-    life = lost.member.life
+    life = lost.core.life
     move = partial(set_aside, config, life.ring_addresses, keep=not life.has_handed_over)
     deadline = lost.loop.time() + timeout
     while True:
@@ -152,8 +153,13 @@ def _as_returning(config: NodeConfig, own: own_address.OwnAddress) -> dict[str, 
 
 
 async def _member(
-    config: NodeConfig, timeout: float, in_memory: bool, follows_kill: bool
-) -> Runtime:
+    config: NodeConfig,
+    timeout: float,
+    hooks: Hooks,
+    make_stop: Callable[[MemberRuntime], MemberStop | None] | None,
+    in_memory: bool,
+    follows_kill: bool,
+) -> MemberRuntime:
     loop, clock, rng = asyncio.get_running_loop(), MemberClock(), SystemRng()
     keys, budget = await open_keys(config), memory_budget(config)
     # If this call is cancelled, the store closes as soon as it is open. Wait for that a moment,
@@ -184,21 +190,9 @@ async def _member(
         copies.close()
         engine.close()
         raise
-    node = boot.member(
+    core = boot.member(
         known,
-        core_settings(
-            config,
-            address=_own_address(known, config.advertise or own.advertise or bound),
-            finds_address=is_auto(config.address),
-            moves_without_seeds=seedless.may_move(config),
-            join_timeout=timeout,
-            zone=config.zone or "",
-            durable=has_files(config) and not in_memory,
-            has_witnesses=has_files(config),
-            hint_bytes=_hint_bytes(config),
-            **budget.core,
-            **({} if known.topology else _as_returning(config, own)),
-        ),
+        _settings(config, known, own, bound, budget.core, timeout, in_memory=in_memory),
         reader=committer,
         clock=clock,
         rng=rng,
@@ -207,18 +201,53 @@ async def _member(
         table=copies.table,
         bounded=engine if isinstance(engine, Bounded) else None,
     )
-    clock.serve(node.state)
-    runtime = Runtime(
-        loop, node, transport, committer, lambda running: metrics.document(running, config)
+    clock.serve(core.state)
+    runtime = MemberRuntime(
+        loop,
+        core,
+        transport,
+        hooks,
+        keys=keys,
+        committer=committer,
+        read_pool=cold_reads.pool,
+        member_table=copies,
+        describe=partial(metrics.document, config=config),
+        make_observer=MemberObserver,
+        make_stop=make_stop or partial(unshared_stop, config=config),
+        make_client=partial(forwarding_client, config=config),
     )
-    runtime.member_table, runtime.table = copies, copies.table and copies.table.reader()
-    runtime.observer = MemberObserver(runtime)
     cold_reads.attach(runtime)
-    _follow_space(runtime, committer, is_new=known.topology is None)
-    _apply_settings(runtime, committer, config)
-    if keys is not None:
-        keys.follow(runtime)
+    _follow_space(runtime, is_new=known.topology is None)
+    _start_disk_jobs(runtime, committer, config)
+    apply_limits(runtime, config)
+    warn_of_others(config)
     return runtime
+
+
+def _settings(
+    config: NodeConfig,
+    known: boot.Remembered,
+    own: own_address.OwnAddress,
+    bound: str,
+    memory_limits: Mapping[str, Any],
+    timeout: float,
+    *,
+    in_memory: bool,
+) -> Settings:
+    """The settings of the core of a member that listens at the address ``bound``."""
+    return core_settings(
+        config,
+        address=_own_address(known, config.advertise or own.advertise or bound),
+        finds_address=is_auto(config.address),
+        moves_without_seeds=seedless.may_move(config),
+        join_timeout=timeout,
+        zone=config.zone or "",
+        durable=has_files(config) and not in_memory,
+        has_witnesses=has_files(config),
+        hint_bytes=_hint_bytes(config),
+        **memory_limits,
+        **({} if known.topology else _as_returning(config, own)),
+    )
 
 
 def _had_place(config: NodeConfig, known: boot.Remembered, own: own_address.OwnAddress) -> bool:
@@ -234,21 +263,21 @@ def _hint_bytes(config: NodeConfig) -> int:
     return config.hint_bytes if bound is None else min(config.hint_bytes, int(bound * HINT_SHARE))
 
 
-def _follow_space(runtime: Runtime, committer: Committer, *, is_new: bool) -> None:
+def _follow_space(runtime: MemberRuntime, *, is_new: bool) -> None:
     """Let the engine say when it is full, and when it has garbage to purge, on any thread. Only a
     new member fails to start for lack of room: any other has to run, so that it can delete."""
     # The engine's threads must not keep a member alive whose handle was dropped.
-    reference, engine = weakref.ref(runtime), committer.engine
+    reference, engine = weakref.ref(runtime), runtime.committer.engine
 
     def on_full(bound: Bound | None) -> None:
         if (member := reference()) is not None:
-            state, startup = member.member.state, member.startup
+            state, startup = member.core.state, member.startup
             state.health.on_bound(full := bound and memory_full(state.settings.address, bound))
             if full and is_new and not startup.done:
                 _soon(member, partial(startup.out_of_memory, full.text))
 
     def on_garbage(reclaim: Callable[[], None]) -> None:
-        if (member := reference()) is not None and member.committer is not None:
+        if (member := reference()) is not None:
             _soon(member, partial(member.committer.add_task, reclaim))
 
     if isinstance(engine, Bounded):
@@ -257,16 +286,7 @@ def _follow_space(runtime: Runtime, committer: Committer, *, is_new: bool) -> No
         engine.space.on_garbage = partial(on_garbage, engine.reclaim)
 
 
-def _apply_settings(runtime: Runtime, committer: Committer, config: NodeConfig) -> None:
-    copied, transfers = runtime.startup.progress, runtime.member.life.transfers
-    runtime.startup.progress = lambda: (copied(), transfers.steps)
-    _start_disk_jobs(runtime, committer, config)
-    apply_limits(runtime, config)
-    forward_after_leaving(runtime, config)
-    warn_of_others(config)
-
-
-def _start_disk_jobs(runtime: Runtime, committer: Committer, config: NodeConfig) -> None:
+def _start_disk_jobs(runtime: MemberRuntime, committer: Committer, config: NodeConfig) -> None:
     committer.may_hang = runtime.state.settings.durable
     if config.durability is Durability.INTERVAL:
         runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)
@@ -277,7 +297,7 @@ def _start_disk_jobs(runtime: Runtime, committer: Committer, config: NodeConfig)
         runtime.background.every("directory", lost_directory.CHECK_SECONDS, watch)
 
 
-def _soon(runtime: Runtime, callback: Callable[[], None]) -> None:
+def _soon(runtime: MemberRuntime, callback: Callable[[], None]) -> None:
     with suppress(RuntimeError):  # the loop has ended
         runtime.loop.call_soon_threadsafe(callback)
 

@@ -16,8 +16,9 @@ from typing import Final
 from dynamokv.config import NodeConfig
 from dynamokv.errors import DynamoKVError
 from dynamokv.protocol.membership.phase import Phase
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.loop import Hooks
 from dynamokv.runtime.process.management import finish_requests
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.startup.member import open_node
 from dynamokv.util import real_time
 from dynamokv.util.logs import get_logger
@@ -28,11 +29,10 @@ PAUSE_SECONDS: Final = 1.0
 """Time between two attempts."""
 
 
-async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
+async def rejoin(lost: MemberRuntime, config: NodeConfig, timeout: float) -> MemberRuntime:
     """Close a member that has lost its place, and join the same ring again. Repeated until it
     succeeds or is cancelled."""
-    life = lost.member.life
-    lost.before_close = None  # it has nothing to hand over
+    life = lost.core.life
     if not (life.successors or lost.lost_directory or life.phase is Phase.LEFT):
         log.warning(
             "this member was away for too long, and the ring has removed it: joining again as a "
@@ -43,23 +43,23 @@ async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
     seeds = tuple(dict.fromkeys([*config.seeds, *others]))
     # Without ``expect_members``, it cannot found a ring of its own by mistake.
     config = replace(config, seeds=seeds, expect_members=None, replace=None)
-    with closing(lost.calls.hold(lost.member.pending.retries)) as held:
+    with closing(lost.calls.hold(lost.core.pending.retries)) as held:
         await _close(lost)
-        successor = await _open(config, timeout)
+        successor = await _open(config, timeout, lost.hooks)
         held.pass_to(successor.calls)
     return successor
 
 
-async def _open(config: NodeConfig, timeout: float) -> Runtime:
+async def _open(config: NodeConfig, timeout: float, hooks: Hooks) -> MemberRuntime:
     while True:
         try:
-            return await open_node(config, timeout)
+            return await open_node(config, timeout, hooks)
         except DynamoKVError as error:
             log.warning("joining again failed, and will be retried: %s", error)
             await real_time.sleep(PAUSE_SECONDS)
 
 
-async def _close(lost: Runtime) -> None:
+async def _close(lost: MemberRuntime) -> None:
     """Close it to the end, even if this is cancelled: the sockets have to be free."""
     task = asyncio.create_task(lost.close())
     try:

@@ -152,7 +152,7 @@ def test_looking_is_no_use_of_a_key(monkeypatch):
     with dynamokv.join("127.0.0.1:0", memory_bytes_max=1 << 24) as kv:
         cache, used = kv.atomic("c", evict=True), []
         cache.put("k", "v")
-        core = runtime_of(kv).member
+        core = runtime_of(kv).core
         monkeypatch.setattr(core.eviction.uses, "note", used.extend)
         monkeypatch.setattr(core.state.store, "note_reads", used.extend)
         monkeypatch.setattr(core.state.leases.copies.table, "get", used.append)

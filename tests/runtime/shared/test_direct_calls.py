@@ -240,7 +240,7 @@ def test_close_makes_a_write_in_flight_indeterminate(tmp_path, closes):
 def test_a_put_that_waits_for_an_owner_goes_on_at_the_next_shared_member(tmp_path):
     mine, theirs = tmp_path / "mine", tmp_path / "theirs"
     with start(mine) as host, attach(mine) as worker, ThreadPoolExecutor(1) as threads:
-        member = runtime_of(host).local_server()._runtime.member
+        member = runtime_of(host).host.member.core
         with dynamokv.join(seeds=[host.address], data_dir=theirs) as other:
             address = other.address
             runtime_of(other).before_close = None  # it keeps its vote, as when it is recycled

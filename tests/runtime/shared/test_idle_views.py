@@ -48,7 +48,7 @@ def test_the_ring_of_an_idle_client_is_current(settings):
 @pytest.mark.asyncio
 async def test_asyncio_handles_follow_too(settings, monkeypatch):
     """The first ``status()`` after an idle hour was an hour old."""
-    monkeypatch.setattr(host, "REPORT_SECONDS", 0.05)
+    monkeypatch.setattr("dynamokv.runtime.shared.worker.REPORT_SECONDS", 0.05)
     async with (
         dynamokv.AsyncNode("127.0.0.1:0", shared=True, **settings) as kv,
         dynamokv.AsyncClient([kv.address]) as client,

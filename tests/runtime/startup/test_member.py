@@ -15,7 +15,7 @@ import dynamokv
 from dynamokv.config import NodeConfig
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode, encode
-from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.startup.member import open_node
 from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -101,19 +101,20 @@ async def test_a_join_that_copies_no_rows_makes_progress_too() -> None:
     first = await open_node(NodeConfig(partitions=8), 20.0)
     seen: dict[object, None] = {}
 
-    def watch(member: Runtime) -> None:
-        scheduler = member.member.anti_entropy
+    async def watch(member: MemberRuntime, timeout: float) -> None:
+        scheduler = member.core.anti_entropy
         on_equal = scheduler.on_equal
 
         def noting(peer: NodeId, partition: int) -> bool:
             if not member.state.ring.owns_data:
-                seen[member.startup.progress()] = None
+                seen[member.progress()] = None
             return on_equal(peer, partition)
 
         scheduler.on_equal = noting
+        await member.start(timeout)
 
     config = NodeConfig(partitions=8, seeds=(first.address,))
-    second = await open_node(config, 20.0, on_built=watch)
+    second = await open_node(config, 20.0, start=watch)
     await second.close()
     await first.close()
     assert len(seen) >= 8

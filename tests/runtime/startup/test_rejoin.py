@@ -9,7 +9,7 @@ import pytest_asyncio
 
 import dynamokv
 from dynamokv.runtime.startup import rejoin
-from tests.support.handles import runtime_of, session_of
+from tests.support.handles import runtime_of
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -61,13 +61,13 @@ async def rejoining(tmp_path, monkeypatch):
     """A member whose only peer is down. ``begin()`` makes it join again, which ``go_on`` ends."""
     is_opening, go_on, open_node = asyncio.Event(), asyncio.Event(), rejoin.open_node
 
-    async def open_later(config, timeout):
+    async def open_later(config, *rest):
         is_opening.set()
         await go_on.wait()
-        return await open_node(replace(config, data_dir=tmp_path / "new", seeds=()), timeout)
+        return await open_node(replace(config, data_dir=tmp_path / "new", seeds=()), *rest)
 
     async def begin():
-        session_of(kv)._on_place_lost()
+        runtime_of(kv).ask_for_successor()
         await is_opening.wait()
 
     monkeypatch.setattr(rejoin, "open_node", open_later)

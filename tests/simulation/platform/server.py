@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.protocol.membership.phase import ENDED
-from dynamokv.runtime.process import loop, management
+from dynamokv.runtime.process import management
+from dynamokv.runtime.process.member import DRAIN_POLL_SECONDS, DRAIN_POLLS
 from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.runtime.shared import host, server
 from dynamokv.runtime.shutdown import hand_over, leaving
@@ -186,8 +187,8 @@ class Server:
         if member.alive and member.ready:
             requests = member.core.request_drain
             member.do(lambda: member.executor.perform(requests.begin()))
-            every = loop.HANDOVER_POLL_SECONDS
-            yield from self._until(requests.poll_done, loop.HANDOVER_POLLS * every, every)
+            every = DRAIN_POLL_SECONDS
+            yield from self._until(requests.poll_done, DRAIN_POLLS * every, every)
         if member.alive:
             self.hosts.cluster.stop(member)
         self.member = None

@@ -1,0 +1,197 @@
+"""The runtime of a member: a process that stores a share of the ring's data.
+
+``startup/member.py`` opens the parts, and builds it. To the sockets and timers of every ``Runtime``
+it adds a store, and three turns in a member's life:
+
+- It closes. It first finishes its requests, and marks its store as shut down cleanly.
+- It loses its place in the ring. It then asks for a *successor*: a new member in the same process.
+- It leaves the ring while its application goes on. It then forwards that one's calls to a client.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, Protocol
+
+from dynamokv.errors import DynamoKVError
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.node import MemberNode
+from dynamokv.runtime.calls.observer import CallObserver
+from dynamokv.runtime.cold_reads.read_pool import ReadPool
+from dynamokv.runtime.commits.committer import Committer
+from dynamokv.runtime.process.key_files import ProcessKeys
+from dynamokv.runtime.process.loop import BeforeClose, Hooks, Runtime, log
+from dynamokv.runtime.read_table.files import MemberCopyTable
+from dynamokv.transport.zeromq import ZeroMQTransport
+from dynamokv.util import real_time
+from dynamokv.wire import messages as m
+
+DRAIN_POLLS: Final = 200
+DRAIN_POLL_SECONDS: Final = 0.005
+"""On close, poll for unfinished requests this many times, at this interval."""
+
+
+class StopPolicy(BeforeClose, Protocol):
+    """Decides whether a member that stops gives its data and its vote to the others."""
+
+    async def after_failed_start(self, error: BaseException) -> None:
+        """The join has failed or was cancelled, but the ring may count on this member already."""
+
+
+class MemberRuntime(Runtime):
+    """A running member. A part that needs the runtime itself is passed as a function of it.
+
+    Args:
+        committer: writes to the store, on a thread of its own.
+        read_pool: the threads that read rows from the disk.
+        member_table: where the core puts the records that callers may read without a request.
+        describe: encodes the status and the metrics.
+        make_stop: makes its ``StopPolicy``; None if it has nothing to give to the others.
+        make_client: starts a client of the same ring, for the calls after it has left.
+
+    Attributes:
+        needs_successor: done once this member cannot go on. Whoever opened it waits for that,
+            closes it, and opens a new one.
+    """
+
+    core: MemberNode
+    peers_link_back = True
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        core: MemberNode,
+        transport: ZeroMQTransport,
+        hooks: Hooks,
+        *,
+        keys: ProcessKeys | None,
+        committer: Committer,
+        read_pool: ReadPool,
+        member_table: MemberCopyTable,
+        describe: Callable[[MemberRuntime], bytes],
+        make_observer: Callable[[MemberRuntime], CallObserver],
+        make_stop: Callable[[MemberRuntime], StopPolicy | None],
+        make_client: Callable[[MemberRuntime], Runtime],
+    ) -> None:
+        table = member_table.table and member_table.table.reader()
+        super().__init__(loop, core, transport, hooks, make_observer, keys, table, committer)
+        self.committer, self._read_pool, self.member_table = committer, read_pool, member_table
+        self._describe, self._make_client = describe, make_client
+        self._client: Runtime | None = None
+        self.needs_successor: asyncio.Future[None] = loop.create_future()
+        # A finished write releases the answers that waited for it, and updates the Merkle trees.
+        committer.release = self.executor.release
+        committer.on_job_done, committer.answers_first = self.flush, True
+        committer.change_listener = core.state.trees
+        committer.watched = core.state.store.watched
+        core.state.peers.link_has_failed = transport.has_failed
+        core.forwards = True
+        self.executor.handle(e.Forward, self._forward)
+        self.before_close = self._stop = make_stop(self)
+
+    def describe(self) -> bytes:
+        return self._describe(self)
+
+    def stored_copy(self, name: bytes) -> bytes | None:
+        table = self.member_table.table
+        # Under a rate limit each read has to be a request, so that it is counted.
+        return self.core.read_leases.stored_copy(name) if table and not table.is_limited else None
+
+    @property
+    def lost_directory(self) -> str:
+        """Why the data directory is not this member's any more; empty while it is."""
+        return "" if self.committer.guard is None else self.committer.guard.loss
+
+    # --- joining, and losing its place ------------------------------------------------------------
+
+    def progress(self) -> object:
+        """The rows that it has fetched, the partitions that it owns, and its transfers' steps."""
+        owned = sum(self.node_id in owners for owners in self.state.ring.owners)
+        fetched = self.state.counters["repaired_by_exchange_fetched"]
+        return fetched, owned, self.core.life.transfers.steps
+
+    async def _after_failed_start(self, error: BaseException) -> None:
+        if self._stop is not None:
+            await self._stop.after_failed_start(error)
+
+    def on_join_failed(self, reason: int, text: str) -> None:
+        # The ring has removed it while it was away, and its settings let it join again.
+        if reason == m.JoinReason.REPLACED and self.core.life.rejoins:
+            self.ask_for_successor()
+            if self.startup.done:
+                return  # no start waits for the refusal, and the successor mends it
+        super().on_join_failed(reason, text)
+
+    def ask_for_successor(self) -> None:
+        """Give this member up: it has lost its place or its directory, or has left by mistake."""
+        if not self.needs_successor.done():
+            self.before_close = None  # it has nothing left to give to the others
+            self.needs_successor.set_result(None)
+
+    # --- after it has left ------------------------------------------------------------------------
+
+    def _forward(self, call: e.Forward) -> None:
+        """Pass a call to the client. That is made only now, because most members never need it."""
+        reply: asyncio.Future[Any] = self.loop.create_future()
+        reply.add_done_callback(partial(self._on_forwarded, call.ticket))
+        try:
+            client = self._client = self._client or self._make_client(self)
+        except DynamoKVError as error:
+            reply.set_result(m.Failed.because(0, m.FailedCode.UNAVAILABLE, str(error)))
+            return
+        if ticket := client.calls.expect(reply):
+            client.executor.request(ticket, call.request)
+            client.flush()
+
+    def _on_forwarded(self, ticket: int, reply: asyncio.Future[Any]) -> None:
+        """Pass the client's reply to the call with this number."""
+        if reply.exception() is not None or self.closed:
+            return  # the close has failed this call already
+        theirs = self._client.state.ring.topology if self._client else None
+        ours = self.state.ring.topology
+        # Only the client hears of changes now, but callers group their keys by our topology.
+        if theirs and ours and theirs.epoch > ours.epoch and theirs.cluster_id == ours.cluster_id:
+            self.core.state.adopt(theirs)
+        self.on_reply(ticket, reply.result()._replace(id=ticket))
+        self.flush()
+
+    # --- closing ----------------------------------------------------------------------------------
+
+    async def _shut_down(self, deadline: float) -> None:
+        if self._client is not None:
+            await self._client.close()
+        if not self.startup.done:  # it has never served, so it has nothing to finish
+            return await super()._shut_down(deadline)
+        # Refuse new requests, and give those under way a moment to finish.
+        self.executor.perform(self.core.request_drain.begin())
+        self.flush()
+        for _ in range(DRAIN_POLLS):
+            if self.core.request_drain.poll_done() or self.loop.time() > deadline:
+                break
+            await real_time.sleep(DRAIN_POLL_SECONDS)
+        # ``Stop`` writes the mark of a clean shutdown. No timer may write rows behind that.
+        self._stop_timers()
+        self.executor.step(e.Stop())
+        self.flush()
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                await self.committer.wait_idle()
+        await super()._shut_down(deadline)
+        log.info("this member, %s (id %.8s), has closed", self.address, self.node_id.hex())
+
+    async def abandon(self) -> None:
+        await super().abandon()
+        if self._client is not None:
+            await self._client.abandon()
+
+    def _leave_table(self) -> None:
+        super()._leave_table()
+        self.member_table.close()
+
+    def _end_threads(self) -> None:
+        self._read_pool.close()
+        super()._end_threads()
+        self.committer.close()

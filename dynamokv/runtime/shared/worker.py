@@ -1,0 +1,462 @@
+"""The runtime of a worker: a process that sends its calls to the member that its host shares.
+
+A handle with ``shared`` calls ``open_shared``. The worker's ``Host`` runs the member in this
+process whenever no other process does.
+
+A single blocking call is *direct*: it goes past the worker's core. In the process that runs the
+member, it goes to the member on the event loop. In the others it goes by a connection of its own
+(``pool``), on which the calling thread waits.
+
+Rules for direct calls:
+    - Only the plain case is handled here: a member is linked, and answers. Otherwise the core gets
+      the request (``protocol.worker``), and is told if a member may have applied it.
+    - A direct call must not overtake a request that its caller no longer waits for, such as an
+      interrupted write. Until the member has read that request, calls follow it through the core.
+    - Greenlets do not wait on connections. They share a thread with the loop, so they would save
+      little, and thousands of them gain from sharing requests.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.config import NodeConfig
+from dynamokv.errors import ClosedError, DataDirLocked, JoinTimeout
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.coordinator.lost_write import is_lost_put
+from dynamokv.protocol.worker import MEMBER, LostRequest, WorkerNode
+from dynamokv.runtime.calls.pending import UNDER_WAY
+from dynamokv.runtime.inspection.reporter import CallReporter
+from dynamokv.runtime.process.direct import DirectRuntime, Unfinished
+from dynamokv.runtime.process.loop import NO_HOOKS, Hooks
+from dynamokv.runtime.shared.directory import SharedDirectory
+from dynamokv.runtime.shared.host import POLL_SECONDS, Host
+from dynamokv.runtime.shared.leaving import SharedExit
+from dynamokv.runtime.shared.pool import NO_REPLY, NOT_SENT, UnixPool
+from dynamokv.runtime.shared.settings import differences, is_fixed
+from dynamokv.runtime.shared.table_link import TableLink
+from dynamokv.runtime.shared.unix_stream import REQUESTS
+from dynamokv.runtime.shutdown import hand_over
+from dynamokv.runtime.startup.client import client_state
+from dynamokv.runtime.startup.member import compare
+from dynamokv.runtime.system import forked
+from dynamokv.runtime.threads.greenlets import is_patched
+from dynamokv.runtime.threads.thread import ThreadFuture, in_thread
+from dynamokv.transport import links
+from dynamokv.transport.zeromq import ZeroMQTransport
+from dynamokv.types import NodeId, RateLimit
+from dynamokv.util import resources
+from dynamokv.util.interrupts import ignoring
+from dynamokv.util.logs import get_logger
+from dynamokv.wire import codec
+from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import message_bytes
+
+log = get_logger("dynamokv.runtime")
+
+ASK_MS: Final = 2000
+"""Timeout of a request for the member's status."""
+
+REPORT_SECONDS: Final = 1.0
+"""Interval at which a process whose ``status()`` cannot wait fetches the member's."""
+
+HAND_OVER_POLL_SECONDS: Final = 0.05
+"""Interval of the polls whether the member has moved to its fixed address."""
+
+ABSENT_SECONDS: Final = 15
+"""A worker gives a hand-over up when the member has been gone for this long."""
+
+REQUEST_BYTES_MAX: Final = 64 * limits.KiB
+"""A larger request might not fit into the buffer of a connection at once."""
+
+LOCAL: Final = -1
+"""The ticket of a call that the member in this process has. No call of the core has it."""
+
+
+@dataclass(slots=True)
+class Unanswered(Unfinished):
+    """A request that a member may have applied, and its times, as in ``LostRequest``."""
+
+    began: float = 0.0
+    began_ms: int = 0
+
+
+class WorkerRuntime(DirectRuntime):
+    """A running worker.
+
+    Attributes:
+        host: runs the member when no other process does.
+        document: the member's last status reply.
+    """
+
+    core: WorkerNode
+    checks_links = False  # its core finds out by itself what became of a lost request
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        core: WorkerNode,
+        transport: ZeroMQTransport,
+        hooks: Hooks,
+        *,
+        config: NodeConfig,
+        directory: SharedDirectory,
+        host: Host,
+    ) -> None:
+        super().__init__(
+            loop,
+            core,
+            transport,
+            hooks,
+            partial(CallReporter, members=lambda: [MEMBER] * core.linked),
+        )
+        self.host, self._config, self._directory = host, config, directory
+        self.before_close = SharedExit(self, directory) if directory.may_hand_over else None
+        self.document: dict[str, Any] = {}
+        self._asking: asyncio.Task[None] | None = None
+        self._next_report: asyncio.TimerHandle | None = None
+        # Rate limits that this process has changed. The next member gets them, too.
+        self._limits: dict[tuple[str, str], m.ManageRequest] = {}
+        self._limit_sent: asyncio.Future[Any] | None = None
+        self._path = path = directory.direct_socket
+        self._pool = UnixPool(loop, path)
+        self._table_link = TableLink(loop, path, partial(setattr, self, "table"))
+        # Interrupted calls that the core has not heard of yet.
+        self._interrupted: set[ThreadFuture] = set()
+        # Calls that the member in this process has, as the arguments of ``_unanswered``.
+        self._local: dict[ThreadFuture, tuple[Any, float, int]] = {}
+
+    @property
+    def address(self) -> str:
+        topology = self.state.ring.topology
+        member = topology.member(self.core.member) if topology is not None else None
+        return "" if member is None else member.address
+
+    @property
+    def node_id(self) -> NodeId:
+        return self.core.member
+
+    # --- starting ---------------------------------------------------------------------------------
+
+    def is_about_to_serve(self) -> bool:
+        return self.host.is_served()
+
+    async def _finish_start(self, timeout: float) -> None:
+        """Compare the settings of this process with those of the ring and of the member."""
+        compare(self._config, self.state.ring.topology)
+        await self.refresh()
+        if is_fixed(self._config.address) and not self._directory.attaches:
+            await _until_at_fixed_address(self, timeout)
+        _warn_of_differences(self._directory, self)
+
+    async def _after_failed_start(self, error: BaseException) -> None:
+        await self.host.after_failed_start(error)
+
+    # --- managing the member ----------------------------------------------------------------------
+
+    async def refresh(self) -> None:
+        """Fetch the member's status and metrics."""
+        future: asyncio.Future[Any] = self.loop.create_future()
+        self.calls.submit(m.StatusRequest(0, 0, ASK_MS), future)
+        reply = await future
+        if type(reply) is m.StatusReply:
+            self.document = codec.decode(reply.document)
+        elif self.document:
+            lost = {"healthy": False, "ready": False, "not_ready_because": reply.detail}
+            status = {**self.document["status"], **lost, "ready_at": []}
+            self.document = {**self.document, "status": status, "healthy_at": []}
+
+    async def catch_up(self, *, waits: bool = True) -> None:
+        """Fetch the topology, whose changes are announced only at the member's next poll.
+        ``waits``: also for a member that is changing its process."""
+        if self.core.linked:  # a new link fetches it anyway
+            self.executor.perform([self.core.ask_topology()])
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None if waits else POLL_SECONDS * self.core.linked):
+                await self.refresh()  # the member answers in order
+
+    def needs_hand_over(self, *, for_good: bool) -> bool:
+        """Whether ``drain`` has something to do, as far as this process knows."""
+        return hand_over.is_needed(self.host.member or self, for_good=for_good)
+
+    async def drain(self, *, for_good: bool, is_guess: hand_over.IsGuess = bool) -> bool:
+        """``hand_over``, in whichever process the member runs."""
+        await self.catch_up()
+        call = asyncio.create_task(hand_over.hand_over(self, for_good=for_good, is_guess=is_guess))
+        absent = 0
+        try:
+            while absent < ABSENT_SECONDS:
+                await asyncio.wait([call], timeout=1)
+                if call.done():
+                    return call.result()
+                absent = 0 if self.core.linked else absent + 1
+            log.warning("the member cannot hand over: %s", self.host.why_absent())
+            return False
+        finally:
+            call.cancel()
+
+    def change_limit(self, limit: RateLimit | None, bucket: str | None, each_client: bool) -> None:
+        """Let the member change a rate limit."""
+        change = [str(limit or ""), bucket or "", "each" if each_client else ""]
+        request = m.ManageRequest(0, 0, ASK_MS, m.Management.LIMIT, change)
+        self._limits[change[1], change[2]] = request
+        self._send_limit(request)
+
+    def _send_limit(self, request: m.ManageRequest) -> None:
+        # No read may overtake the change by way of the table.
+        self._leave_table()
+        self._limit_sent = sent = self.loop.create_future()
+        sent.add_done_callback(self._on_limit_answered)
+        self.calls.manage(request, sent)
+
+    def _on_limit_answered(self, sent: asyncio.Future[Any]) -> None:
+        if sent is self._limit_sent:
+            self.fetch_table()
+
+    def last_report(self, part: str) -> dict[str, Any] | None:
+        """The last answer. The next call gets a newer one."""
+        self._refresh_soon()
+        found: dict[str, Any] = self.document[part]
+        return found
+
+    def keep_reports_current(self) -> None:
+        """Refresh from now on, so that ``last_report`` is recent also after an idle time."""
+        if not self.closed:
+            self._refresh_soon()
+            self._next_report = self.loop.call_later(REPORT_SECONDS, self.keep_reports_current)
+
+    def _refresh_soon(self) -> None:
+        if self._asking is None or self._asking.done():
+            self._asking = self.loop.create_task(self.refresh())
+
+    # --- closing ----------------------------------------------------------------------------------
+
+    async def close(self) -> None:
+        """Close the worker first, so that its last calls are answered."""
+        if not self.closed:
+            for pending in (self._asking, self._next_report):
+                if pending is not None:
+                    pending.cancel()
+            self._end_direct_calls()
+            await super().close()
+            await self.host.close()
+
+    async def abandon(self) -> None:
+        """Close what is left after the event loop has ended."""
+        self._end_direct_calls()
+        await super().abandon()
+        await self.host.abandon()
+
+    def _end_direct_calls(self) -> None:
+        self._pool.close()
+        while self._local:
+            future, _ = self._local.popitem()
+            future.set_exception(ClosedError(UNDER_WAY))
+
+    # --- direct calls, on the calling thread ------------------------------------------------------
+
+    def call_directly(self, request: Any) -> Any:
+        if (
+            self.host.workers is not None
+            or type(request) not in REQUESTS
+            or self._interrupted
+            or not self.core.may_be_bypassed
+            or message_bytes(request) > REQUEST_BYTES_MAX
+            or is_patched()
+        ):
+            return Unfinished(request)
+        started, began_ms = time.monotonic(), self.state.clock.wall_ms()
+        reply = self._pool.exchange(request, started + request.budget_ms / 1000)
+        if reply is NOT_SENT:
+            return Unfinished(request)
+        if reply is NO_REPLY:
+            return _unanswered(request, started, began_ms)
+        if is_refusal(reply):
+            return _refused(request, started)
+        if type(reply) is m.PutDone:
+            self.core.note_receipt(reply)
+        elif type(reply) is m.Failed and is_lost_put(request, reply):
+            return _unanswered(request, started, began_ms)
+        if getattr(reply, "epoch", 0) > self.state.ring.epoch:
+            with ignoring(RuntimeError):  # the loop is closed
+                self.loop.call_soon_threadsafe(self._ask_topology)
+        return reply
+
+    def note_interrupt(self, futures: list[ThreadFuture]) -> None:
+        self._interrupted.update(futures)
+
+    # --- direct calls, on the loop ----------------------------------------------------------------
+
+    def resume(self, unfinished: Unfinished, future: ThreadFuture) -> None:
+        request = unfinished.request
+        if isinstance(unfinished, Unanswered):
+            self._give_lost(unfinished, future)
+        elif self.closed or type(request) not in REQUESTS or not self.core.may_be_bypassed:
+            super().resume(unfinished, future)
+        elif (server := self.host.workers) is not None:
+            self._local[future] = (request, time.monotonic(), self.state.clock.wall_ms())
+            future.ticket = LOCAL
+            server.serve(request, partial(self._on_local_reply, future))
+        else:
+            super().resume(unfinished, future)
+            if not is_patched():
+                self._pool.grow()
+
+    def forget(self, futures: list[ThreadFuture]) -> None:
+        super().forget(futures)
+        for future in futures:
+            self._local.pop(future, None)
+        self._interrupted.difference_update(futures)
+
+    def on_link(self, peer: bytes, up: bool) -> None:
+        """A member runs, or is gone. The next one may belong to another ring."""
+        if up:
+            self.executor.forget_ring()
+        super().on_link(peer, up)
+        if self.closed:
+            return
+        self._pool.close()
+        self._pool = UnixPool(self.loop, self._path)
+        if up:
+            self.fetch_table()
+            for request in self._limits.values():
+                self._send_limit(request)
+        else:
+            self._table_link.stop()
+            lost, self._local = self._local, {}
+            for future, call in lost.items():
+                self._give_lost(_unanswered(*call), future)
+
+    def fetch_table(self) -> None:
+        """Get the table of the present member. Until then, reads go to the member."""
+        self._leave_table()
+        if not self.closed:
+            self._table_link.fetch()
+
+    def _leave_table(self) -> None:
+        super()._leave_table()
+        self._table_link.stop()
+
+    def _on_local_reply(self, future: ThreadFuture, reply: Any) -> None:
+        call = self._local.pop(future, None)
+        if call is None:
+            return
+        if is_refusal(reply):
+            request, started, _ = call
+            super().resume(_refused(request, started), future)
+            return
+        if type(reply) is m.PutDone:
+            self.core.note_receipt(reply)
+        elif type(reply) is m.Failed and is_lost_put(call[0], reply):
+            self._give_lost(_unanswered(*call), future)
+            return
+        future.set_result(reply)
+        if getattr(reply, "epoch", 0) > self.state.ring.epoch:
+            self._ask_topology()
+
+    def _give_lost(self, unanswered: Unanswered, future: ThreadFuture) -> None:
+        if ticket := self.calls.expect(future):
+            future.ticket = ticket
+            lost = LostRequest(unanswered.request, unanswered.began, unanswered.began_ms)
+            self.executor.step(e.Request(ticket, lost))
+            self.flush()
+
+    def _ask_topology(self) -> None:
+        if not self.closed:
+            self.executor.perform([self.core.ask_topology()])
+            self.flush()
+
+
+def is_refusal(reply: Any) -> bool:
+    """Whether the member has done nothing, because it closes, or the keys have other owners."""
+    kind = type(reply)
+    return kind is m.Refused or (kind is m.Failed and reply.code == m.FailedCode.REGROUP)
+
+
+def _refused(request: Any, started: float) -> Unfinished:
+    return Unfinished(request._replace(budget_ms=max(1, _left_ms(request, started))))
+
+
+def _unanswered(request: Any, started: float, began_ms: int) -> Unanswered:
+    left = request._replace(budget_ms=_left_ms(request, started))
+    return Unanswered(left, True, started, began_ms)
+
+
+def _left_ms(request: Any, started: float) -> int:
+    budget_ms: int = request.budget_ms
+    return max(0, budget_ms - round((time.monotonic() - started) * 1000))
+
+
+async def open_shared(config: NodeConfig, timeout: float, hooks: Hooks = NO_HOOKS) -> WorkerRuntime:
+    """A worker of the shared member, which this process runs if no other one does.
+
+    Raises:
+        JoinError, StorageError, ConfigError: as for ``open_node``.
+    """
+    directory = await in_thread(
+        "dynamokv-directory", lambda: SharedDirectory(config), SharedDirectory.leave
+    )
+    loop, host = asyncio.get_running_loop(), Host(directory, timeout)
+    try:
+        with resources.explained():
+            resources.require(resources.START - resources.LOOP)
+            with suppress(DataDirLocked):
+                await host.run_if_free()
+            core = WorkerNode(
+                client_state(config), f"{links.LOCAL}{directory.socket}", host.wake, host.why_absent
+            )
+            transport = ZeroMQTransport(loop)
+            forked.watch(transport)
+            worker = WorkerRuntime(
+                loop, core, transport, hooks, config=config, directory=directory, host=host
+            )
+            host.follow()
+            await worker.start(timeout, host.progress)
+            return worker
+    except BaseException:
+        await host.close()
+        raise
+
+
+async def _until_at_fixed_address(worker: WorkerRuntime, timeout: float) -> None:
+    """Wait until a process that runs the member at a random port has handed it over."""
+    deadline = worker.loop.time() + timeout
+    while "settings" in worker.document and not is_fixed(worker.document["settings"]["address"]):
+        if worker.host.failure is not None:
+            raise worker.host.failure
+        if worker.loop.time() > deadline:
+            raise JoinTimeout(
+                f"this process was not ready within {timeout} s: {worker.host.why_absent()}"
+            )
+        await asyncio.sleep(HAND_OVER_POLL_SECONDS)
+        await worker.refresh()
+
+
+def _warn_of_differences(directory: SharedDirectory, worker: WorkerRuntime) -> None:
+    config = directory.config
+    running = worker.document.get("settings")
+    if running is None:
+        # An earlier release reports no settings, but its address is known.
+        is_comparable = is_fixed(config.address) and config.advertise is None
+        running = {"address": worker.address} if is_comparable else {}
+    if found := differences(config, running):
+        cure = (
+            "The member's settings apply, except that each process uses its own serializer"
+            if directory.attaches
+            else (
+                "This process's settings apply once it runs the member. If it never should, like "
+                "a shell or a cron job, pass shared='attach'"
+            )
+        )
+        log.warning(
+            "the shared member %s runs with other settings than those of this process: %s. %s",
+            directory,
+            "; ".join(found),
+            cure,
+        )
