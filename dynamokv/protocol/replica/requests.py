@@ -182,18 +182,9 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                 elif is_new and _has_replaced(held, incoming) and _has_copy(ring, peer, key):
                     # The coordinator gets the later write ahead of the acknowledgement. Otherwise
                     # it might reissue its put, and erase a write that had seen it.
-                    # Its id and its time budget are 0, because it expects no answer.
                     later = at >= first and (merged or store.read_for_write(key))
                     if later:
-                        repair = Replicate(
-                            id=0,
-                            version=ring.version,
-                            budget_ms=0,
-                            keys=[key],
-                            records=[later],
-                            purpose=REPAIR,
-                        )
-                        repairs.append(Send(peer, repair))
+                        repairs.append(Send(peer, _repair_of(state, key, later)))
                         room -= len(later)
             if merged is None and message.id:
                 # The same record may still await an fsync, which may fail. Then write it again.
@@ -221,6 +212,13 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     done = Send(peer, _answer(state, message, siblings, is_outdated=bool(kept_out)))
     failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
     return [*repairs, Write(state.reader.stage(rows), done, failed)]
+
+
+def _repair_of(state: NodeState, key: bytes, record: bytes) -> Replicate:
+    """A repair of one key. Its id and its time budget are 0, because it expects no answer."""
+    return Replicate(
+        id=0, version=state.ring.version, budget_ms=0, keys=[key], records=[record], purpose=REPAIR
+    )
 
 
 def _write_part(
