@@ -129,8 +129,11 @@ async def suspend_task(
             for future in futures:
                 replies.append(await future)
         else:
-            futures.extend(bridge.new_future() for _ in messages)
-            bridge.post(lambda: tickets.extend(map(runtime.calls.submit, messages, futures)))
+            # No closure or comprehension: its variables would slow the branch above as well.
+            for _ in messages:
+                futures.append(bridge.new_future())
+            submissions = map(runtime.calls.submit, messages, futures)  # lazy: the loop runs them
+            bridge.post(partial(tickets.extend, submissions))
             for message, future in zip(messages, futures, strict=True):
                 seconds = message.budget_ms / 1000 + ANSWER_GRACE_SECONDS
                 replies.append(await bridge.wait_async(future, seconds))
