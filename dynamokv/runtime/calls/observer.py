@@ -1,4 +1,13 @@
-"""What every process observes of its own calls: its slow log, and a sample of its local reads."""
+"""What a process observes of its own calls, for operators: the slow ones, and the hot keys.
+
+The API times each call, and passes a slow one to ``note_slow``. It also answers *local reads* from
+caches in this process, which no member sees. So their keys are sampled here, while somebody asks.
+
+This base class only collects. In a worker or a client, a subclass sends the findings to a member.
+In a member, a subclass keeps them, and adds what each slow call has waited for.
+
+A *name* is a key with its bucket. ``KEY_CALLS`` are the types of requests that read or write keys.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +30,14 @@ from dynamokv.wire.stored import counters
 from dynamokv.wire.stored.keys import is_lease_name
 
 SLOW_SECONDS: Final = 0.05
-"""A call is slow from here on: ten times a synced write, and two samples of ``waits.py``."""
+"""A call is slow from here on: ten times a synced write. In this time, a member looks twice at what
+its requests wait for."""
 
 SLOW_CALLS_MAX: Final = 128
 """The latest slow calls that a process keeps."""
 
 SHARE_MIN: Final = 1 / 4
-"""The share of a duration that a cause has to account for."""
+"""The share of a slow call's duration that something has to take, to be named as its cause."""
 
 
 class CallObserver:
@@ -44,7 +54,8 @@ class CallObserver:
         self._local_reads, self._taps = KeySample(), Taps()
 
     def note_slow(self, requests: Sequence[Any], began: float, cpu_seconds: float = 0.0) -> None:
-        """A slow call, which began at this monotonic time, has just ended. Any thread may call."""
+        """A slow call, which began at this monotonic time, has just ended. Any thread may call.
+        ``cpu_seconds``: what this process has computed meanwhile."""
         if not requests or not KEY_CALLS.issuperset(map(type, requests)):
             return
         duration_ms = round((time.monotonic() - began) * 1000)
@@ -60,12 +71,13 @@ class CallObserver:
         self._unreported.append(call)
 
     def timed_if_lock(self, request: Any, waiter: ReplyFuture, latencies: Latencies) -> ReplyFuture:
-        """The waiter for a request of a background task. Each request of a lock is timed alone, so
-        the wait for another holder is no slow call."""
+        """The future to submit with a background request: ``waiter``, with a timer around it if the
+        request writes a lock. Each attempt is timed alone, so that the wait for another holder is
+        no slow call."""
         return _TimedReply(self, latencies, request, waiter) if _is_lock_write(request) else waiter
 
     def on_link(self, peer: bytes) -> None:
-        """A link works, or broke."""
+        """For subclasses: the connection to this member was made, or broke."""
 
     def close(self) -> None:
         self._taps.remove()
@@ -74,6 +86,8 @@ class CallObserver:
         return [self._unreported.popleft() for _ in range(len(self._unreported))]
 
     def _tap_local_reads(self, table: CopyReader | None) -> None:
+        """Sample the hits of both caches: the ``table`` of values under read leases, and the copies
+        that may be stale. A *tap* wraps the method of this name until it is removed."""
         self._taps.set(table, "get", self._local_reads.add_hit)
         self._taps.set(self.local_copies(), "find", self._local_reads.add_hit)
 
@@ -104,16 +118,19 @@ def names_of(request: Any) -> Sequence[bytes]:
 
 
 def cause_in_caller(call: SlowCall) -> str:
-    """The cause of a call for which no member has seen a wait."""
+    """The cause of a call for which no member has seen a wait. If its process has computed much
+    meanwhile, other threads have held the GIL."""
     return "gil" if call.cpu_ms > call.duration_ms * SHARE_MIN else "unknown"
 
 
 def _is_lock_write(request: Any) -> bool:
+    """A lock is stored as an atomic key with a reserved name. An empty value releases it."""
     is_put = type(request) is m.AtomicRequest and request.action == WRITE
     return is_put and is_lease_name(request.names[0])
 
 
 def _action_of(request: Any) -> str:
+    """The call that made this request, as the slow log names it."""
     if _is_lock_write(request):
         if not request.content:
             return "release"
@@ -126,7 +143,7 @@ def _action_of(request: Any) -> str:
     if type(request) is m.ListRange:
         return "range"
     if type(request) is m.PutRequest and counters.is_change(request):
-        return counters.CHANGES[request.contexts[0][:1]]
+        return counters.CHANGES[request.contexts[0][:1]]  # this byte says which change
     if type(request) is m.PutRequest and request.delete:
         return "delete"
     return "put" if is_write(request) else "get"
