@@ -48,7 +48,7 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
     try:
         return asyncio.get_running_loop()
     except RuntimeError as error:
-        raise_interrupt(error)
+        raise_interrupt(error)  # if a signal handler has raised it
         return None
 
 
@@ -66,7 +66,7 @@ class ApplicationLoop:
 
     @property
     def runs_here(self) -> bool:
-        """Whether the caller runs on the loop."""
+        """Whether the caller runs on the loop, and not in another greenlet beside it."""
         return running_loop() is self._loop and not is_beside(self._loop)
 
     def check(self) -> None:
@@ -107,7 +107,7 @@ class ApplicationLoop:
     def run(self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None) -> T:
         """Run a coroutine function on the loop, and ``wait`` for it. If the wait is interrupted,
         the coroutine continues."""
-        check_may_wait()
+        check_may_wait()  # raises on a thread of this library, which would deadlock
         self.check()
         future = ThreadFuture()
         self.post(self._start, future, function)

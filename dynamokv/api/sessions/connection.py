@@ -225,7 +225,7 @@ class RingConnection(Access):
 
     def start(self, thread_name: str) -> None:
         """``begin``, and wait until it is open, or goes on joining in the background."""
-        check_may_wait()
+        check_may_wait()  # raises on a thread of this library, which would deadlock
         try:
             self.begin(thread_name)
             self.lifecycle.wait()
@@ -251,6 +251,7 @@ class RingConnection(Access):
         if thread is not None and thread.alive:
             first = runtime.before_close if (runtime := self._runtime) else None
 
+            # A member that hands its data over to the others may exceed the time limit of a close.
             def takes_long() -> bool:
                 return stopping.has_begun(thread.loop) or bool(first and first.takes_long())
 
@@ -324,6 +325,7 @@ class RingConnection(Access):
             self._scheduler = self._scheduler or LoopScheduler(runtime, self.thread)
             self._scheduler.runtime = runtime
             self._runtime = runtime  # after the scheduler, because other threads read it
+            # A member sets ``needs_successor`` when it has lost its place in the ring.
             if self._again is not None:
                 cast("MemberRuntime", runtime).needs_successor.add_done_callback(
                     self._on_place_lost
@@ -365,7 +367,7 @@ class RingConnection(Access):
         if runtime is not None:
             if runtime.loop.is_closed():
                 switch_interval.restore(self)
-                await runtime.abandon()
+                await runtime.abandon()  # closes its sockets and threads without that loop
                 return
             self._closing_task = asyncio.create_task(self._close(runtime))
         if self._closing_task is not None and not self._closing_task.done():
@@ -375,9 +377,9 @@ class RingConnection(Access):
     async def _close(self, runtime: Runtime) -> None:
         try:
             if self._scheduler is not None:
-                await self._scheduler.drain()
+                await self._scheduler.drain()  # waits briefly for locks that are being given back
             if runtime.before_close is not None:
-                await runtime.before_close.run()
+                await runtime.before_close.run()  # the member may hand its data to the others
         finally:
             switch_interval.restore(self)
             await runtime.close()
@@ -431,6 +433,7 @@ class RingConnection(Access):
         """Run requests concurrently, and block this thread until all are answered."""
         runtime, loop = self._runtime, self.thread or self.loop
         if runtime is None or self._origin.is_parent:
+            # If the handle is closed, the error says whether an earlier attempt may have applied.
             runtime = before_sending(messages, self.running)
         assert loop is not None
         check_may_wait()
@@ -526,6 +529,7 @@ and nothing else."""
 @atexit.register
 def _end_started() -> None:
     for connection in list(_started):
+        # An opening ``persists`` if the ring needs its member: see ``OPEN_SECONDS``.
         is_opening = connection.lifecycle.is_waited_for and not connection._origin.is_parent
         if is_opening and connection.lifecycle.persists and is_web_server():
             with contextlib.suppress(DynamoKVError):

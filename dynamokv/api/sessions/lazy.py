@@ -101,6 +101,7 @@ class LazySession(Access):
 
     def copy_of(self, name: bytes) -> bytes | None:
         policy = self.policy
+        # ``interim`` is a second policy, which serves until this one has a connection of its own.
         connection = policy.current or (policy.interim and policy.interim.current)
         return connection.copy_of(name) if connection else None
 
@@ -108,6 +109,7 @@ class LazySession(Access):
         return self.policy.choose().copy_for_view(name) if self.opened else None
 
     def call_all(self, messages: list[Any]) -> list[Any]:
+        # If ``choose`` finds the handle closed, the error says whether a write may have applied.
         return before_sending(messages, self.policy.choose).call_all(messages)
 
     def view(self, function: Callable[..., T], *arguments: Any) -> T:

@@ -7,6 +7,9 @@ Frameworks make new handles for each thread or request. So policies with equal k
 connection, and the last one to release it closes it. With ``gunicorn --preload``, workers are
 forked from a process that may have connections already. So a forked child opens its own.
 
+A connection's ``lifecycle`` holds its state. It ``has_started`` once callers need not wait: it is
+open, or goes on joining in the background. It ``is_over`` if it failed or was closed before that.
+
 Rules:
     - A failed opening is forgotten, so the next call makes a new one.
     - The lock is reentrant because of signal handlers. It is held only until the thread of a new
@@ -68,7 +71,9 @@ class SharingPolicy:
 
     Attributes:
         current: the connection that it has last used or begun to open.
-        interim: a policy whose connection answers local reads while there is no ``current``.
+        interim: a policy whose connection answers local reads while there is no ``current``. Only
+            the subclass in ``api/host.py`` sets it, for a process that uses its host's shared
+            member, but has not offered to run it.
 
     Args:
         make: returns a connection that is not open yet.
@@ -98,11 +103,12 @@ class SharingPolicy:
         return connection
 
     def open_now(self) -> None:
-        """Open the connection, because the application has called ``start``."""
+        """For ``kv.start()``: open the connection. After a failure, the next call tries again."""
         self.choose().running()
 
     def open(self) -> None:
-        """Open the connection of this process. If that fails, the handle is closed."""
+        """For the constructor of a shared ``Node``: open the connection. A failure closes the
+        handle, because the application never gets it."""
         try:
             self.choose()
         except BaseException:
@@ -112,7 +118,7 @@ class SharingPolicy:
     def keep_open(self) -> None:
         """``open_soon``, and retry until that succeeds, even if no call needs the connection."""
         self._persists = True
-        uwsgi.in_workers(self.open_soon)
+        uwsgi.in_workers(self.open_soon)  # at once, unless uWSGI has yet to fork its workers
 
     def open_soon(self) -> ConnectionState:
         """Take the shared connection, or begin to open one. The caller can wait on the result."""
@@ -139,12 +145,14 @@ class SharingPolicy:
             ours.begin(self._thread_name)
             return _connections.setdefault(self._key, ours)
         finally:
-            if _connections.get(self._key) is not ours:  # a signal handler has raised, or called
+            # Either ``begin`` has failed or was interrupted, or a signal handler has made a call
+            # meanwhile, which opened another connection for this key.
+            if _connections.get(self._key) is not ours:
                 ours.end()
 
     def wait_until_open(self, seconds: float | None = None) -> bool:
         """Whether the connection opens within this time. Raises the error of the opening."""
-        check_may_wait()
+        check_may_wait()  # raises on a thread of this library, which would deadlock
         lifecycle, connection = self.open_soon(), self.current
         try:
             return lifecycle.wait(seconds)

@@ -3,6 +3,8 @@
 ``LoopScheduler`` uses asyncio, and ``dynamokv.testing`` has one for virtual time. So locks have the
 same code in the blocking API, the asyncio API and a simulation, and need no thread of their own.
 
+A *lease* is here a lock that this process holds and renews, and not a read lease.
+
 Rules:
     - Tasks and timers run on the event loop, one at a time, so their state needs no mutex.
     - Code of the application never runs on the thread of a blocking handle. It could not make a
@@ -275,6 +277,7 @@ class LoopScheduler(Scheduler):
         return loop is not self._loop
 
     def may_wait(self) -> bool:
+        # ``is_beside``: another greenlet on the loop's thread, which may wait like a thread.
         return super().may_wait() and (running_loop() is not self._loop or is_beside(self._loop))
 
     def wait(self, future: ThreadFuture, seconds: float | None) -> Any:

@@ -44,8 +44,10 @@ class ViewSession(Access):
     """Serves threads if it ``blocks``, and otherwise tasks.
 
     Attributes:
-        made_from: the session of ``kv``. For ``kv.blocking.asyncio``, that is a view itself.
-        target: the session behind all views, which gets the calls.
+        made_from: the session of the handle whose property made this view.
+        target: the session behind all views. The two differ only for ``kv.blocking.asyncio``, whose
+            ``made_from`` is the view ``kv.blocking``. Blocking calls and openings go through that,
+            because it admits threads, and opens ``kv`` on its own loop.
     """
 
     def __init__(self, session: Access, *, blocks: bool) -> None:
@@ -87,6 +89,8 @@ class ViewSession(Access):
 
     def call_all(self, messages: list[Any]) -> list[Any]:
         if self._blocks:
+            # ``before_sending`` calls the function. If that finds the handle closed, it makes the
+            # error say whether an earlier attempt of these requests may have been applied.
             before_sending(messages, self.target.admit_thread)
         return self.made_from.call_all(messages)
 

@@ -56,7 +56,7 @@ def block_thread(
             time.sleep(0)  # under gevent or eventlet, this lets the other greenlets run
         return local
     if messages and (call := traced_call.get()):
-        call.note_wait()
+        call.note_wait()  # tells the call's tracing span that it was no local hit
     began, cpu = time.monotonic(), time.process_time()
     try:
         if not isinstance(runtime, DirectRuntime) or len(messages) != 1:

@@ -10,12 +10,17 @@ Terms:
     - Calls are of one *kind* if they differ only in name and value, and have the same owners. Only
       these can share a batch.
     - A write of an *atomic* key is decided by consensus, which its first owner leads.
+    - A *lane* is the way to a coordinator. The puts of one kind have one if this process does not
+      own their keys. Atomic calls have one for each first owner, except reads of keys owned here.
+      A lane is *busy* from the sending of a batch with at least ``LARGE_CALLS`` puts, or two atomic
+      calls, until a batch of that lane is answered.
 
 Rules:
     - Writes of one key keep their order. Reads of one key share one result, and increments of one
       counter are added up.
     - A batch is limited in keys and in bytes, so that no call waits long for the rest of its batch.
-    - Under load, a batch stays open beyond its round, to collect more calls (``_must_wait``).
+    - A batch stays open beyond its round while its lane is busy, or its kind has ``REQUESTS_MAX``
+      unanswered requests. It leaves anyway when it is full, or at a flush after ``WAIT_SECONDS``.
     - A key that cannot be read or written fails only its own call.
 """
 
@@ -60,6 +65,7 @@ SMOOTHING: Final = 8
 _INCREMENT: Final = [counters.INCREMENT]
 """An increment travels as a put, with this in place of its contexts."""
 
+# The fields that must be equal in all calls of a batch.
 _GET_OPTIONS: Final[attrgetter[Any]] = attrgetter("budget_ms", "level", "sealed")
 _PUT_OPTIONS: Final[attrgetter[Any]] = attrgetter(
     "budget_ms", "level", "sloppy", "delete", "ttl_ms"
@@ -78,7 +84,7 @@ class _Batch:
         calls: the ticket and the own request of each.
         names: those of the shared request, once it is sent.
         deadline: while it is open, the end of its wait; afterwards, that of its timeout.
-        lane: if set, the way to the member that coordinates it, which takes one batch at a time.
+        lane: the kind for forwarded puts, the first owner for atomic calls; None if it has no lane.
     """
 
     __slots__ = ("bytes", "calls", "deadline", "kind", "lane", "names")
@@ -102,8 +108,11 @@ class Batcher:
 
     Attributes:
         kind_of: by ticket, the kind of each unanswered request that was sent from here.
+            While it is empty, a batch has nothing to wait for.
         held: the messages that wait for reads from this member's disk.
         is_cold: whether a call for a name would wait too; the flag says that it is a write.
+            A member's start sets both, by ``Calls.batch_apart``. Without that, ``held`` stays
+            empty, and ``is_cold`` is never called.
     """
 
     def __init__(
@@ -141,7 +150,7 @@ class Batcher:
             options, size = _GET_OPTIONS(request), self._read_bytes
         elif verb is m.PutRequest and not request.contexts and not request.expires_ms:
             options, size = _PUT_OPTIONS(request), len(request.values[0])
-        elif verb is m.AtomicRequest and not request.again:  # a repeat travels alone
+        elif verb is m.AtomicRequest and not request.again:  # a second attempt travels alone
             # An owner serves its own reads. All else goes to the first owner.
             if request.action != Action.READ or not self._state.ring.owns(request.names[0]):
                 return self._add_atomic(ticket, request)
@@ -214,8 +223,11 @@ class Batcher:
         return True
 
     def flush(self, *, every_put: bool = False) -> None:
-        """Send the batches that need not wait, at the end of a round. ``every_put``: also the puts
-        that would, because a later call must not overtake them."""
+        """Send the batches that need not wait, at the end of a round.
+
+        ``every_put``: a call follows that must not overtake any put. So all batches are sent,
+        except those of atomic calls that wait for their first owner.
+        """
         self._written.clear()
         if self._open:
             batches, self._open = self._open, {}
@@ -356,7 +368,8 @@ class Batcher:
             if outcome:
                 self._answer(caller, atomic.decode_outcome(caller, outcome))
             else:
-                # A read that this member could not serve goes to the first owner.
+                # On a read, ``again`` keeps an owner from answering with its leased copy. On a
+                # write, it would say that the first attempt may have been applied, and it was not.
                 again = request.action == Action.READ
                 self._begin(caller, request._replace(budget_ms=left, again=again))
 

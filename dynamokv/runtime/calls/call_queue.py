@@ -15,6 +15,8 @@ Terms:
       members would fill the window, and hold up all others.
     - A *place* is an entry of the queue. It has one call, or several puts of one key.
     - A *turn* is a place's claim to start. A place has none while it waits for an earlier write.
+    - A put is *replaced* if a later put of its key joins its place. It is not sent, but waits for
+      that one's answer.
 
 For example, ``put(a, 1)``, ``put(a, 2)``, ``get(a)`` and ``get(b)`` meet a full window. The puts
 share a place: only the second will be sent, and both get its answer. That place and ``get(b)`` have
@@ -74,7 +76,9 @@ class _CallLane:
     Attributes:
         needed: that number.
         is_local: some members are far away, and these calls need none of them.
+        is_large: each weighs more than ``LARGE_BYTES``.
         turns: three heaps, by age: *new* turns, *late* ones, and the oldest, *deferred* ones.
+            A turn is late after ``TARGET_SECONDS``, and deferred after ``DEFER_SECONDS``.
         places, in_flight: how many of its places wait, and how many of its calls have started.
     """
 
@@ -109,7 +113,8 @@ class _Place:
 
     Attributes:
         calls: by ticket; none once it has left the queue. The last one replaces the others.
-        since: when it was made, or when a call last lent it a turn.
+        number: its position in the order of arrival.
+        since: when it was made, or when a call last queued behind it or joined it (``_lend_turn``).
         written: the names that it writes.
         is_blind: its calls are puts of one key that overwrite whatever it has (no context).
         ahead, behind: how many places must leave before it, and the places that wait for it.
@@ -162,7 +167,7 @@ class CallQueue:
         self._within = within
         self._numbers = count()
         self._call_seconds = 0.0  # the estimated duration of a call
-        self._scheduled = False
+        self._scheduled = False  # whether ``soon`` was called since the last ``admit``
         self.clear()
 
     def clear(self) -> None:
@@ -174,7 +179,7 @@ class CallQueue:
         self._waiting: OrderedDict[int, _Place | dict[int, _Call]] = OrderedDict()
         # By name, the places that write it, in their order.
         self._writes: dict[bytes, list[_Place]] = {}
-        self._deadlines: list[tuple[float, int]] = []
+        self._deadlines: list[tuple[float, int]] = []  # a heap, with the tickets of queued calls
         # By ticket, of the calls that have started from here: the lane, and the replaced puts.
         self._started: dict[int, tuple[_CallLane, dict[int, _Call]]] = {}
         # The same for the large ones: the weight, and when they have started.
@@ -204,7 +209,7 @@ class CallQueue:
         writes = is_write(request)
         lane = self._lane_for(request, names, writes=writes, is_large=weight > LARGE_BYTES)
         ahead = self._writes_before(names, lane.needed, writes=writes)
-        under_way = len(self._calls) - len(self._waiting) - 1
+        under_way = len(self._calls) - len(self._waiting) - 1  # in flight, without this call
         if not (ahead or lane.places) and self._may_start(lane, request, weight, under_way, now):
             self._start(ticket, lane, request, weight, {}, now)
             return
@@ -309,10 +314,12 @@ class CallQueue:
 
     def _start_turns(self, now: float) -> bool:
         """Start calls in the order of their turns, over all lanes. Returns whether one has left."""
+        # ``new_first`` is true in a spike, when new calls overtake older ones.
         waiting, new_first = len(self), self._order.new_first
         for need in [need for need, it in self._lanes.items() if not (it.places or it.in_flight)]:
             del self._lanes[need]
         found = (lane.next_turn(now, new_first=new_first) for lane in self._lanes.values())
+        # A merge of the lanes: this heap has the next turn of each.
         heads = [turn for turn in found if turn]
         heapify(heads)
         while heads:
@@ -347,6 +354,7 @@ class CallQueue:
     def _lane_for(
         self, request: Any, names: Sequence[bytes], *, writes: bool, is_large: bool
     ) -> _CallLane:
+        """The lane of a call, found by all that decides whom it waits for (its ``need``)."""
         state, kind, owners = self._state, type(request), None
         if names and state.ring.topology is not None:
             owners = common_owners(state, names[0], writes=writes)
@@ -360,6 +368,8 @@ class CallQueue:
         lane = self._lanes.get(need)
         if lane is None:
             n = state.settings.n if state.ring.topology is None else state.ring.topology.n
+            # ``distances`` has the members with long round trips, ``abroad`` those of other
+            # regions. ``LOCAL_LEVELS`` are the consistency levels that need neither.
             is_local = level in LOCAL_LEVELS and bool(
                 state.round_trips.distances or state.ring.abroad
             )
@@ -370,7 +380,8 @@ class CallQueue:
     def _may_start(
         self, lane: _CallLane, request: Any, weight: int, under_way: int, now: float
     ) -> bool:
-        """Whether starting this call now stays within the limits."""
+        """Whether this call fits beside the ``under_way`` calls in flight. There are three limits:
+        the window, the bytes of large calls, and admission control."""
         if not under_way:
             return True
         if under_way >= self._window:
@@ -395,7 +406,8 @@ class CallQueue:
         admission, reads = self._state.load.admission, type(request) is m.GetRequest
         if not admission.refusal(weight, reads=reads):
             return True
-        # It is at its limit, but may stop waiting for late answers to reads, or use its reserve.
+        # It is at its limit. But it may *give way*: stop waiting for late answers to reads. And it
+        # has a *reserve* for calls that need only one answer.
         return admission.can_give_way or admission.fits_reserve(request, weight)
 
     def _start(
@@ -430,6 +442,7 @@ class CallQueue:
     def _may_replace(self, last: _Place, lane: _CallLane) -> bool:
         """Whether a put without a context takes the place of this write of its key. A member of an
         earlier release would refuse the context that the replaced put gets."""
+        # A member's *feature level* says which messages its release understands.
         levels = self._state.features.last_levels.values()
         return (
             last.is_blind and last.lane is lane and min(levels, default=inf) >= Feature.COALESCING
@@ -446,6 +459,7 @@ class CallQueue:
     def _new_place(
         self, lane: _CallLane, ahead: list[_Place], written: Sequence[bytes], now: float
     ) -> _Place:
+        """Queue an empty place behind the writes ``ahead``. Without any, it has a turn at once."""
         place = _Place(lane, next(self._numbers), now, written)
         lane.places += 1
         for name in written:
@@ -471,6 +485,7 @@ class CallQueue:
             for other in place.behind or ():
                 other.ahead -= 1
                 if not other.ahead and other.calls:
+                    # Its turn is as new as the latest call that waits for a write of its keys.
                     lent = [self._writes[name][-1].since for name in other.written]
                     since = max(lent, default=other.since)
                     heappush(other.lane.turns[0], (other.number, since, other))

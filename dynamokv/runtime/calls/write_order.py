@@ -247,6 +247,7 @@ class WriteOrder:
         """Drop a request that is unsent, or whose calls are all cancelled."""
         if not sent.done():
             self._forget(sent.ticket)
+            # ``REGROUP`` means "not applied, send it again": its remaining writes wait in line.
             self._on_end(sent, m.Failed.because(0, m.FailedCode.REGROUP, "it was not sent"))
 
     # --- answers ----------------------------------------------------------------------------------

@@ -80,8 +80,9 @@ class CommitQueue(StoreView):
         guard: refuses all batches once the store has lost its directory.
         last_error: the error of the last batch; empty if it succeeded.
         may_hang: the store is on a disk, so even a write without an fsync may block.
-        answers_first: a promise of the owner: after a job, it sends the acknowledgements and calls
-            ``commit`` before it handles any other event. So the listener can be told then.
+        answers_first: the runtime promises that after a job it sends the acknowledgements and calls
+            ``commit`` before it handles any other event. So the Merkle trees are updated only in
+            that ``commit``, and delay no acknowledgement.
     """
 
     release: Callable[[list[After]], None]
@@ -289,7 +290,7 @@ class CommitQueue(StoreView):
         if self.change_listener is not None and changes is not None:
             self.change_listener.changed(changes)
             while self._unreadable:
-                self.change_listener.lost_track(self._unreadable.pop(0))
+                self.change_listener.lost_track(self._unreadable.pop(0))  # drops that key's tree
 
     # --- between two batches ----------------------------------------------------------------------
 
@@ -356,6 +357,7 @@ class CommitQueue(StoreView):
     def _after_sync(self, work: Callable[[], str], changes: Sequence[Range]) -> Callable[[], str]:
         """Let work on these ranges begin only when all earlier batches are durable, and the rows
         that the extender has for it. Otherwise a crash could keep the work and lose those."""
+        # A *bypass* is a change of rows outside any batch, which the Merkle trees do not see.
         rows = [] if self.extender is None else self.extender.rows_before_bypass(changes)
         if not rows and not self._has_unsynced:
             return work

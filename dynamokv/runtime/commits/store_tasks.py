@@ -8,6 +8,10 @@ wait for the disk, and so leaves it to the commit queue:
 ``run_aside``  runs any other call beside the writes.
 
 Both report an exception as an error text, which is empty after a success.
+
+The ranges of a change are announced in two ways. Those given to ``add_task`` are for the queue: it
+makes earlier writes durable before the call, and refreshes its cached rows afterwards. Those in
+``queue.changing`` are for the core, which can ask whether a drop or an install is still pending.
 """
 
 from __future__ import annotations
@@ -110,14 +114,15 @@ class StoreTasks:
         def report(error: str) -> None:
             for filled in effect.ranges:
                 queue.changing.remove(filled)
-            # These queued writes were made without the table's rows, and would overwrite them. So
-            # the core learns of them before the next batch begins.
+            # Staged rows wait for the next batch. They were made without the table's rows, and
+            # would overwrite them. So the core learns of them: ``release`` passes it an event.
             staged = [key for key in queue.staged if any(a <= key < b for a, b in effect.ranges)]
             queue.release(
                 [e.TableInstalled(done=self._prepared is None, staged=staged, error=error)]
             )
 
         queue.changing += effect.ranges
+        # ``at_rest`` runs the report once the task has ended, and before the next batch begins.
         queue.add_task(install, effect.ranges, lambda error: queue.at_rest(partial(report, error)))
 
     def _discard(self, _: e.DiscardTable) -> None:

@@ -90,6 +90,7 @@ class StoreView:
             self.working_set = self._cache = rows
             self.visible, self.cached, self.walk_heads = rows.get, rows.cached, rows.walk_heads
             self.visible_head = partial(rows.get, head=True)
+            # Within ``attempt``, a row that is only on the disk raises ``WouldBlock``.
             self._stored = _StoredRows(partial(rows.attempt, self.visible_head))
 
     def newest(self, key: bytes) -> bytes | None:
@@ -188,4 +189,5 @@ class StoreView:
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last visible key of a range, in a store that ``can_stream``."""
         assert isinstance(self.engine, LSMEngine)
+        # A working set runs this on another thread, and raises ``WouldBlock`` until it is done.
         return self.working_set.off_loop(self.engine.streams.last_key, start, end)

@@ -128,6 +128,7 @@ class ClientRuntime(DirectRuntime):
         if pool is None or message_bytes(attempt.request) > REQUEST_BYTES_MAX:
             return None
         # By the time of sending, the member measures how long requests wait in its queues.
+        # ``life`` is the number by which it tells this client from others.
         stamp = Stamp(self.state.load.queue_delay.life, int(attempt.began * 1000))
         return pool.send(frames.encode_frame(self._head, (stamp, attempt.message)))
 
@@ -147,7 +148,7 @@ class ClientRuntime(DirectRuntime):
             super().resume(unfinished, future)
             return
         attempt, line = unfinished.attempt, unfinished.line
-        future.ticket = self.calls.expect(future)
+        future.ticket = self.calls.expect(future)  # the number by which the reply finds it
         if not future.ticket:  # the client is closed, and the future has that error
             line.close()
             return

@@ -109,6 +109,7 @@ class Runtime:
         self.timer = DeadlineTimer(loop, self._tick)
         self.startup = Startup(loop, core, transport, member=self.peers_link_back)
         self.executor = Executor(core, transport, writes, self)
+        # The executor calls ``tick_at`` if the core has a deadline before the timer's ``tick_due``.
         self.executor.tick_due, self.executor.tick_at = math.inf, self._tick_at
         self.flush, self.latencies = self.executor.flush, self.executor.latencies
         self.calls = Calls(loop, self.state, self.executor, self.flush, self._flush_soon)
@@ -118,6 +119,7 @@ class Runtime:
         self.on_frame = self.executor.on_frame
         self.on_drained: Callable[[], None] = self.flush  # a socket has no more frames
         transport.listener = self
+        # Overload protection asks this whether received frames are still unread.
         self.state.load.queue_delay.more_waits = transport.has_frames
         self.observer = make_observer(self)
         if keys is not None:
@@ -162,7 +164,7 @@ class Runtime:
             JoinError: a member refused this process, and said why.
         """
         try:
-            on_start.get()(self)
+            on_start.get()(self)  # lets the handle report this runtime's status while it joins
             self.begin()
             await self.startup.wait(timeout, progress or self.progress)
             await self._finish_start(timeout)

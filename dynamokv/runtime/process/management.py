@@ -86,6 +86,7 @@ class RingView(NamedTuple):
         # Members of earlier releases do not report their disks.
         full = [it["address"] for it in voters if it.get("disk_full") and it["state"] != "down"]
         running = (it["address"] for it in self.members.values() if it["state"] != "down")
+        # A text, if so many voters are down or full that no change can be decided.
         if undecided := undecidable(next(running, ANY_ADDRESS), silent, len(voters), full):
             return undecided
         lines = []

@@ -84,10 +84,12 @@ class MemberRuntime(Runtime):
         self.needs_successor: asyncio.Future[None] = loop.create_future()
         # A finished write releases the answers that waited for it, and updates the Merkle trees.
         committer.release = self.executor.release
+        # ``answers_first``: ``flush`` sends those answers before the trees are updated.
         committer.on_job_done, committer.answers_first = self.flush, True
         committer.change_listener = core.state.trees
-        committer.watched = core.state.store.watched
+        committer.watched = core.state.store.watched  # keys whose writes it reports to watches
         core.state.peers.link_has_failed = transport.has_failed
+        # After it has left the ring, the core returns this process's calls as ``Forward`` effects.
         core.forwards = True
         self.executor.handle(e.Forward, self._forward)
         self.before_close = self._stop = make_stop(self)
@@ -96,6 +98,8 @@ class MemberRuntime(Runtime):
         return self._describe(self)
 
     def stored_copy(self, name: bytes) -> bytes | None:
+        """A record that the read table lacks, from the store, if read leases guarantee that it is
+        current. None if the caller has to make a request."""
         table = self.member_table.table
         # Under a rate limit each read has to be a request, so that it is counted.
         return self.core.read_leases.stored_copy(name) if table and not table.is_limited else None
@@ -142,6 +146,7 @@ class MemberRuntime(Runtime):
         except DynamoKVError as error:
             reply.set_result(m.Failed.because(0, m.FailedCode.UNAVAILABLE, str(error)))
             return
+        # ``expect`` numbers the call, so that its answer finds ``reply``; 0 if the client closed.
         if ticket := client.calls.expect(reply):
             client.executor.request(ticket, call.request)
             client.flush()
@@ -183,11 +188,13 @@ class MemberRuntime(Runtime):
         log.info("this member, %s (id %.8s), has closed", self.address, self.node_id.hex())
 
     async def abandon(self) -> None:
+        """Close sockets and threads from another loop, because its own ended before ``close``."""
         await super().abandon()
         if self._client is not None:
             await self._client.abandon()
 
     def _leave_table(self) -> None:
+        """Close the read table, so that each further read is a request."""
         super()._leave_table()
         self.member_table.close()
 

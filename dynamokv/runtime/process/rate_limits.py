@@ -283,6 +283,7 @@ def apply_limits(runtime: MemberRuntime, config: NodeConfig) -> None:
 
     limit_core(runtime.executor, runtime.core, config, client_of)
     if (table := runtime.member_table.table) is not None:
+        # Hits of the read table could not be counted, so under these limits it answers none.
         table.set_limited(is_limited=bool(config.rate_limit or config.bucket_rate_limits))
 
 
