@@ -10,9 +10,15 @@ from pathlib import Path
 PACKAGE = Path(__file__).resolve().parents[1] / "dynamokv"
 
 UNCHECKED = {
+    "api/atomic/calls.py": 1,  # a local hit of an atomic key
+    "api/calls.py": 1,  # the options of a bucket, which are no message
+    "api/sets/stored.py": 2,  # each add of a set
     "protocol/base/effects.py": 1,  # a local hit of the store
     "protocol/coordinator/new_versions.py": 1,  # each row of a put
     "protocol/router.py": 1,  # a local hit of the store
+    "runtime/calls/batcher.py": 2,  # each key of a batch
+    "runtime/shared/server.py": 1,  # a local hit of the store, for a worker
+    "util/classes.py": 1,  # the constructors themselves
     "wire/generated.py": 1,  # decoders, which are generated from the fields
     "wire/messages/atomic.py": 1,  # a local hit of an atomic key
     "wire/stored/registers.py": 1,  # each row of a batch or a listing
@@ -20,7 +26,7 @@ UNCHECKED = {
 
 
 def test_only_local_hits_and_loops_over_rows_bypass_a_constructor() -> None:
-    paths = [*PACKAGE.glob("protocol/**/*.py"), *PACKAGE.glob("wire/**/*.py")]
+    paths = PACKAGE.rglob("*.py")
     texts = {path.relative_to(PACKAGE).as_posix(): path.read_text("utf-8") for path in paths}
     uses = {name: count for name, text in texts.items() if (count := text.count("tuple.__new__"))}
     assert uses == UNCHECKED

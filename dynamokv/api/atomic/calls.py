@@ -207,7 +207,7 @@ def ask(
     until = clock.monotonic() + budget_ms / 1000
     token = NO_TOKEN if action in _HARMLESS else _token_of(scope, request)
     while True:
-        reply = yield tuple.__new__(
+        reply = yield tuple.__new__(  # saves a call in a local hit
             m.AtomicRequest,
             (0, 0, budget_ms, names, action, content, expected, ttl_ms, keeps_expiry, token, again),
         )

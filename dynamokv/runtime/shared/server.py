@@ -53,8 +53,6 @@ POLLS_MAX: Final = 100
 _SERVED: Final = having(Trait.CALL)
 """What workers ask for, besides the topology."""
 
-_new: Final = tuple.__new__
-
 
 class Answer:
     """Sends the reply to one request of a worker: the waiter of a call, as ``Calls`` sees it."""
@@ -71,8 +69,8 @@ class Answer:
 
     def set_result(self, result: Any, /) -> None:
         self._done = True
-        # Each reply begins with its id.
-        self._send(_new(type(result), (self._id, *result[1:])))
+        # Each reply begins with its id. ``_replace`` would add two calls to a local hit.
+        self._send(tuple.__new__(type(result), (self._id, *result[1:])))
 
     def set_exception(self, exception: Exception, /) -> None:
         """The member closes. It may have applied the request, so it sends no refusal: the worker
