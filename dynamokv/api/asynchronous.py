@@ -20,6 +20,7 @@ from dynamokv.api.resolvers import Resolver, ResolverName
 from dynamokv.api.ring_level import has_key_kinds, require_key_kinds
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.view import for_tasks, for_threads
+from dynamokv.api.tracing import traced
 from dynamokv.errors import UsageError
 from dynamokv.util.durations import Duration
 from dynamokv.wire.stored.key_kinds import split_item
@@ -39,6 +40,12 @@ T = TypeVar("T")
 P = TypeVar("P", bound=Paged)
 
 
+@traced(
+    reads="get read batch_get",
+    others="put delete update touch batch_put batch_delete wait estimated_count extend publish "
+    "batch_read buckets",
+    listings="keys items partition_keys",
+)
 class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
     """Base class of asyncio members, clients and buckets, with ``get``, ``put`` and the other
     key-value calls as coroutines. Await them on the event loop that opened the store; those
@@ -737,6 +744,7 @@ class AsyncView(AsyncStore[V]):
         return f"of {self._store!r}"
 
 
+@traced(others="clear")
 class AsyncBucket(AsyncStore[V]):
     """A namespace of keys with its own default settings, returned by ``kv.bucket(name)`` in the
     asyncio API. It has the same key-value methods as ``kv``, such as ``get`` and ``put``."""
@@ -768,6 +776,7 @@ class AsyncBucket(AsyncStore[V]):
         return f"{name}, resolver={getattr(resolver, '__name__', type(resolver).__name__)}"
 
 
+@traced(reads="get")
 class AsyncCopiedBucket(AsyncBucket):
     """A bucket of the asyncio API whose ``get`` uses local copies."""
 
@@ -816,6 +825,7 @@ class AsyncCopiedBucket(AsyncBucket):
         return AsyncCopiedOrderedBucket(self, scope, self._max_stale)
 
 
+@traced(others="clear estimated_count", listings="keys items")
 class AsyncOrderedBucket(AsyncBucket[V]):
     """The keys under one partition key, as returned by ``bucket.ordered(key)``. It has all calls of
     a bucket, and lists its keys sorted by their bytes. A key and the partition key may have 1,016

@@ -19,6 +19,7 @@ from dynamokv.api.replies import receipt_in, shown
 from dynamokv.api.resolvers import Resolver, ResolverName
 from dynamokv.api.ring_level import gated
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.tracing import traced
 from dynamokv.errors import UsageError
 from dynamokv.util.durations import Duration
 from dynamokv.wire.stored.key_kinds import split_item
@@ -41,6 +42,12 @@ P = TypeVar("P", bound=Paged)
 _MISSING: Any = object()
 
 
+@traced(
+    reads="get read batch_get __contains__",
+    others="put delete update touch batch_put batch_delete wait estimated_count extend publish "
+    "batch_read buckets __delitem__",
+    listings="keys items partition_keys",
+)
 class BlockingStore(BaseStore, PointsAtCalls, Generic[V]):
     """Base class of blocking members, clients and buckets, with ``get``, ``put`` and the other
     key-value calls. It is thread-safe, and works like a mapping: ``kv[key]``, ``key in kv``.
@@ -750,6 +757,7 @@ Store = BlockingStore
 """Another name of ``BlockingStore``, the twin of ``AsyncStore``."""
 
 
+@traced(others="clear")
 class Bucket(BlockingStore[V]):
     """A namespace of keys with its own default settings, returned by ``kv.bucket(name)`` in the
     blocking API. It has the same key-value methods as ``kv``, such as ``get`` and ``put``."""
@@ -779,6 +787,7 @@ class Bucket(BlockingStore[V]):
         return f"{name}, resolver={getattr(resolver, '__name__', type(resolver).__name__)}"
 
 
+@traced(reads="get __contains__")
 class CopiedBucket(Bucket):
     """A bucket of the blocking API whose ``get`` uses local copies."""
 
@@ -834,6 +843,7 @@ class CopiedBucket(Bucket):
         return CopiedOrderedBucket(self._session, scope, self._max_stale)
 
 
+@traced(others="clear estimated_count", listings="keys items")
 class OrderedBucket(Bucket[V]):
     """The keys under one partition key, as returned by ``bucket.ordered(key)``. It has all calls of
     a bucket, and lists its keys sorted by their bytes. A key and the partition key may have 1,016

@@ -25,7 +25,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.tracing import is_background
+from dynamokv.api.tracing import is_background, traced
 from dynamokv.api.waiting import settle
 from dynamokv.errors import ClosedError, HandleError, Overloaded, SerializationError
 from dynamokv.util.logs import get_logger
@@ -59,6 +59,7 @@ Payload: TypeAlias = str | bytes
 StoreGetter: TypeAlias = Callable[[], BlockingStore]
 
 
+@traced(others="publish", store=None)
 class Publisher:
     """Publishes for the tasks of any event loop, in the order of their calls."""
 

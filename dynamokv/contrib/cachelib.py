@@ -25,6 +25,7 @@ from typing import Any, Final
 import dynamokv
 from dynamokv.api.large.bucket import LargeBucket, set_all, warn_uncached
 from dynamokv.api.large.encoding import by_any, by_pickle, encoded
+from dynamokv.api.tracing import traced
 from dynamokv.config.parsing import cache_timeout
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
@@ -43,6 +44,12 @@ _BUCKET_NAME_BYTES_MAX: Final = 64
 _CACHES: Final = Adapters("clear()", "key_prefix (CACHE_KEY_PREFIX in Flask-Caching)")
 
 
+@traced(
+    reads="get get_many has",
+    others="set add set_many delete delete_many unlink clear inc dec",
+    store="store",
+    cache="cachelib",
+)
 class DynamoKVCache(BaseCache):
     """A cachelib cache that stores its entries in a ring, in the place of ``RedisCache``.
 

@@ -29,6 +29,7 @@ import dynamokv
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.large.encoding import encoded
 from dynamokv.api.large.heads import BYTES_MAX
+from dynamokv.api.tracing import traced
 from dynamokv.api.value_size import check_repeats, check_size
 from dynamokv.contrib.boot import is_late, serve, store_of
 from dynamokv.contrib.extras import extra
@@ -71,6 +72,13 @@ _KEYS_AT_ONCE: Final = 256
 """The keys in one read of many. Each read is retried alone, and is quick enough for a deadline."""
 
 
+@traced(
+    reads="get mget get_task_meta wait_for restore_group",
+    others="set delete expire store_result forget save_group delete_group apply_chord "
+    "set_chord_size add_to_chord on_chord_part_return",
+    listings="get_many",
+    store="_bucket",
+)
 class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has no annotations
     """Stores the results of Celery's tasks in a ring: ``result_backend = "dynamokv://host:7401"``.
 

@@ -18,6 +18,7 @@ from functools import partial
 from typing import Any, Final
 
 from dynamokv import limits
+from dynamokv.api.tracing import traced
 from dynamokv.api.values import CBOR, decode_value, encode_value
 from dynamokv.contrib.broadcast import MISSED, Publisher
 from dynamokv.contrib.extras import extra
@@ -46,6 +47,7 @@ GROUPS_BUCKET: Final = "channels:groups"
 channel."""
 
 
+@traced(others="send group_send group_add group_discard flush", store=None)
 class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no annotations
     """A ``BACKEND`` for ``CHANNEL_LAYERS``. It delivers each message at most once, and stores none.
     Any thread and event loop may use it. The arguments are the keys of ``CONFIG``.

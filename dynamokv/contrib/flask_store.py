@@ -29,6 +29,7 @@ from typing import Any, Final, TypeAlias
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.internals import Internals
+from dynamokv.api.tracing import traced
 from dynamokv.util.logs import get_logger
 
 Entries: TypeAlias = dict[str, Any]
@@ -175,6 +176,7 @@ class Record:
         return self.ending is not None and abs(self.age_seconds) < HANDOVER_SECONDS
 
 
+@traced(reads="read", others="create save", store="_records")
 class SessionStore:
     """The sessions in one bucket, each of which expires ``ttl`` seconds after its last save."""
 

@@ -22,6 +22,7 @@ from urllib.parse import quote
 
 import dynamokv
 from dynamokv.api.large.bucket import check_json, clear_prefix
+from dynamokv.api.tracing import traced
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
 from dynamokv.contrib.sharing import Adapters
@@ -52,6 +53,11 @@ TTL_MIN: Final = 0.001
 _OPENED: Final = Adapters("destroy() or destroy_collection()", "bucket")
 
 
+@traced(
+    reads="get get_many ttl ttl_many",
+    others="put put_many delete delete_many keys destroy destroy_collection",
+    store="_bucket",
+)
 class DynamoKVStore(
     BaseDestroyStore, BaseDestroyCollectionStore, BaseEnumerateKeysStore, BaseContextManagerStore
 ):

@@ -25,6 +25,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 import dynamokv
+from dynamokv.api.tracing import traced
 from dynamokv.contrib.boot import store_of
 from dynamokv.contrib.extras import extra
 from dynamokv.contrib.sharing import Adapters
@@ -54,6 +55,11 @@ NOT_ELASTIC: Final = "dynamokv has no elastic expiry, which limits 5 has removed
 _STORAGES: Final = Adapters("reset()", "key_prefix")
 
 
+@traced(
+    reads="get get_expiry get_moving_window get_sliding_window check",
+    others="incr acquire_entry acquire_sliding_window_entry clear clear_sliding_window reset",
+    store="_bucket",
+)
 class DynamoKVStorage(
     storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport
 ):
@@ -159,6 +165,11 @@ class DynamoKVStorage(
         self._kv.close()
 
 
+@traced(
+    reads="get get_expiry get_moving_window get_sliding_window check",
+    others="incr acquire_entry acquire_sliding_window_entry clear clear_sliding_window reset",
+    store="_bucket",
+)
 class AsyncDynamoKVStorage(
     aio.storage.Storage, aio.storage.MovingWindowSupport, aio.storage.SlidingWindowCounterSupport
 ):

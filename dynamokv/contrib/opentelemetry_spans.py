@@ -13,10 +13,10 @@ Rules:
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncGenerator, Callable, Generator, Iterator, KeysView
+from collections.abc import AsyncGenerator, Generator, Iterator, KeysView
 from contextlib import aclosing, closing
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from opentelemetry import context, trace
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled
@@ -24,10 +24,14 @@ from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 from dynamokv.api.failed_batches import FailedBatch, unwatched
 from dynamokv.api.internals import Internals
 from dynamokv.api.receipts import Entry, Receipt
-from dynamokv.api.tracing import is_background, traced_call
-from dynamokv.contrib.opentelemetry_calls import CALLBACKS, MISSES, TracedClass
-
-Function: TypeAlias = Callable[..., Any]
+from dynamokv.api.tracing import Function, TracedClass, is_background, traced_call
+from dynamokv.contrib.opentelemetry_calls import (
+    CALLBACKS,
+    MISSES,
+    bucket_of,
+    operation_of,
+    store_of,
+)
 
 _END: Final = object()
 
@@ -126,7 +130,7 @@ class TracedMethod:
 
     def __init__(self, tracing: Tracing, owner: TracedClass, name: str) -> None:
         self._tracing, self._owner, self._name = tracing, owner, name
-        self._operation = operation = owner.operation(name)
+        self._operation = operation = operation_of(owner, name)
         self._is_read = name in owner.reads.split()
         self._is_batch = operation.startswith("batch_") or operation.endswith(("_many", "mget"))
 
@@ -222,9 +226,9 @@ class TracedMethod:
     def _begin(self, instance: Any, args: tuple[Any, ...] = ()) -> CallSpan:
         name = self._operation
         attributes: dict[str, str | int] = {"db.system.name": "dynamokv", "db.operation.name": name}
-        if ring := _ring_name(self._owner.store(instance)):
+        if ring := _ring_name(store_of(self._owner, instance)):
             attributes["db.namespace"] = ring
-        if bucket := self._owner.bucket_of(instance):
+        if bucket := bucket_of(self._owner, instance):
             attributes["db.collection.name"] = bucket
             name = f"{name} {bucket}"
         if self._is_batch and args and (size := _batch_size(args)) > 1:
@@ -238,7 +242,7 @@ class TracedMethod:
         if span.is_recording():
             is_local = self._is_read and call.may_be_local
             span.set_attribute("dynamokv.local", is_local)
-            if ring := _ring_name(self._owner.store(instance)):
+            if ring := _ring_name(store_of(self._owner, instance)):
                 span.set_attribute("db.namespace", ring)  # the first call has opened the store
         span.end()
 

@@ -28,6 +28,7 @@ SHARED = {
     "dynamokv.config.parsing",
     "dynamokv.api.large.encoding",
     "dynamokv.api.large.heads",
+    "dynamokv.api.tracing",
     "dynamokv.api.value_size",
 }
 SHARED |= {f"dynamokv.contrib.{name}" for name in (*PARTS, "extras", "sharing")}

@@ -6,6 +6,8 @@ import os
 import pkgutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from importlib import import_module
+from pathlib import Path
 
 import flask
 import limits
@@ -21,6 +23,7 @@ from opentelemetry.trace import SpanKind, StatusCode
 import dynamokv
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.activity import RingActivity
+from dynamokv.api.tracing import declared
 from dynamokv.contrib import channels
 from dynamokv.contrib.broadcast import Publisher
 from dynamokv.contrib.cachelib import DynamoKVCache
@@ -29,7 +32,6 @@ from dynamokv.contrib.flask import Sessions
 from dynamokv.contrib.key_value import DynamoKVStore
 from dynamokv.contrib.limits import AsyncDynamoKVStorage, DynamoKVStorage
 from dynamokv.contrib.opentelemetry import DynamoKVInstrumentor
-from dynamokv.contrib.opentelemetry_calls import TRACED
 from dynamokv.testing import Ring
 from tests.contrib.conftest import close_caches
 from tests.runtime.read_table.test_reads import TERM, leased
@@ -482,13 +484,22 @@ def test_suppressed_calls_and_monitoring_have_no_spans(kv, spans):
     assert spans.names() == []
 
 
+def traced_classes():
+    """The declared methods of each class, once all modules with such classes are imported."""
+    root = Path(dynamokv.__file__).parent
+    for path in (*root.glob("api/**/*.py"), *root.glob("contrib/**/*.py")):
+        if "\n@traced(" in path.read_text("utf-8"):
+            import_module(".".join(path.relative_to(root.parent).with_suffix("").parts))
+    return {it.cls: it.methods for it in declared}
+
+
 def test_uninstrument_leaves_nothing_behind(kv):
     def functions():
         return [dict(vars(it)) for it in owners], dict(
             resolved("contrib.django.cache._OWN_METHODS")
         )
 
-    owners = [resolved(it.path) for it in TRACED]
+    owners = [*traced_classes()]
     before, spans = functions(), Spans()
     for _ in range(2):
         DynamoKVInstrumentor().instrument(tracer_provider=spans.provider)
@@ -512,7 +523,7 @@ UNTRACED = {
 
 
 def test_every_public_call_is_traced_or_listed_as_untraced():
-    traced = {resolved(owner.path): owner.methods for owner in TRACED}
+    traced = traced_classes()
     public = [getattr(dynamokv, name) for name in dynamokv.__all__]
     stores = [it for it in public if isinstance(it, type) and issubclass(it, BaseStore)]
     untraced = " ".join(UNTRACED.values()).split()

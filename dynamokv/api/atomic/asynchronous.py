@@ -19,9 +19,16 @@ from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.view import for_threads
+from dynamokv.api.tracing import traced
 from dynamokv.util.durations import Duration
 
 
+@traced(
+    reads="get read batch_get",
+    others="put delete update touch batch_put batch_delete wait estimated_count add "
+    "compare_and_set pop incr decr expire clear",
+    listings="keys items",
+)
 class AsyncAtomicBucket(BaseStore, Generic[V]):
     """A namespace of linearizable keys, as returned by ``kv.atomic(name)``: every call sees all
     writes that were acknowledged before it. Each call needs a majority of the key's owners.

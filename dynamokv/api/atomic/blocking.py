@@ -17,6 +17,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.tracing import traced
 from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
@@ -25,6 +26,12 @@ if TYPE_CHECKING:
 _MISSING: Any = object()
 
 
+@traced(
+    reads="get read batch_get __contains__",
+    others="put delete update touch batch_put batch_delete wait estimated_count add "
+    "compare_and_set pop incr decr expire clear",
+    listings="keys items",
+)
 class AtomicBucket(BaseStore, Generic[V]):
     """A namespace of linearizable keys, as returned by ``kv.atomic(name)``: every call sees all
     writes that were acknowledged before it. Each call needs a majority of the key's replicas.

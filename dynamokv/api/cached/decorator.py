@@ -27,6 +27,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.large.calls import LargeEntries
 from dynamokv.api.large.clearing import clear_cache
 from dynamokv.api.large.heads import BYTES_MAX
+from dynamokv.api.tracing import traced
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.errors import UsageError, ValueTooLarge
 from dynamokv.util.durations import Duration
@@ -112,6 +113,7 @@ class CachedFunction(Protocol[P, R_co, D_co]):
     def __get__(self, instance: object, owner: type | None = None, /) -> Self: ...
 
 
+@traced(generators="_delete _delete_all")
 class CacheDecorator:
     """The result of ``kv.cached(...)``, which describes the arguments."""
 

@@ -35,6 +35,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.large import heads
 from dynamokv.api.large.calls import LargeEntries
 from dynamokv.api.replies import lacks_room
+from dynamokv.api.tracing import traced
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.api.waiting import Until
 from dynamokv.errors import Overloaded, QuorumError, SerializationError, ValueTooLarge
@@ -56,6 +57,7 @@ _own_claims: ContextVar[tuple[bytes, ...]] = ContextVar("own_claims", default=()
 """The claims of the computations that the present code is a part of."""
 
 
+@traced(reads="call call_async")
 class Lookup:
     """One call.
 

@@ -16,9 +16,15 @@ from dynamokv.api.receipts import BatchResult
 from dynamokv.api.ring_level import gated
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.view import for_threads
+from dynamokv.api.tracing import traced
 from dynamokv.util.durations import Duration
 
 
+@traced(
+    reads="get batch_get",
+    others="incr decr reset delete clear estimated_count",
+    listings="keys items",
+)
 class AsyncCounterBucket(BaseStore):
     """A namespace of counters, as returned by ``kv.counters(name)``. Concurrent increments add up,
     also across a network partition. ``ttl`` and ``timeout`` are in seconds; for them and for

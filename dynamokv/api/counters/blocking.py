@@ -14,12 +14,18 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.ring_level import gated
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.tracing import traced
 from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
     from dynamokv.api.counters.asynchronous import AsyncCounterBucket
 
 
+@traced(
+    reads="get batch_get __contains__",
+    others="incr decr reset delete clear estimated_count",
+    listings="keys items",
+)
 class CounterBucket(BaseStore):
     """A namespace of counters, as returned by ``kv.counters(name)``. Concurrent increments add up,
     also across a network partition. ``ttl`` and ``timeout`` are in seconds; for them and for

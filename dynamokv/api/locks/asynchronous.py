@@ -13,6 +13,7 @@ from dynamokv.api.locks.holder import Holder, timeout_of
 from dynamokv.api.locks.lease import REPLY_SECONDS, Lease
 from dynamokv.api.sessions.application_loop import running_loop
 from dynamokv.api.sessions.scheduler import Action, Scheduler, log
+from dynamokv.api.tracing import traced
 from dynamokv.api.waiting import run_async
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
 from dynamokv.util.durations import Duration
@@ -100,6 +101,7 @@ class AsyncHolder(Holder):
             await lease.scheduler.wait_async(future, self._release_seconds())
 
 
+@traced(reads="locked", others="acquire release __aexit__")
 class AsyncLock(AsyncHolder):
     """A distributed lock for asyncio, as returned by ``kv.lock(name)``. It has one holder at a time
     across all processes, is renewed automatically until it is released, and is not reentrant.

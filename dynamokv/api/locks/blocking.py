@@ -10,6 +10,7 @@ from dynamokv.api.calls import Key
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.locks.holder import Holder, timeout_of
 from dynamokv.api.locks.lease import Lease
+from dynamokv.api.tracing import traced
 from dynamokv.api.waiting import run
 from dynamokv.errors import ClosedError, UsageError
 from dynamokv.runtime.threads.thread import ThreadFuture
@@ -48,6 +49,7 @@ class BlockingHolder(Holder):
                 lease.scheduler.wait(future, self._release_seconds())
 
 
+@traced(reads="locked", others="acquire release __exit__")
 class Lock(BlockingHolder):
     """A distributed lock, as returned by ``kv.lock(name)``. It has one holder at a time across all
     processes, is renewed automatically until it is released, and is not reentrant.

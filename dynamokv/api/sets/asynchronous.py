@@ -16,9 +16,11 @@ from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.view import for_threads
 from dynamokv.api.sets import calls
 from dynamokv.api.sets.blocking import SetBucket
+from dynamokv.api.tracing import traced
 from dynamokv.util.durations import Duration
 
 
+@traced(reads="get read", others="add discard delete clear", listings="keys items")
 class AsyncSetBucket(BaseStore):
     """A namespace whose values are sets, as returned by ``kv.sets(name)``. Concurrent changes of a
     set merge, and an add wins over a concurrent discard. ``ttl`` and ``timeout`` are in seconds;

@@ -13,6 +13,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import Entry
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.tracing import traced
 from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 from dynamokv.api.sets import calls
 
 
+@traced(reads="get read __contains__", others="add discard delete clear", listings="keys items")
 class SetBucket(BaseStore):
     """A namespace whose values are sets, as returned by ``kv.sets(name)``. Concurrent changes of a
     set merge, and an add wins over a concurrent discard. ``ttl`` and ``timeout`` are in seconds;

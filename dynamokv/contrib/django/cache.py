@@ -59,7 +59,7 @@ from dynamokv.api.large.bucket import NOT_HERE, LargeBucket, set_all, warn_uncac
 from dynamokv.api.large.upgrades import is_upgraded
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.connection import HITS_IN_A_ROW
-from dynamokv.api.tracing import traced_call
+from dynamokv.api.tracing import traced, traced_call, untraced
 from dynamokv.api.values import Unencoded
 from dynamokv.config.parsing import cache_timeout, flag
 from dynamokv.contrib.django import checks, mistakes, patterns, process, sessions
@@ -84,6 +84,15 @@ _MISSING: Final = object()
 _next_warning: Final[dict[type, float]] = {}
 
 
+@traced(
+    reads="get aget get_many aget_many get_or_set aget_or_set has_key ahas_key ttl",
+    others="add aadd set aset touch atouch delete adelete incr aincr decr adecr set_many "
+    "aset_many delete_many adelete_many clear aclear incr_version aincr_version "
+    "decr_version adecr_version keys delete_pattern",
+    listings="iter_keys",
+    store="_store_if_open",
+    cache="django",
+)
 class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     """A Django cache backend that stores its entries in a ring. It has the methods of all Django
     caches, and ``lock``, ``ttl``, ``keys``, ``iter_keys`` and ``delete_pattern`` of django-redis.
@@ -479,6 +488,10 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         await asyncio.sleep(0)
         return values
 
+    @property
+    def _store_if_open(self) -> Any:
+        return self._opened[0] if self._opened else self._source.known_store()
+
     def _own_methods(self) -> dict[str, Any]:
         return _OWN_METHODS
 
@@ -487,7 +500,9 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         own = self._own_methods()
         for name in (method, *_KEY_METHODS):
             found = getattr(self, name)
-            if type(found) is not MethodType or found.__func__ is not own[name]:
+            if type(found) is not MethodType or (
+                found.__func__ is not own[name] and untraced.get(found.__func__) is not own[name]
+            ):
                 return False
         has_plain_keys = self.key_func is default_key_func and type(self.key_prefix) is str
         return has_plain_keys and self._encoding.is_of_django
@@ -531,9 +546,15 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
 
 _KEY_METHODS: Final = ("make_key", "validate_key", "make_and_validate_key")
-_OWN_METHODS: Final = {
-    it: getattr(DynamoCache, it) for it in ("get", "get_many", "has_key", *_KEY_METHODS)
-}
+
+
+def _read_methods_of(cls: type) -> dict[str, Any]:
+    """The methods that a read runs, without the wrappers of our own tracing."""
+    found = {it: getattr(cls, it) for it in ("get", "get_many", "has_key", *_KEY_METHODS)}
+    return {name: untraced.get(method, method) for name, method in found.items()}
+
+
+_OWN_METHODS: Final = _read_methods_of(DynamoCache)
 
 
 class _Encoding:

@@ -22,6 +22,7 @@ from uuid import uuid4
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.atomic.calls import AtomicEntry
 from dynamokv.api.locks.releases import Releases
+from dynamokv.api.tracing import traced
 from dynamokv.errors import DynamoKVError
 
 
@@ -33,6 +34,7 @@ class LockNotOwnedError(LockError):
     """A lock of the cache has expired, and may have another holder."""
 
 
+@traced(reads="locked owned", others="acquire release do_release extend reacquire", store=None)
 class CacheLock:
     """A lock from ``DynamoCache.lock``, which describes the arguments. Not reentrant."""
 

@@ -17,6 +17,7 @@ from dynamokv import limits
 from dynamokv.api.calls import Key
 from dynamokv.api.internals import Internals
 from dynamokv.api.large.updates import NO_VALUE, UNCHANGED, change_entry
+from dynamokv.api.tracing import traced
 from dynamokv.config.parsing import cache_timeout
 from dynamokv.contrib.django import cache as plain
 from dynamokv.contrib.django.redis_api import options
@@ -35,6 +36,14 @@ from dynamokv.contrib.django.redis_api.stored import whole_number
 from dynamokv.errors import DynamoKVError, UsageError, one_line
 
 
+@traced(
+    reads="get get_many has_key ttl pttl",
+    others="set add set_many delete delete_many clear incr decr incr_version touch persist "
+    "expire pexpire expire_at pexpire_at keys delete_pattern",
+    listings="iter_keys",
+    store="_store_if_open",
+    cache="django",
+)
 class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
     """A ``DynamoCache`` for code that was written for django-redis. It has all methods of that
     library's version 7, with their arguments and results, and also ``hget`` and ``hgetall``. Both
@@ -423,7 +432,7 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         return _OWN_METHODS
 
 
-_OWN_METHODS: Final = {name: getattr(DjangoRedisCache, name) for name in plain._OWN_METHODS}
+_OWN_METHODS: Final = plain._read_methods_of(DjangoRedisCache)
 
 
 def _unix_seconds(when: Any, per_second: int) -> float:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from functools import wraps
 from typing import Any, TypeAlias, cast
 
+from dynamokv.api.tracing import traced
 from dynamokv.contrib.django.redis_api.errors import F, command
 from dynamokv.contrib.django.redis_api.members import HASH
 from dynamokv.contrib.django.redis_api.stored import CollectionCache, at_least_one
@@ -29,6 +30,12 @@ def _with_names_of_version_6(method: F) -> F:
     return cast(F, call)
 
 
+@traced(
+    reads="hlen hkeys hexists hget hgetall",
+    others="hset hdel",
+    store="_store_if_open",
+    cache="django",
+)
 class HashMethods(CollectionCache):
     """The methods of ``DjangoRedisCache`` for hashes."""
 

@@ -17,6 +17,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from dynamokv.api.internals import Internals
 from dynamokv.api.large.updates import change_entry
+from dynamokv.api.tracing import traced
 from dynamokv.contrib.django.patterns import Pattern
 from dynamokv.contrib.django.redis_api.errors import command
 from dynamokv.contrib.django.redis_api.members import SET
@@ -48,6 +49,12 @@ class _MembersClaimed(Exception):
     """A change has to wait for the claims that are its arguments."""
 
 
+@traced(
+    reads="scard smembers sismember smismember srandmember sscan sscan_iter sdiff sinter sunion",
+    others="sadd srem spop smove sdiffstore sinterstore sunionstore",
+    store="_store_if_open",
+    cache="django",
+)
 class SetMethods(CollectionCache):
     """The methods of ``DjangoRedisCache`` for sets."""
 

@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias
 
+from dynamokv.api.tracing import traced
 from dynamokv.contrib.django.redis_api.errors import command
 from dynamokv.contrib.django.redis_api.members import SORTED_SET
 from dynamokv.contrib.django.redis_api.stored import (
@@ -23,6 +24,12 @@ Bound: TypeAlias = float | str
 """A score, ``"-inf"`` or ``"+inf"``. After a ``(``, the score itself is left out."""
 
 
+@traced(
+    reads="zcard zcount zscore zrank zrange zrevrange zrangebyscore zrevrangebyscore",
+    others="zadd zincrby zrem zremrangebyscore zpopmin zpopmax",
+    store="_store_if_open",
+    cache="django",
+)
 class SortedSetMethods(CollectionCache):
     """The methods of ``DjangoRedisCache`` for sorted sets."""
 
