@@ -282,11 +282,14 @@ class RingConnection(Access):
                 self.note_loop()
                 if self.thread is None:
                     self._prepare_for_stop()
+                # Hooks must not refer to ``self``, or the loop would keep a dropped handle alive.
+                scheduler: LoopScheduler | None = None
                 hooks = Hooks(
-                    on_ring_lost=lambda: self._scheduler.lose_ring() if self._scheduler else None,
-                    local_copies=lambda: self._scheduler and self._scheduler.parts.get(Copies),
+                    on_ring_lost=lambda: scheduler.lose_ring() if scheduler else None,
+                    local_copies=lambda: scheduler and scheduler.parts.get(Copies),
                 )
                 await self._run(self._open_runtime(hooks))
+                scheduler = self._scheduler
         return self.running()
 
     async def connect(self) -> None:

@@ -58,11 +58,13 @@ def test_a_handle_that_is_dropped_without_closing_restores_it():
         client = dynamokv.DistributedKVStore([address])
         await client.start()
         assert interval() == SWITCH_SECONDS
+        del client
+        gc.collect()
+        assert interval() == 0.005
 
     with dynamokv.join(switch_interval="off") as member:
         asyncio.run(main(member.address))
-        gc.collect()
-        assert interval() == 0.005
+        gc.collect()  # its sockets, while their warnings are ignored
 
 
 def test_off_leaves_it_alone(monkeypatch):
