@@ -27,6 +27,7 @@ from dynamokv.runtime.process.loop import BeforeClose, Hooks, Runtime, log
 from dynamokv.runtime.read_table.files import MemberCopyTable
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.util import real_time
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
 
 DRAIN_POLLS: Final = 200
@@ -102,7 +103,13 @@ class MemberRuntime(Runtime):
         current. None if the caller has to make a request."""
         table = self.member_table.table
         # Under a rate limit each read has to be a request, so that it is counted.
-        return self.core.read_leases.stored_copy(name) if table and not table.is_limited else None
+        if table is None or table.is_limited:
+            return None
+        try:
+            return self.core.read_leases.stored_copy(name)
+        except Exception as error:  # a foreign engine may raise anything; the request reports it
+            raise_interrupt(error)
+            return None
 
     @property
     def lost_directory(self) -> str:

@@ -225,6 +225,23 @@ async def test_a_task_reads_a_settled_key_from_the_store_without_a_request(tmp_p
 
 
 @pytest.mark.slow
+@pytest.mark.asyncio
+async def test_a_task_gets_a_typed_error_whatever_the_engine_raises(monkeypatch):
+    def fail(key):
+        raise KeyError(key)
+
+    async with await dynamokv.join_async(**TERM) as kv:
+        lease(runtime := runtime_of(kv))
+        row = runtime.state.ring.locate(scope_of(kv).name("key"))[0]
+        await until_async(lambda: row in runtime.state.leases.copies.settled, "it is settled")
+        with monkeypatch.context() as patch:
+            patch.setattr(runtime.committer, "cached", fail)
+            patch.setattr(runtime.committer, "visible", fail)
+            with pytest.raises(dynamokv.Unavailable):
+                await kv.get("key")
+
+
+@pytest.mark.slow
 def test_rate_limits_hold(tmp_path):
     with start(tmp_path) as host, attach(tmp_path) as worker:
         for kv in (leased(host), worker):
