@@ -88,7 +88,7 @@ SPLIT_RINGS = (
         "a member forgets its ring with its directory",
         Edit(
             "dynamokv.runtime.startup.lost_directory:replacement_of",
-            "member.life.ring_addresses",
+            "core.life.ring_addresses",
             "()",
         ),
         "simulation/test_lost_directories.py::"
