@@ -76,8 +76,6 @@ from dynamokv.wire.schema import (
     is_write,
 )
 
-"""Makes a named tuple without the cost of calling its constructor."""
-
 _QUORUM_REQUESTS: Final = frozenset({m.GetRequest, m.ListRange, m.PutRequest, m.Touch})
 _KEY_REQUESTS: Final = _QUORUM_REQUESTS | having(Trait.ATOMIC)
 _WRITES: Final = having(Trait.ATOMIC) | {m.PutRequest, m.Touch, ClearRequest}

@@ -44,8 +44,8 @@ class Access(abc.ABC):
 
     @property
     def connection(self) -> object:
-        """What serves this session in the end. Handles that share it take turns in their atomic
-        updates."""
+        """The identity of the connection. Handles that have the same one run their atomic updates
+        of a key one after the other."""
         return self
 
     @abc.abstractmethod
@@ -55,7 +55,8 @@ class Access(abc.ABC):
     @abc.abstractmethod
     def scheduler(self, *, for_view: bool = False) -> Scheduler:
         """What runs the background work of the process, such as the renewal of locks. Raises as
-        ``running`` does, and off the loop of an asyncio handle unless it is ``for_view``."""
+        ``running`` does. An asyncio handle also raises outside its event loop; ``kv.blocking`` and
+        ``kv.asyncio`` pass ``for_view`` to skip that check."""
 
     def parts(self) -> dict[type[Any], Any]:
         """What the process has one of, such as its watched keys, by class. Empty while it is not
@@ -95,7 +96,7 @@ class Access(abc.ABC):
         raise NotImplementedError("this session is blocking, and cannot be awaited")
 
     async def connect(self) -> None:
-        """Open the process for a task, if a call may do that. Raises as ``running`` does."""
+        """For a task: open a handle that opens at its first call. Raises as ``running`` does."""
         self.running()
 
     def open_soon(self) -> ConnectionState:

@@ -44,7 +44,8 @@ class LazySession(Access):
 
     def end(self) -> None:
         """Close the handle, and stop its *feeds*: its watches and subscriptions."""
-        if not self.policy.release():
+        stays_open = self.policy.release()  # for other handles
+        if not stays_open:
             return  # they have ended with the connection
         for reference in self._feeds.valuerefs():
             if (feed := reference()) is not None:
@@ -64,9 +65,8 @@ class LazySession(Access):
 
     @property
     def opened(self) -> bool:
-        connection = (
-            self.policy.current
-        )  # the usual case is tested here, to save local reads a call
+        # The usual case is tested here, to save local reads a call.
+        connection = self.policy.current
         return (connection is not None and connection.lifecycle.has_started) or self.policy.opened
 
     @property
