@@ -19,7 +19,7 @@ from dynamokv.runtime.process.loop import Runtime
 from dynamokv.wire.messages import ChangeRequest
 from tests.support.handles import runtime_of, session_of
 from tests.support.ports import free_addresses
-from tests.waiting import pass_time, until, until_async
+from tests.waiting import until, until_async
 
 
 @pytest.mark.parametrize("setting", [{"cluster": "other"}, {"n": 5}, {"partitions": 8}])
@@ -168,11 +168,13 @@ def test_calls_wait_meanwhile() -> None:
     async def main() -> None:
         async with dynamokv.AsyncNode() as a, dynamokv.AsyncNode(seeds=[a.address]) as b:
             before = b.node_id
-            give_up(runtime_of(b))
+            give_up(lost := runtime_of(b))
             async with asyncio.timeout(30):
-                while b.node_id == before:
-                    await b.put("key", 1, timeout=30)
-                    await asyncio.to_thread(pass_time, 0.01)
+                # The ring takes no records of a removed member, so an earlier put is uncertain.
+                await asyncio.shield(lost.needs_successor)
+                assert b.node_id == before
+                await b.put("key", 1, timeout=30)
+                assert (b.node_id != before, await a.get("key")) == (True, 1)
             await b.put("key", 2)
             assert await a.get("key") == 2
 
