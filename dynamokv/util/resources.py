@@ -36,6 +36,15 @@ TABLES_MAX: Final = 4096
 
 _OUT_OF_MEMORY: Final = "out of memory: free some memory, or raise this process's memory limit"
 
+_IMPORT_ERRORS: Final = {
+    "without exception set": errno.ENOMEM,
+    "without setting an exception": errno.ENOMEM,
+    "failed to map segment": errno.ENOMEM,
+    "cannot map zero-fill pages": errno.ENOMEM,
+    **{os.strerror(number): number for number in (errno.ENOMEM, *NO_DESCRIPTOR)},
+}
+"""An import reports a shortage only in words: Python's, or those of the dynamic linker."""
+
 
 def table_descriptors() -> int:
     """How many SSTables a store keeps open by default: a quarter of this process's descriptor
@@ -87,19 +96,15 @@ def explained() -> Iterator[None]:
     """Turn errors for exhausted descriptors or memory into ``ResourceExhausted``."""
     try:
         yield
-    except MemoryError as error:
-        raise ResourceExhausted(_OUT_OF_MEMORY) from error
     except Exception as error:
         # Both OSError and zmq.ZMQError have this attribute.
         number = getattr(error, "errno", None)
-        # Python raises these if it has no memory for an import.
-        texts = ("without exception set", "without setting an exception")
-        if type(error) is SystemError and str(error).endswith(texts):
-            raise ResourceExhausted(_OUT_OF_MEMORY) from error
+        if isinstance(error, (ImportError, SystemError)):
+            number = next((it for text, it in _IMPORT_ERRORS.items() if text in str(error)), None)
         if number in NO_DESCRIPTOR:
             text = f"{error}: raise the limit of open files (ulimit -n), or close other files"
             raise ResourceExhausted(text) from error
-        if number == errno.ENOMEM:
+        if number == errno.ENOMEM or isinstance(error, MemoryError):
             raise ResourceExhausted(_OUT_OF_MEMORY) from error
         raise
 

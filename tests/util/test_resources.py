@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import threading
 
 import pytest
@@ -31,6 +32,10 @@ def test_as_many_descriptors_as_there_are() -> None:
         (MemoryError(), "out of memory"),
         (SystemError("error return without exception set"), "out of memory"),
         (SystemError("<function> returned NULL without setting an exception"), "out of memory"),
+        (ImportError("a.so: failed to map segment from shared object"), "out of memory"),
+        (ImportError("a.so: cannot map zero-fill pages"), "out of memory"),
+        (ImportError(f"a.so: cannot read: {os.strerror(errno.ENOMEM)}"), "out of memory"),
+        (ImportError(f"a.so: cannot open: {os.strerror(errno.EMFILE)}"), "ulimit -n"),
     ],
 )
 def test_a_shortage_is_explained(error: Exception, text: str) -> None:
@@ -41,6 +46,8 @@ def test_a_shortage_is_explained(error: Exception, text: str) -> None:
 def test_other_errors_pass_unchanged() -> None:
     with pytest.raises(PermissionError), resources.explained():
         raise PermissionError(errno.EACCES, "no")
+    with pytest.raises(ImportError), resources.explained():
+        raise ImportError("a.so: undefined symbol: b")
 
 
 def test_the_thread_limit_raises_resource_exhausted(monkeypatch: pytest.MonkeyPatch) -> None:
