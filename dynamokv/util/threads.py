@@ -65,9 +65,7 @@ class OwnThread(threading.Thread):
 
     def run(self) -> None:
         _own.add(threading.get_ident())
-        greenlet = sys.modules.get("greenlet")
-        current = greenlet and greenlet.getcurrent()
-        if current and current.parent is not None:
+        if current := _spawned_greenlet():
             _greenlets.add(current)
         elif "uwsgi" in sys.modules:
             signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGHUP, signal.SIGINT, signal.SIGTERM))
@@ -76,6 +74,18 @@ class OwnThread(threading.Thread):
         finally:
             _greenlets.discard(current)
             _own.discard(threading.get_ident())
+
+
+def _spawned_greenlet() -> Any:
+    """The running greenlet; None on a real thread, whose main greenlet no frame may keep.
+
+    A traceback keeps frames beyond the end of their thread. greenlet then frees the main greenlet
+    if ``gc.get_referrers`` finds no owner, as during a collection or after ``gc.freeze()``. The
+    frame would free it a second time.
+    """
+    greenlet = sys.modules.get("greenlet")
+    current = greenlet and greenlet.getcurrent()
+    return current if current and current.parent is not None else None
 
 
 def is_refused_at_exit(error: Exception) -> bool:
