@@ -212,3 +212,21 @@ def test_a_busy_round_collects_nothing_without_its_rows(monkeypatch):
     monkeypatch.setattr(WholeStore, "has", lambda *_, heads=False: not heads)
     with pytest.raises(AssertionError):
         busy_round.test_a_tombstone_goes_beside_a_key_that_is_never_equal(3)
+
+
+def test_a_count_of_hints_goes_on_after_a_cold_row(ring):
+    ring.crash(ring.nodes[2])
+    ring.advance(3)
+    ring.nodes[0].put("key 01", 1)
+    ring.advance(4)
+    state, _ = state_and_row(ring)
+    hints, owners = state.hints, state.ring.owners
+    total = hints.total
+    hints.recount()
+    hints.count(owners)
+    assert hints.is_cold
+    assert not hints.counted
+    assert not hints.is_empty
+    ring.advance(3)
+    assert hints.counted
+    assert hints.total == total > 0

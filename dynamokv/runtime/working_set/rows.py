@@ -12,6 +12,8 @@ Rules:
       rows, which may have read them too early. So does a job that bypasses the batches.
     - The error of a fetch is raised by the repeated read. A miss is no error, nor a missing row.
     - The member's own few rows, such as its identity, are loaded at the start and stay.
+    - The start also notes if there are no hints. They lie between those rows, so a scan could miss
+      in a store that never had a write, which would then not give way to another ring.
 """
 
 from __future__ import annotations
@@ -49,6 +51,7 @@ AHEAD_ROWS: Final = 256
 """The rows of one fetch, so that a large batch leaves the disk to others too."""
 
 _TREES: Final = row_keys.TREE_ROWS, row_keys.END_OF_TREES
+_HINTS: Final = row_keys.HINTS, row_keys.END_OF_HINTS
 _OWN: Final = (row_keys.BALLOTS, row_keys.TREE_ROWS), (row_keys.END_OF_HINTS, b"\xff\xff\xff")
 
 
@@ -89,6 +92,7 @@ class DiskWorkingSet:
         self._fetching: dict[bytes, DiskFetch] = {}
         self._own: dict[bytes, bytes | None] = {}
         self._own_ranges: list[Range] = []
+        self._may_have_hints = True
         # What background tasks have asked for in vain: in this second, and in the last one.
         self._wanted: tuple[dict[bytes, None], dict[bytes, None]] = {}, {}
         self._calls: dict[Hashable, DiskFetch] = {}
@@ -103,6 +107,8 @@ class DiskWorkingSet:
             with suppress(StorageError):  # the start meets the damage again, and handles it
                 self._own.update([*self._store.scan(start, end)])
                 self._own_ranges.append((start, end))
+        with suppress(StorageError):
+            self._may_have_hints = any(self._store.scan(*_HINTS))
 
     # --- rows -------------------------------------------------------------------------------------
 
@@ -257,6 +263,9 @@ class DiskWorkingSet:
     # --- ranges, and other reads ------------------------------------------------------------------
 
     def scan(self, start: bytes, end: bytes) -> Iterator[Any]:
+        if not self._may_have_hints and _HINTS[0] <= start and end <= _HINTS[1]:
+            self._store.scan(start, end)  # raises if the range is quarantined
+            return iter(())
         if any(first <= start and end <= last for first, last in self._own_ranges):
             self._store.scan(start, end)  # raises if the range is quarantined
             own = self._own.items()
@@ -303,7 +312,9 @@ class DiskWorkingSet:
         if not is_applied:
             return
         for key, row in rows.items():
-            if key >= row_keys.BALLOTS and not row_keys.HINTS <= key < row_keys.END_OF_HINTS:
+            if row_keys.HINTS <= key < row_keys.END_OF_HINTS:
+                self._may_have_hints = True
+            elif key >= row_keys.BALLOTS:
                 self._own[key] = row
             self.added_bytes += len(row) + ENTRY_BYTES if row else ENTRY_BYTES
         for outdated in (self._heads, self._errors, self._fetching):
@@ -320,6 +331,7 @@ class DiskWorkingSet:
         current again, and include the ``staged`` rows. No batch may begin meanwhile."""
         self.trim()
         self._ranges.forget(ranges)
+        self._may_have_hints |= any(start < _HINTS[1] and _HINTS[0] < end for start, end in ranges)
         self._calls.clear()
         is_changed = partial(_within, ranges)
         self._fetching = {key: it for key, it in self._fetching.items() if not is_changed(key)}

@@ -8,7 +8,10 @@ import pytest
 import pytest_asyncio
 
 import dynamokv
+from dynamokv.ports import WouldBlock
+from dynamokv.runtime.cold_reads.read_pool import ReadPool
 from dynamokv.runtime.startup import rejoin
+from dynamokv.storage import files
 from tests.support.handles import runtime_of
 from tests.waiting import until
 
@@ -42,6 +45,27 @@ def test_a_host_that_ran_alone_without_writes_joins_at_its_start(tmp_path):
     dynamokv.join(data_dir=tmp_path / "host").close()
     with dynamokv.join(data_dir=tmp_path / "ring") as ring:
         ring.put("session", "ada")
+        with dynamokv.join(data_dir=tmp_path / "host", seeds=[ring.address]) as host:
+            assert host.get("session") == "ada"
+
+
+def test_it_joins_though_its_disk_answers_later_than_the_ring(tmp_path, monkeypatch):
+    """It got ClusterMismatch: hints that it had not looked for yet counted as writes."""
+
+    def miss(*_):
+        raise WouldBlock
+
+    def start_late(pool, *job):
+        asyncio.get_running_loop().call_later(0.5, start, pool, *job)
+
+    start = ReadPool.start
+    with dynamokv.join(data_dir=tmp_path / "host") as host:
+        # Saved trees sort before the hints, and the identity after them, in one block.
+        until(lambda: runtime_of(host).state.trees.root(0) is not None, "a tree is built")
+    with dynamokv.join(data_dir=tmp_path / "ring") as ring:
+        ring.put("session", "ada")
+        monkeypatch.setattr(files, "read_cached", miss)
+        monkeypatch.setattr(ReadPool, "start", start_late)
         with dynamokv.join(data_dir=tmp_path / "host", seeds=[ring.address]) as host:
             assert host.get("session") == "ada"
 

@@ -11,7 +11,7 @@ from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Write
 from dynamokv.runtime.commits.store_tasks import StoreTasks
 from dynamokv.runtime.working_set import fetches, ranges, rows
-from dynamokv.wire.stored.keys import IDENTITY_ROW
+from dynamokv.wire.stored.keys import END_OF_HINTS, HINTS, IDENTITY_ROW, hint_row
 from tests.protocol.cold import ColdStore
 
 KEYS = [b"\0\0\1%02d" % it for it in range(20)]
@@ -128,3 +128,21 @@ def test_a_hanging_disk_gets_a_bounded_number_of_fetches(monkeypatch):
     assert not any(store.working_set.has([key]) for key in KEYS)
     assert (len(store.jobs), len(store.disk_waits())) == (3, 1)
     store.until_warm(store.working_set.require, KEYS)
+
+
+@pytest.mark.parametrize("arrival", ["before the start", "in a batch", "by a job"])
+def test_hints_are_known_to_be_absent_until_one_arrives(arrival):
+    store, hint = ColdStore(), (hint_row(bytes(16), KEYS[0]), b"hint")
+    store.working_set.expire()
+    assert not any(store.scan(HINTS, END_OF_HINTS))
+    if arrival == "in a batch":
+        write(store, [hint])
+        assert [*store.scan(HINTS, END_OF_HINTS)] == [hint]
+        store.finish()
+    else:
+        store.disk.apply([hint], sync=True)
+        if arrival == "by a job":
+            assert not any(store.working_set.after_bypass([(HINTS, END_OF_HINTS)], tuple))
+        else:
+            store.working_set.load()
+    assert store.until_warm(lambda: [*store.scan(HINTS, END_OF_HINTS)]) == [hint]
