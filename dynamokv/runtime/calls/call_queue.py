@@ -359,7 +359,7 @@ class CallQueue:
         if names and state.ring.topology is not None:
             owners = common_owners(state, names[0], writes=writes)
             if kind is m.AtomicRequest or kind is m.AtomicBatch:
-                owners = first_owner(state, names[0]), owners  # that one leads the consensus
+                owners = first_owner(state, names[0]), owners  # it is the Paxos proposer
         level = getattr(request, "level", Consistency.QUORUM)
         is_sloppy = kind is m.PutRequest and request.sloppy
         # The renewal of a lock must not wait behind other calls, or the lock would expire.

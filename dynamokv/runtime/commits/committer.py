@@ -181,7 +181,7 @@ class Committer(CommitQueue):
 
 class _CommitThreadState:
     """The code of the commit thread, and what it shares with the loop. It does not refer to the
-    committer, so that one which was never closed can be collected.
+    committer, so that an unclosed committer can be collected.
 
     Attributes:
         jobs: work for the thread. ``None`` ends it.

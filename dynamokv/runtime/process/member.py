@@ -5,7 +5,7 @@ it adds a store, and three turns in a member's life:
 
 - It closes. It first finishes its requests, and marks its store as shut down cleanly.
 - It loses its place in the ring. It then asks for a *successor*: a new member in the same process.
-- It leaves the ring while its application goes on. It then forwards that one's calls to a client.
+- It leaves the ring while its application goes on. It then forwards all local calls to a client.
 """
 
 from __future__ import annotations

@@ -55,7 +55,7 @@ class Fetches:
         return DiskFetch(self.count, finish)
 
     def run(self, fetch: DiskFetch, work: Callable[[], object], threads: int) -> None:
-        """End a fetch after so many threads have run the work; at once if there are none."""
+        """Run the work on ``threads`` threads, and then end the fetch. With 0, end it at once."""
 
         def run() -> None:
             fetch.outcome = outcome_of(work)
