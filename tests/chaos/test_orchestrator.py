@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 import dynamokv
+from dynamokv.runtime.process import seeds
 from tests import waiting
 from tests.chaos import named_member, ring
 from tests.chaos.ring import Member, assert_no_internal_errors
@@ -172,7 +173,7 @@ def test_members_have_names_of_their_own_behind_the_name_of_the_service(
 def test_a_client_reaches_a_member_through_the_name(
     orchestrator: Orchestrator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also after all members have moved."""
+    """Also after all members have moved, when it has already slowed down its look-ups."""
     orchestrator.publish(2, 3, 4)
     members = [orchestrator.start(number) for number in (2, 3, 4)]
     orchestrator.assert_one_ring(*members)
@@ -180,6 +181,7 @@ def test_a_client_reaches_a_member_through_the_name(
     monkeypatch.setattr(socket, "getaddrinfo", named_member.look_up)
     with dynamokv.connect([orchestrator.seed]) as client:
         assert client.get("key") == members[0].node_id
+        waiting.pass_time(1.5 * seeds.SEEKING_SECONDS)
         for member in members:
             member.kill()
         orchestrator.publish(5, 6, 7)

@@ -62,10 +62,11 @@ class SeedLookUps:
 
     def _look_up(self) -> None:
         state, now = self._state, self._state.clock.monotonic()
-        if now < self._due:
+        # Checked at every turn: once the last member is lost, only DNS knows where the ring is.
+        is_settled = bool(state.peers.up - {state.node_id}) and not self._is_only
+        if is_settled and now < self._due:
             return
-        if state.peers.up - {state.node_id} and not self._is_only:  # it has found its ring
-            self._due = now + SETTLED_SECONDS
+        self._due = now + SETTLED_SECONDS if is_settled else now
         for seed in self._reported.keys() - self._asked:
             self._asked.add(seed)
             self._names.ask(split_address(seed)[0], partial(self._update, seed))

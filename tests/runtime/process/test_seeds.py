@@ -6,6 +6,7 @@ import asyncio
 import socket
 import time
 from collections import defaultdict
+from unittest.mock import Mock
 
 import pytest
 
@@ -115,6 +116,30 @@ async def test_look_ups_continue_while_a_member_is_reachable(
     process.names["service.test"] = ["10.0.0.1", "10.0.0.2"]
     await until_async(lambda: process.told, "the addresses")
     process.background.stop()
+
+
+@pytest.mark.parametrize("node_id", [b"", b"me"], ids=["client", "member"])
+def test_losing_the_last_member_ends_the_long_pause_between_look_ups(node_id: bytes) -> None:
+    """After all members had moved, a client called their old addresses for up to 30 seconds."""
+    settings = Settings(seeds=("service.test:1",))
+    state = Mock(node_id=node_id, peers=Peers(node_id), settings=settings)
+    names, background, asked_at = Mock(known={}), Mock(), []
+
+    def ask(host, then):
+        asked_at.append(state.clock.monotonic())
+        then()
+
+    names.ask, state.clock.monotonic.return_value = ask, 0
+    SeedLookUps(state, names, Mock()).start(background)
+    *_, job = background.every.call_args.args
+    for second in range(1, 60):
+        state.clock.monotonic.return_value = second
+        if 10 <= second < 13:
+            state.peers.up.discard(b"member")
+        else:
+            state.peers.up.add(b"member")
+        job()
+    assert asked_at == [0, 1, 10, 11, 12, 13, 13 + seeds.SETTLED_SECONDS]
 
 
 def test_a_worker_leaves_the_look_ups_to_its_member() -> None:
