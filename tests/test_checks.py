@@ -56,6 +56,7 @@ def ci_run(folder: Path, *arguments: str, failing: str = "") -> tuple[int, str]:
     return run.returncode, run.stdout.partition("==> summary")[2]
 
 
+@pytest.mark.sampled
 @needs.program("bash")
 @pytest.mark.parametrize("failing", ["test", "check"])
 def test_a_run_goes_on_after_a_failure_and_names_it(tmp_path, failing):

@@ -138,6 +138,7 @@ def test_a_member_needs_nothing_more_of_python_after_the_import() -> None:
     assert not {it for it in later if it.partition(".")[0] in sys.stdlib_module_names}
 
 
+@pytest.mark.slow
 def test_the_import_compiles_little() -> None:
     """``typing.NamedTuple`` and ``dataclass`` compile source text for each class and field: 500
     pieces, and a third of the import, before ``dynamokv.util.classes`` was there."""

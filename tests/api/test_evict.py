@@ -68,6 +68,7 @@ def test_every_write_of_an_ordinary_bucket_is_marked(ring, face):
     assert [marks(ring, "b", key) for key in (*values, "typed")] == [[True]] * 5
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("serializer", [None, Json()])
 def test_every_reader_reads_a_marked_value(ring, serializer):
     kv = ring.client(serializer=serializer)
@@ -158,6 +159,7 @@ def test_a_marked_head_keeps_its_bytes():
     assert (heads.head_in(marked), head.content(heads.NONE)) == (head, marked)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("serializer", [None, Json()])
 def test_every_write_of_an_atomic_bucket_is_marked_except_for_integers(ring, serializer):
     kv = ring.client(serializer=serializer)

@@ -227,6 +227,7 @@ def test_an_own_touch_is_seen_before_the_watch_reports_it(ring, kv, monkeypatch)
     assert [flags.get("k"), flags.get("k")] == [1, 1]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("write", [lambda it: it.put("k", 1), lambda it: it.batch_put({"k": 1})])
 def test_a_write_that_is_interrupted_is_seen_at_once(ring, kv, monkeypatch, write):
     flags = copied(ring, kv, "k")
@@ -373,6 +374,7 @@ def test_the_mapping_calls_use_the_copy(ring, kv):
     assert ring.seconds == began
 
 
+@pytest.mark.sampled
 def test_a_copy_expires_with_its_value(ring, kv):
     kv.bucket("flags").put("k", [1], ttl=2)
     flags = copied(ring, kv, "k")

@@ -26,6 +26,7 @@ def simulated():
         yield ring, ring.client()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("level", Consistency, ids=lambda level: level.name)
 def test_each_coordinator_adds_a_sibling_at_each_level(simulated, key, level):
     ring, client = simulated

@@ -22,6 +22,7 @@ from tests.support.ports import free_addresses
 from tests.waiting import until, until_async
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("setting", [{"cluster": "other"}, {"n": 5}, {"partitions": 8}])
 def test_a_restart_with_settings_of_another_ring_is_refused(
     tmp_path: Path, setting: dict[str, Any]

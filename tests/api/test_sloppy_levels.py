@@ -68,6 +68,7 @@ def test_a_receipt_says_that_a_read_was_sloppy(apart, level):
     assert {*entry.receipt.replicas} == {it.node_id for it in apart.others}
 
 
+@pytest.mark.sampled
 def test_a_put_without_an_owner_can_keep_what_it_cannot_read(split, level):
     bucket = split.kv.bucket("b", consistency=level, resolver="union")
     one, other = keys = split.keys(2)
@@ -83,6 +84,7 @@ def test_a_put_without_an_owner_can_keep_what_it_cannot_read(split, level):
     assert bucket.batch_get(keys, consistency="ALL") == {one: cart, other: cart}
 
 
+@pytest.mark.sampled
 def test_each_key_of_a_batch_has_its_own_outcome(split, level):
     bucket, keys = split.kv.bucket("b", consistency=level), split.keys(3)
     known, blind, unknown = keys
@@ -114,6 +116,7 @@ def test_a_set_removes_only_what_it_shows_without_an_owner(split, level):
     assert carts.get(key, consistency="ALL") == {"bread", "eggs"}
 
 
+@pytest.mark.sampled
 def test_the_read_of_a_set_tells_a_partial_one_from_a_whole_one(split, level):
     carts, [key] = split.kv.sets("b", consistency=level), split.keys(1)
 
@@ -132,6 +135,7 @@ def test_the_read_of_a_set_tells_a_partial_one_from_a_whole_one(split, level):
     assert reads() == {(frozenset({"bread", "tea"}), False)}
 
 
+@pytest.mark.sampled
 def test_the_read_of_a_set_at_a_lone_owner_is_sloppy_as_that_of_a_value(split, level):
     owner, [key, plain] = split.owners[0], split.keys(2)
     carts, bucket = owner.sets("b", consistency=level), owner.bucket("b", consistency=level)

@@ -139,6 +139,7 @@ def test_a_serializer_may_say_the_same_in_other_bytes() -> None:
         assert ring[0].get("key", "absent") is None
 
 
+@pytest.mark.sampled
 def test_a_default_that_cannot_be_stored_is_only_handed_over(kv: Face, key: str) -> None:
     missing = object()
     kv.update(key, lambda found: found is missing, default=missing)
@@ -209,6 +210,7 @@ def test_a_nested_update_stays_beside_the_outer_one(ring: Ring, key: str) -> Non
     assert kv.read(key).values == []
 
 
+@pytest.mark.sampled
 def test_latest_keeps_the_expiry_of_what_it_shows_and_a_merge_that_of_the_last(
     ring: Ring, face: Face, key: str
 ) -> None:

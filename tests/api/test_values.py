@@ -291,6 +291,7 @@ def test_a_serializer_of_your_own() -> None:
         assert isinstance(found.errors["k"], SerializationError)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("gives", [None, "text", 5, bytearray(b"a"), [b"a"]])
 def test_a_serializer_that_gives_no_bytes(gives: object) -> None:
     with dynamokv.join(serializer=Broken(gives)) as kv:

@@ -93,6 +93,7 @@ def test_other_systems_can_read_it(kv: Any) -> None:
     assert cbor2.loads(exported(kv, "cbor")) == {"key": "photo", "value": b"\xff\xd8"}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("format", FORMATS)
 def test_values_of_another_serializer_stay_as_they_are(
     ring: Ring, other: Ring, format: str

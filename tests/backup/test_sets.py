@@ -178,6 +178,7 @@ def test_an_export_shows_the_items(source):
     }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("format", FORMATS)
 def test_items_of_another_serializer_are_exported_as_stored(ring, kv, format):
     carts = ring.client(serializer=Salted()).sets("carts")
@@ -210,6 +211,7 @@ def test_an_import_takes_a_list_and_names_a_faulty_set(kv):
     assert kv.sets("carts").get("ada") == {"tea"}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("format", FORMATS)
 def test_an_atomic_import_keeps_sets_and_stored_values(ring, kv, format):
     """It stopped at the first set, and the first byte of a stored value was lost."""

@@ -2,11 +2,14 @@
 
 import asyncio
 
+import pytest
+
 from benchmarks.harness.figures import Results
 from benchmarks.workloads.scale import borrowers
 from dynamokv.protocol.extensions.leases import lender
 
 
+@pytest.mark.slow
 def test_more_clients_than_a_member_lends_to_cost_it_no_more_messages(monkeypatch):
     for module in (lender, borrowers):
         monkeypatch.setattr(module, "BORROWERS_MAX", 2)

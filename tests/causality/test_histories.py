@@ -36,6 +36,7 @@ def test_what_survives_is_what_nobody_overwrote(world: World) -> None:
     world.covered_exactly(world.everything())
 
 
+@pytest.mark.slow
 @given(worlds(), st.data())
 def test_join_is_a_least_upper_bound(world: World, data: st.DataObject) -> None:
     a, b, c = (picked(world, data) for _ in range(3))
@@ -84,6 +85,7 @@ def test_a_context_dominates_what_its_history_contains(world: World, data: st.Da
         assert join(one.state, other.state) == one.state
 
 
+@pytest.mark.slow
 @given(worlds(), st.data())
 def test_equal_states_have_equal_bytes(world: World, data: st.DataObject) -> None:
     a, b = picked(world, data), picked(world, data)
@@ -96,6 +98,7 @@ def test_equal_states_have_equal_bytes(world: World, data: st.DataObject) -> Non
     assert (records.encode(a) == records.encode(b)) == (a == b)
 
 
+@pytest.mark.slow
 @given(worlds(), st.randoms(use_true_random=False))
 def test_any_order_of_arrival_ends_in_the_same_state(world: World, random: Random) -> None:
     """Also with messages that arrive twice."""

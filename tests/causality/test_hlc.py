@@ -66,6 +66,7 @@ def test_tick(last: int, wall_ms: int, above: int, expected: int) -> None:
     assert ours.last == expected
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(WALLS, st.none() | st.integers(0, FAR)), min_size=1))
 def test_it_never_goes_back(events: list[tuple[int, int | None]]) -> None:
     """Whatever the wall clock does, and whatever is observed in between."""
@@ -80,6 +81,7 @@ def test_it_never_goes_back(events: list[tuple[int, int | None]]) -> None:
         floor = time
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(WALLS, st.integers(0, FAR)), min_size=1))
 def test_it_is_above_above(events: list[tuple[int, int]]) -> None:
     ours = clock()
@@ -133,6 +135,7 @@ def test_a_new_life_starts_at_the_ceiling_of_the_last() -> None:
     assert ours.tick(2000) == time_at(2000)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**30), st.lists(st.tuples(st.integers(-20_000, 20_000), st.booleans())))
 def test_lives_do_not_overlap(wall_ms: int, events: list[tuple[int, bool]]) -> None:
     """A process that keeps its ceiling ahead of the wall clock and of its own time, and dies now
@@ -190,7 +193,7 @@ def test_what_is_observed_may_be_above_the_ceiling() -> None:
 # --- many clocks ----------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_an_effect_is_above_its_causes(seed: int) -> None:
     """Random messages between clocks that are wrong, jump, and have a ceiling that lags."""

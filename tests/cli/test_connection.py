@@ -121,6 +121,7 @@ def test_swapped_arguments_get_a_hint(words, capsys):
     assert f"put 127.0.0.1:1 before {words[1]}" in capsys.readouterr().err
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("time", ["soon", "0", "nan", "5 parsecs"])
 def test_a_wrong_duration_is_named(time, capsys):
     assert main(["put", "127.0.0.1:1", "key", "value", "--ttl", time]) == 2

@@ -86,6 +86,7 @@ def test_a_pickled_backend_reads_the_same_ring(backend_of):
         assert (copy.get_result("pickled"), copy.expires) == (5, 77)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("expires", "seconds"), [(timedelta(hours=1), 3600), (500.5, 500.5), (0, None), (None, None)]
 )

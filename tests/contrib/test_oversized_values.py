@@ -51,6 +51,7 @@ def django_cache(node, **options):
     return DynamoCache("", {"OPTIONS": {"store": node, **options}})
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", VALUES)
 def test_a_cache_skips_a_huge_value_without_a_copy(node, kind):
     """Under a memory limit, Django's ``set`` raised ``MemoryError``."""

@@ -155,7 +155,7 @@ def test_round_trip_of_the_largest() -> None:
     test_round_trip(settled_record(limits.MEMBERS_MAX, n=9, partitions=limits.PARTITIONS_MAX))
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("seed", range(5))
 def test_round_trips_of_a_random_history(seed: int) -> None:

@@ -118,7 +118,7 @@ def test_other_rings_let_a_member_restart_as_they_are(count, n):
     assert not depends_on(settled_record(count, n=n), *ids(1))
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20 * SOAK))
 def test_plans_are_stable_and_end_with_all_copies_on_members_that_stay(seed):
     random = Random(seed)

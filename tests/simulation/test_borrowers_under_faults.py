@@ -80,6 +80,7 @@ def test_a_lender_does_not_blame_borrowers_for_its_own_stall(ring):
         assert not site.loans.pauses
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ring", [1], indirect=True)  # so that it stays with one lender
 def test_one_client_that_stalls_again_and_again_keeps_no_other_from_borrowing(ring):
     site = Site(ring)

@@ -97,7 +97,7 @@ def test_a_borrower_reads_locally_and_sees_each_write(count, is_client):
     assert at_once(reader, HOT) == {b"\0second"}
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize(("end", "waits"), [(Cluster.stop, False), (Cluster.kill, True)])
 def test_writes_wait_once_for_a_killed_borrower_and_never_for_one_that_closed(end, waits):
     site = Site()

@@ -143,6 +143,7 @@ async def test_a_peer_whose_name_moved_is_found_again() -> None:
         await until_async(lambda: second.frames == [b"frame"], "the frame")
 
 
+@pytest.mark.slow
 @needs.loopback_addresses
 @pytest.mark.asyncio
 async def test_an_address_that_now_belongs_to_another_process_is_left(

@@ -108,6 +108,7 @@ async def test_a_link_to_an_invalid_address_sends_nothing(
     assert not transport.send(b"late", b"frame")
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 async def test_a_refused_link_has_failed_until_a_handshake_begins(host: str) -> None:

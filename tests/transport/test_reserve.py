@@ -66,6 +66,7 @@ def test_a_connection_that_waits_is_helped_in() -> None:
         reserve.close()
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_link_that_finds_no_descriptor_is_made_later(
     caplog: pytest.LogCaptureFixture,

@@ -66,6 +66,7 @@ def test_threads_that_take_every_descriptor_do_not_end_the_process() -> None:
     assert (run.returncode, run.stdout) == (0, "lives\n"), run.stderr
 
 
+@pytest.mark.slow
 def test_with_any_number_of_descriptors() -> None:
     outcomes = []
     for number in range(20):

@@ -61,6 +61,7 @@ def make_local(bucket, key):
     )
 
 
+@pytest.mark.slow
 def test_an_idle_member_samples_its_waits_seldom_until_it_is_called(ring, monkeypatch):
     monkeypatch.setattr(waits, "IDLE_AFTER_SECONDS", 0.1)
     monkeypatch.setattr(waits, "IDLE_SAMPLE_SECONDS", 0.1)

@@ -93,6 +93,7 @@ def test_a_number_as_first_argument_is_the_timeout(kv, key):
     second.release()
 
 
+@pytest.mark.sampled
 def test_a_lock_is_renewed_and_keeps_its_token(kv, key):
     with kv.lock(key, ttl=3) as lock:
         token = lock.token
@@ -114,6 +115,7 @@ def test_on_lost_may_call_the_store_and_release(kv, key, caplog):
     assert lock.locked(), "the next holder keeps it"
 
 
+@pytest.mark.sampled
 def test_a_thread_whose_lock_was_lost_does_not_release_that_of_the_next_thread(kv, key):
     lock = kv.lock(key, ttl=3, on_lost=lambda: lock.release())
     with ThreadPoolExecutor(1) as pool:

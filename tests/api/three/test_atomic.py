@@ -63,6 +63,7 @@ def test_the_calls(kv: Store) -> None:
     assert repr(stock.read("c")).startswith("AtomicEntry(value=[1, 2], version=")
 
 
+@pytest.mark.sampled
 def test_its_keys_are_listed(kv: Store) -> None:
     stock = kv.atomic(f"listed by {type(kv).__name__}")
     for number in range(30):

@@ -95,6 +95,7 @@ def gone(store: Store | dynamokv.Bucket, key: str) -> bool:
     return bool(store.get(key, "gone") == "gone")
 
 
+@pytest.mark.sampled
 def test_ttl(kv: Store, key: str) -> None:
     bucket = kv.bucket("brief", ttl=0.2)
     kv.put(key, "brief", ttl=0.2)

@@ -26,6 +26,7 @@ def test_two_dozen_operations_have_every_ordinary_kind_and_both_extreme_sizes():
         assert ({*kinds, *ACCIDENTS}, min(sizes), max(sizes)) == (set(Kind), 1, HOSTS_MAX)
 
 
+@pytest.mark.slow
 def test_the_sites_of_a_run_share_the_accidents_out():
     for seed in range(5):
         played = Counter()

@@ -51,6 +51,7 @@ def test_a_former_owner_lacks_nothing():
     assert oldest(writes) is None
 
 
+@pytest.mark.slow
 def test_a_write_counts_while_it_is_under_way():
     """The lag stayed 0 while a slow link held back many seconds of writes."""
     with Ring(2, n=1, partitions=4, regions=["eu", "us"], round_trip=0.2) as ring:

@@ -127,6 +127,7 @@ def test_an_increment_joins_the_present_expiry_and_each_expiry_is_summed_apart()
     assert len(incr(state, A, ends[1], 1).versions) == 1
 
 
+@pytest.mark.slow
 def test_the_shortcuts_of_coordinator_and_replica_equal_the_general_code():
     rng, states, ms, taken = Random(0), dict.fromkeys((A, B, C), EMPTY), 0, 0
     for _ in range(400):

@@ -257,6 +257,7 @@ def test_a_write_that_only_the_coordinator_lost_becomes_a_sibling() -> None:
         assert values == {b"refused here", b"later"}
 
 
+@pytest.mark.slow
 def test_another_owner_coordinates_while_the_disk_refuses_writes() -> None:
     cluster = plain_cluster()
     first, *_ = cluster.ring(3)

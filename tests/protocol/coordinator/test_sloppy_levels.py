@@ -445,6 +445,7 @@ def test_a_fallback_member_shows_only_durable_hints_and_reports_unreadable_ones(
     assert "bad block" in str(reply(lone.get(level=ANY)).failed)
 
 
+@pytest.mark.slow
 def test_a_quorum_stays_in_its_region_and_any_goes_to_a_far_owner():
     with Ring(7, regions=["east"] * 4 + ["west"] * 3, partitions=1) as ring:
         owners = ring.owners("key")
@@ -461,6 +462,7 @@ def test_a_quorum_stays_in_its_region_and_any_goes_to_a_far_owner():
         assert spare.put("key", 2, consistency=ANY).sloppy
 
 
+@pytest.mark.slow
 def test_an_error_says_that_only_the_owners_of_one_region_were_asked():
     """It said that no owner could be reached, while three in another region were up."""
     with Ring(

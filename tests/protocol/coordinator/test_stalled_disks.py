@@ -11,6 +11,7 @@ from tests.protocol.single_node import no_reply, reply, sent
 from tests.support.handles import runtime_of
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", ["SLOPPY_QUORUM", "ANY"])
 def test_a_sloppy_put_does_not_wait_for_a_coordinator_that_cannot_withdraw(level):
     with Ring(4, partitions=8) as ring:
@@ -25,6 +26,7 @@ def test_a_sloppy_put_does_not_wait_for_a_coordinator_that_cannot_withdraw(level
         assert sound.get("k", consistency=level) == 2
 
 
+@pytest.mark.slow
 def test_a_withdrawn_owner_gets_a_hint_of_a_sloppy_put():
     with Ring(4, partitions=8) as ring:
         owners = sick, *others = ring.owners("k")

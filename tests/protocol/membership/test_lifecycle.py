@@ -260,6 +260,7 @@ def test_links_to_members_that_are_gone_end_after_some_time() -> None:
 REPLACED = without(0)
 
 
+@pytest.mark.slow
 def test_a_replaced_member_refuses_requests_and_says_why() -> None:
     lone = SingleNode()
     effects = announce(lone, REPLACED)

@@ -81,6 +81,7 @@ class Site:
 # --- names ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "old"), [(0, ""), (1, "west")])
 def test_a_region_is_renamed_when_all_its_members_agree_and_nothing_moves(first, old):
     """One restart with a misspelt name renamed the region, and its clients failed."""
@@ -95,6 +96,7 @@ def test_a_region_is_renamed_when_all_its_members_agree_and_nothing_moves(first,
     assert (site.record.owners, site.record.versions) == (before.owners, before.versions)
 
 
+@pytest.mark.slow
 def test_a_name_that_was_taken_back_does_not_count():
     site = Site("eu")
     for at in (0, 1, 0):

@@ -56,7 +56,7 @@ def state_of(record: RingRecord) -> NodeState:
 # --- versions -------------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("seed", range(20))
 def test_a_replica_that_serves_a_request_names_the_same_owners(seed: int) -> None:

@@ -135,6 +135,7 @@ def test_rollback_to_comes_too_late_for_a_member_and_keeps_a_newcomer_out():
     ring.cluster.run_until(lambda: len(record_of(back).members) == 4)
 
 
+@pytest.mark.slow
 def test_a_newcomer_without_any_level_is_refused():
     ring, answers = ChangingRing(partitions=2), []
     leader = in_order(ring)[0]

@@ -351,7 +351,7 @@ def moved(repairs_per_second: int, repair_bytes: int) -> dict[str, float]:
     return {kind: moved[kind] / whole for kind in ("repairs", *OTHERS)}
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("repair_bytes", [3 << 10, 1 << 20])
 @pytest.mark.parametrize("repairs_per_second", [1000, 5000])
 @pytest.mark.unmeasured

@@ -398,6 +398,7 @@ def test_horizons_are_gone_if_the_write_watermark_could_not_be_read() -> None:
         assert not started(store).horizons.adopted
 
 
+@pytest.mark.slow
 def test_a_member_without_a_ring_deletes_horizons_of_any_partition() -> None:
     store, first = collected()
     store.readable = 0

@@ -76,6 +76,7 @@ def test_a_full_member_compares_sizes_without_reading_values(lone, more):
     assert lone.store.disk.whole == 0
 
 
+@pytest.mark.slow
 def test_a_merge_from_heads_equals_that_of_whole_records(lone):
     rng, copies = Random(1), dict.fromkeys((ELSE, OTHER), b"")
     seen = []

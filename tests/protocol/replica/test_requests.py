@@ -183,6 +183,7 @@ def test_only_writes_of_coordinators_count_as_lag(purpose: m.Purpose) -> None:
     assert len(lone.state.store.lags_ms) == (0 if purpose is m.REPAIR else 2)
 
 
+@pytest.mark.slow
 def test_a_later_expiry_of_a_known_write_is_no_lag() -> None:
     """``extend`` showed the age of the value as replication lag."""
     with Ring(2) as ring:

@@ -131,7 +131,7 @@ def busy(**options: Any) -> Run:
 ALL, WITHOUT_1 = [0, 1, 2, 3], [0, 2, 3]
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10 * SOAK))
 def test_loaded_trees_equal_the_store_after_any_history(
     seed: int, monkeypatch: pytest.MonkeyPatch
@@ -194,6 +194,7 @@ def test_a_member_has_all_trees_at_once_after_a_crash_under_load(seed: int) -> N
 # --- what it costs --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batches", [5, 300])
 def test_the_journal_is_bounded_however_short_the_runs_are(batches: int) -> None:
     run = busy()

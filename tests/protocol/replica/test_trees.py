@@ -334,6 +334,7 @@ def replaced(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     return keys
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_it_says_what_its_rows_say(seed: int) -> None:
     random = Random(seed)
@@ -414,6 +415,7 @@ def test_a_clean_stop_keeps_them(memory: bool) -> None:
     assert not list(wrong_trees(again))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("memory", [False, True])
 @pytest.mark.unmeasured
 def test_after_a_power_cut_only_the_changed_one_is_built(memory: bool) -> None:

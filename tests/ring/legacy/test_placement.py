@@ -61,7 +61,7 @@ def test_the_pigeonholes_are_no_excuse() -> None:
     assert beyond == PIGEONHOLES
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [12, 24, 32, 48, 64, 96, 128, 192, 256])
 def test_counts_that_divide_the_copies_evenly(count: int) -> None:
     """From 96 on, the bound is the mean itself, so that all members own exactly the same."""
@@ -123,7 +123,7 @@ ZONES: list[tuple[str, int, Callable[[int], str]]] = [
 ]
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 2, 3, 5])
 @pytest.mark.parametrize(("count", "zone"), [pytest.param(c, z, id=i) for i, c, z in ZONES])
 def test_copies_lie_in_as_many_zones_as_there_are(
@@ -268,6 +268,7 @@ def test_the_seed_of_a_cluster_moves_tokens() -> None:
     assert not set(tokens_of(node_id(0), 1, 64)) & set(tokens_of(node_id(0), 2, 64))
 
 
+@pytest.mark.slow
 @given(
     st.binary(min_size=16, max_size=16).map(NodeId),
     st.integers(0, 2**64 - 1),

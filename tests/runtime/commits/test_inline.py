@@ -147,6 +147,7 @@ def test_a_probe_is_watched_like_a_write_and_hides_no_error(store):
     assert (committer.last_error, committer.commits) == ("full", commits)
 
 
+@pytest.mark.slow
 def test_the_loop_ends_while_the_disk_is_stuck_and_the_store_closes_after_its_write(store, caplog):
     waits = ThreadFuture()
     store.thread.post(store.thread._start, waits, asyncio.Event().wait)

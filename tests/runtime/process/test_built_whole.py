@@ -54,6 +54,7 @@ def offences(text):
     return assignments(tree) + setters(tree)
 
 
+@pytest.mark.slow
 def test_no_file_assigns_the_fields_of_a_runtime():
     texts = {str(it.relative_to(PACKAGE)): it.read_text("utf-8") for it in PACKAGE.rglob("*.py")}
     knows_one = re.compile(r"Runtime\b|\.running\(\)|open_(node|client|shared)\(").search

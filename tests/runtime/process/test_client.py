@@ -90,6 +90,7 @@ def test_plain_calls_are_answered_while_the_event_loop_stands_still(client):
         assert client.atomic("direct").incr("n") == 1
 
 
+@pytest.mark.slow
 def test_a_late_write_is_sent_once_and_its_line_is_used_again(member, client, monkeypatch, threads):
     line, received = keep_one_line(monkeypatch, client), []
     receive = runtime_of(member).core.receive

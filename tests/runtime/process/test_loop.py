@@ -177,6 +177,7 @@ async def test_who_waits_says_so_once_and_never_after_it_gave_up(
     assert await said(patience=60.0, timeout=0.5) == [], "the one before has given up"
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_no_member_to_connect_to_is_said_with_the_nodes() -> None:
     with pytest.raises(JoinTimeout, match=r"127\.0\.0\.1:1"):
@@ -195,6 +196,7 @@ async def test_a_ring_of_another_name_refuses() -> None:
     await runtime.close()
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_join_that_fails_leaves_nothing_open(tmp_path: Path) -> None:
     started_since = threads_from_now()
@@ -205,6 +207,7 @@ async def test_a_join_that_fails_leaves_nothing_open(tmp_path: Path) -> None:
     assert "dynamokv-commit" not in started_since()
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_join_that_is_given_up_leaves_nothing_open(tmp_path: Path) -> None:
     for rounds in (0, 1, 3, 10, 50):

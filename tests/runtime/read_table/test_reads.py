@@ -317,6 +317,7 @@ def test_a_member_without_memory_for_the_table_says_so(monkeypatch):
         assert "read_table_bytes" in kv.status()["read_leases"]["why_not"]
 
 
+@pytest.mark.slow
 def test_a_worker_that_reads_a_half_written_clock_asks_again(tmp_path, monkeypatch):
     torn = [0.0]
     monkeypatch.setattr(

@@ -321,6 +321,7 @@ def test_a_worker_learns_a_new_topology_from_a_direct_reply(kv):
     until(lambda: runtime.state.ring.epoch == epoch, "it has asked the member")
 
 
+@pytest.mark.slow
 def test_the_socket_is_private_and_is_created_again(host, folder):
     path = sockets_of(folder)[1]
     path.unlink()

@@ -77,6 +77,7 @@ def test_it_hands_over_its_data_and_joins_again_at_its_next_start(first, tmp_pat
         assert kv.get("key 7", timeout=30) == 7
 
 
+@pytest.mark.slow
 def test_a_member_that_the_ring_needs_stays(tmp_path):
     with dynamokv.join(data_dir=tmp_path, leave_on_exit=True) as kv:
         kv.put("key", "value")

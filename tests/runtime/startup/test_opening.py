@@ -118,6 +118,7 @@ def test_a_shared_member_in_memory_gets_its_data_back_from_the_ring(tmp_path):
                 assert second.get("balance") == 100
 
 
+@pytest.mark.slow
 def test_rocksdb_by_name_takes_the_sizes_of_the_settings(tmp_path):
     pytest.importorskip("rocksdict")
     fill(tmp_path, "rocksdb", memtable_bytes="1MiB")

@@ -190,6 +190,7 @@ def test_a_watch_is_ahead_of_the_lender(in_a_client: bool) -> None:
 # --- recalls of all keys --------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("during_a_recall", [False, True])
 def test_a_grantor_of_the_lender_restarts(during_a_recall: bool) -> None:
     """Rules: a lender that drops all copies recalls all keys; that answer ends the lease which the

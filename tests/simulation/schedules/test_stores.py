@@ -40,6 +40,7 @@ def test_a_holder_has_missed_a_write_before_its_leases() -> None:
     ring.run(TERM)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("while_comparing", "of_a_new_run"),
     [(False, True), (True, True), (False, False), (True, False)],

@@ -205,6 +205,7 @@ def test_the_marks_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert ring.ask(ring.coordinator, ASK._replace(lengths=[2])).code == m.FailedCode.UNSUPPORTED
 
 
+@pytest.mark.slow
 def test_a_client_clears_and_gets_a_record_that_earlier_releases_read() -> None:
     ring = CacheRing()
     client = ring.cluster.client("client", ring.owners[0].address)

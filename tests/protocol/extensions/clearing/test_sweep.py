@@ -152,6 +152,7 @@ def test_a_watched_key_does_not_wait_for_the_background_rate() -> None:
     assert cleared_rows(ring.coordinator) == 0
 
 
+@pytest.mark.slow
 def test_the_mark_stays_while_values_cannot_be_deleted_or_read() -> None:
     def damaged(*_: bytes) -> None:
         raise StorageError("damaged")
@@ -164,6 +165,7 @@ def test_the_mark_stays_while_values_cannot_be_deleted_or_read() -> None:
         assert ring.coordinator.state.ring.clears
 
 
+@pytest.mark.slow
 def test_no_report_goes_to_a_leader_of_an_unknown_release() -> None:
     leader, other, _ = CacheRing().owners
     other.state.features.on_peer_down(leader.state.node_id)

@@ -40,6 +40,7 @@ def test_of_values_that_are_used_alike_the_larger_goes():
     assert cache.kept(["small", "large"]) == ["small"]
 
 
+@pytest.mark.slow
 def test_a_value_that_was_asked_for_repeatedly_outlasts_a_scan():
     cache = alone()
     read(cache, ["thrice"], 2), read(cache, ["thrice", "once"])

@@ -333,6 +333,7 @@ def test_a_failed_partition_prepare_is_repeated_after_a_pause(failure):
     assert one.proposes_at_once()
 
 
+@pytest.mark.slow
 def test_a_slow_answer_counts_unless_another_attempt_has_begun():
     one = PartitionPreparer()
     scan = one.begin()

@@ -265,6 +265,7 @@ def asked(cluster: Cluster, process: Process, request: AtomicRequest) -> int:
     return atomic.integer_in(done.content)
 
 
+@pytest.mark.slow
 def test_an_owner_that_lost_its_last_second_confirms_nothing() -> None:
     """Another one has missed the last write, so both hold the value before that."""
     cluster, seeds = Cluster(1, memory=True), ("n1:1", "n2:1", "n3:1")

@@ -192,6 +192,7 @@ STEPS_MAX = 500
 """Of a member in one second; a tick for each millisecond would be a thousand."""
 
 
+@pytest.mark.slow
 def test_a_member_whose_disk_refuses_its_identity_rests() -> None:
     """Its process was busy all the time: what it had to do about the ring was due, and was not
     done."""

@@ -103,6 +103,7 @@ def test_a_move_to_a_full_disk_says_so_and_goes_on_when_there_is_space() -> None
     ring.check()
 
 
+@pytest.mark.slow
 def test_a_move_from_the_only_owner_names_its_full_disk() -> None:
     ring = ChangingRing(3, n=1)
     first, _, full = in_order(ring)

@@ -298,7 +298,7 @@ def test_an_epoch_has_one_value(rule: str) -> None:
 # --- random networks ------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("voters", [1, 3, 5])
 def test_random_networks_choose_one_value_and_a_lone_proposer_ends(voters: int) -> None:

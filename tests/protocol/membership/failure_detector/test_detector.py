@@ -94,6 +94,7 @@ def test_who_is_silent_is_looked_at_again_before_its_turn() -> None:
         assert net.verdict(0, other) is UP
 
 
+@pytest.mark.slow
 def test_a_loop_that_runs_late_says_so_itself() -> None:
     net = settled(10)
     net.lag[4] = 0.45
@@ -162,6 +163,7 @@ def test_a_dead_process_is_avoided_at_once_and_declared_soon(count: int) -> None
     assert not asked
 
 
+@pytest.mark.slow
 def test_without_links_only_silence_tells_of_a_death() -> None:
     net = settled(10, links=False)
     start = net.now
@@ -177,7 +179,7 @@ def test_without_links_only_silence_tells_of_a_death() -> None:
     assert all(life.health.score == 0 for life in net.lives.values())
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("links", [True, False])
 @pytest.mark.parametrize("boot_ms", [BOOT.boot_ms + 60_000, BOOT.boot_ms, 5])
 def test_a_restart_outranks_every_obituary(boot_ms: int, links: bool) -> None:
@@ -268,6 +270,7 @@ def test_a_way_that_is_cut_is_this_members_own_problem() -> None:
     assert net.all_up()
 
 
+@pytest.mark.slow
 def test_without_links_a_cut_path_makes_a_member_slow_and_not_suspected() -> None:
     net = settled(5, links=False)
     net.cut(0, 1)

@@ -36,6 +36,7 @@ def ring():
         yield ring
 
 
+@pytest.mark.slow
 def test_all_calls_succeed_beside_a_stalled_disk_and_nothing_queues_for_it(ring):
     sick, client = ring[0], ring.client()
     sick.put("k", "old", consistency="ALL")
@@ -74,6 +75,7 @@ CALLS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("caller", ["own", "peer", "client"])
 @pytest.mark.parametrize("kind", CALLS)
 def test_the_call_that_finds_the_stall_succeeds(ring, kind, caller):
@@ -90,6 +92,7 @@ def test_the_call_that_finds_the_stall_succeeds(ring, kind, caller):
     assert peer.get("k") == 1 if kind == "put" else peer.atomic("a").get("k") == 2
 
 
+@pytest.mark.slow
 def test_every_member_reports_the_stall_and_another_leads(ring):
     sick = next(it for it in ring if runtime_of(it).state.leader() == runtime_of(it).state.node_id)
     freeze(sick)
@@ -102,6 +105,7 @@ def test_every_member_reports_the_stall_and_another_leads(ring):
     assert sick.status()["disk_error"] in runtime_of(sick).reports
 
 
+@pytest.mark.slow
 def test_only_the_others_hold_leases(request):
     ring = Ring(3, partitions=8, read_lease=0.5)
     request.addfinalizer(ring.close)
@@ -113,6 +117,7 @@ def test_only_the_others_hold_leases(request):
     assert [bool(runtime_of(kv).state.leases.leased) for kv in ring.nodes[:2]] == [False, True]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", [1, 2, 3])
 def test_disks_that_are_all_slow_go_on(members):
     with Ring(members, partitions=8) as ring:
@@ -166,6 +171,7 @@ def test_a_disk_that_stays_slow_stays_withdrawn(ring):
         ring.advance(0.5)
 
 
+@pytest.mark.slow
 def test_the_queue_of_a_member_that_cannot_be_spared_is_bounded(monkeypatch):
     monkeypatch.setattr(disk_watch, "BACKLOG_BYTES_MAX", 10_000)
     with Ring(2, partitions=8) as ring:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.limits import SLOW_MISSES_SECONDS
 from dynamokv.protocol.base import effects as e
@@ -194,6 +196,7 @@ def test_a_topology_brings_and_takes_members() -> None:
 # --- returns --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_member_that_comes_up_is_reported_to_repair_and_handoff() -> None:
     lone = answering()
     peer = lone.peers[0]

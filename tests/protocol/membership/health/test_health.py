@@ -14,6 +14,7 @@ def health(process, **known):
     return judge(core_of(process).life, **known)
 
 
+@pytest.mark.slow
 def test_one_dead_member_makes_no_other_unready():
     ring = ChangingRing()
     ring.kill(ring.members[2])
@@ -43,6 +44,7 @@ def test_no_member_is_ready_at_a_sloppy_level_beside_an_earlier_release():
     assert not first.state.reads_locally_at(Consistency.ANY)
 
 
+@pytest.mark.slow
 def test_a_member_in_lasting_doubt_is_ready_at_the_sloppy_levels_that_the_others_reach():
     ring = after_a_lost_log()
     ring.cluster.run(START_SECONDS)
@@ -76,6 +78,7 @@ def test_recycled_members_do_not_wait_for_those_that_the_ring_has_lost():
         assert health(recycled).ready
 
 
+@pytest.mark.slow
 def test_a_newcomer_to_a_ring_that_lacks_copies_is_ready_when_it_owns_all():
     ring = ChangingRing(2)
     newcomer = ring.start("n3", wait=False)

@@ -58,6 +58,7 @@ def test_a_ring_of_two_is_degraded_only_if_it_should_have_three():
     assert warnings(ring) == ["the ring is degraded: some keys are down to 2 of 3 copies"]
 
 
+@pytest.mark.slow
 def test_seeds_that_are_all_gone_are_reported_and_make_no_host_unready():
     ring = ChangingRing(1)
     [heir] = ring.join("heir", seeds=("n1:1",))

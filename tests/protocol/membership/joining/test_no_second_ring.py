@@ -64,6 +64,7 @@ def test_a_host_that_has_left_asks_its_former_ring_and_says_what_to_do():
     assert "aside, keep them" in host.node.why_not_ready()
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("count", [2, pytest.param(11, marks=pytest.mark.chaos)])
 @pytest.mark.parametrize("settings", [LISTED, SAME])

@@ -32,7 +32,7 @@ def rotated(number: int) -> tuple[str, ...]:
     return tuple(f"{name}:1" for name in MEMBERS[number:] + MEMBERS[:number])
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
 @pytest.mark.parametrize("expect_members", [None, 1, 3])
 def test_the_order_of_the_seeds_does_not_matter(

@@ -61,7 +61,7 @@ def test_all_start_at_once() -> None:
     assert works(cluster, *founded(cluster))
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
 def test_they_start_one_after_the_other(order: tuple[int, ...]) -> None:

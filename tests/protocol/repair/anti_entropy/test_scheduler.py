@@ -52,6 +52,7 @@ def test_what_the_peer_has_just_shown_is_not_sent_back_to_it() -> None:
     assert pair.sent["Replicate"] + pair.sent["Fetch"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_more_than_one_message_holds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Pieces of a page, pages of a partition, and records of a page."""
@@ -65,6 +66,7 @@ def test_more_than_one_message_holds(monkeypatch: pytest.MonkeyPatch) -> None:
     assert pair.sent["CompareKeys"] >= 5
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_an_answer_that_is_cut_is_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ANSWER_BYTES_MAX", 200)
@@ -107,6 +109,7 @@ def test_equal_owners_exchange_roots_and_nothing_else() -> None:
     assert pair.sent.keys() - NOT_COMPARING == {"CompareRoot", "Differing"}
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_each_partition_is_compared_once_a_round_by_one_of_two() -> None:
     pair = Pair({}, {})
@@ -134,6 +137,7 @@ def test_the_age_of_a_round_is_that_of_the_slowest_peer() -> None:
     assert age < 20.0
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_a_return_is_followed_by_a_comparison() -> None:
     pair = Pair(some(3), some(3))

@@ -122,6 +122,7 @@ def test_damage_that_shows_later_is_brought_back_at_once_as_well() -> None:
     assert pair.equal
 
 
+@pytest.mark.slow
 def test_not_before_all_other_owners_gave_what_they_have() -> None:
     pair, mended = pair_with_rot()
     pair.run(8.0)

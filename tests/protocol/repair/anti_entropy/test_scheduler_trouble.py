@@ -167,6 +167,7 @@ def test_poison_and_stamps_of_the_future_are_left_out() -> None:
     assert pair.equal
 
 
+@pytest.mark.slow
 def test_a_disk_that_refuses_what_was_fetched_ends_it_until_later() -> None:
     pair = Pair({}, some(3))
     asked = capture(pair, "Fetched")
@@ -191,6 +192,7 @@ def test_news_of_an_exchange_that_is_over_is_no_news() -> None:
     assert lone.node.anti_entropy.sessions[peer, partition] is session
 
 
+@pytest.mark.slow
 def test_a_key_that_is_refused_does_not_hold_up_the_others() -> None:
     """The peer finds one of them stamped too far ahead of its own clock."""
     rows = some(6)
@@ -202,6 +204,7 @@ def test_a_key_that_is_refused_does_not_hold_up_the_others() -> None:
     assert set(pair.other.rows) == set(rows)
 
 
+@pytest.mark.slow
 def test_a_damaged_row_of_the_peer_does_not_hold_up_the_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -219,6 +222,7 @@ def test_a_damaged_row_of_the_peer_does_not_hold_up_the_others(
     assert sum(side.count("damaged_reads") for side in (pair.one, pair.other)) > 0
 
 
+@pytest.mark.slow
 def test_a_row_that_cannot_be_read_is_not_pushed(monkeypatch: pytest.MonkeyPatch) -> None:
     pair = Pair(some(9), {})
 
@@ -244,6 +248,7 @@ def test_what_the_peer_knows_to_be_deleted_holds_up_nothing() -> None:
         assert pair.one.count(name) == pair.other.count(name) == 0
 
 
+@pytest.mark.slow
 def test_a_peer_without_a_tree_is_left_alone_until_it_has_one() -> None:
     pair = Pair(some(9), {})
     pair.other.state.load.background_rate.spend(0.0, 1 << 34)

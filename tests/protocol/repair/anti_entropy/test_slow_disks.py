@@ -79,6 +79,7 @@ def test_a_listing_rests_between_its_pages() -> None:
     assert len(side.node.scans) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [RELEASES["0.4.0"], FEATURE_LEVEL])
 def test_a_listing_may_take_longer_than_all_tries(
     level: int, monkeypatch: pytest.MonkeyPatch

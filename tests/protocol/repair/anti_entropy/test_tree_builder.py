@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
 from dynamokv.protocol.base import effects as e
@@ -100,6 +102,7 @@ def test_nothing_is_built_while_other_work_goes_first() -> None:
     assert not lone.state.trees.unknown
 
 
+@pytest.mark.slow
 def test_a_partition_that_cannot_be_read_is_tried_again_and_holds_up_no_other() -> None:
     lone = SingleNode(tree_check_interval=10.0)
     lone.state.peers.greeted_by.update(lone.peers)

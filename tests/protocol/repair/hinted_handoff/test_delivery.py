@@ -207,6 +207,7 @@ def test_only_the_target_acknowledges() -> None:
     assert holder.kept() == []
 
 
+@pytest.mark.slow
 def test_a_page_that_is_refused_comes_again_later_and_smaller() -> None:
     holder = Holder()
     holder.keep(limits.HINT_PAGE_ITEMS)

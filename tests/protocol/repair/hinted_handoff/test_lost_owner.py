@@ -50,6 +50,7 @@ def test_its_fallback_replica_is_asked_when_another_owner_fails_or_is_late(late:
     assert reply(lone.receive(fallback, m.Replicated(hint.id))).sloppy
 
 
+@pytest.mark.slow
 def test_the_only_fallback_replica_is_for_the_owner_that_may_return() -> None:
     lone, name, other = beside_a_lost_owner()
     lone.step(e.PeerDown(other))

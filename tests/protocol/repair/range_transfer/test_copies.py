@@ -257,6 +257,7 @@ def test_an_owner_is_skipped_if_it_can_list_a_row_but_never_read_it() -> None:
     assert LONE_ROW not in copied(1, answer).store.rows
 
 
+@pytest.mark.slow
 def test_questions_without_an_answer_are_no_progress() -> None:
     asked: list[float] = []
 

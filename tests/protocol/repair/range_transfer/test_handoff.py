@@ -179,6 +179,7 @@ def test_the_answer_of_an_owner_that_has_changed_is_no_receipt():
     assert not former.state.ring.holds(PARTITION), "its next copy waits too"
 
 
+@pytest.mark.slow
 def test_a_handoff_that_fails_for_long_is_logged_once():
     former = Former()
     for owner in OWNERS:
@@ -187,6 +188,7 @@ def test_a_handoff_that_fails_for_long_is_logged_once():
     assert len({id(it) for it in of(e.Report, effects) if "keeps its rows" in it.text}) == 1
 
 
+@pytest.mark.slow
 def test_an_owner_that_is_silent_does_not_hold_the_rows_back():
     former = Former()
     pages = former.pages()

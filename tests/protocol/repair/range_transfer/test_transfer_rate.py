@@ -37,6 +37,7 @@ def test_exchanges_do_not_all_fetch_before_the_first_has_paid() -> None:
     assert pair.sent["Fetch"] == 1
 
 
+@pytest.mark.slow
 def test_at_the_lowest_rate_one_exchange_at_a_time_fetches_small_pages() -> None:
     pair = Pair({}, {row(number, number % 8): held() for number in range(8 * 64)})
     pages: list[int] = []
@@ -101,6 +102,7 @@ def test_leftovers_are_deleted_at_the_background_rate_and_hold_up_no_copy() -> N
     assert copying.state.ring.holds(PARTITION)
 
 
+@pytest.mark.slow
 def test_leftovers_do_not_starve_the_tree_builder() -> None:
     store = leftovers(8, PARTITION)
     store.rows.update(leftovers(8, 0).rows)
@@ -224,6 +226,7 @@ def test_one_step_begins_many_copies_only_if_they_are_urgent(pace: Pace, left: i
     assert len(waiting.partitions) == left
 
 
+@pytest.mark.slow
 def test_leftovers_wait_while_a_member_hands_over() -> None:
     """Their syncs held up the copies and records that had only the grace period."""
     copying = Copying(moving_ring().aborted([PARTITION]), store=leftovers(1, PARTITION + 1))

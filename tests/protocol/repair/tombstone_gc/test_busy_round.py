@@ -173,6 +173,7 @@ HARMLESS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", HARMLESS)
 @pytest.mark.parametrize("first", [0, 1], ids=["the driver", "another owner"])
 @pytest.mark.parametrize("step", [RoundStep.SETTLE, RoundStep.CONFIRM], ids=lambda it: it.name)

@@ -59,6 +59,7 @@ def test_a_write_raises_the_floor_to_just_below_the_horizon(has_context):
     assert context == {FLOOR: HORIZON - 1, OTHER: HORIZON, ACTOR: version.dot.time}
 
 
+@pytest.mark.slow
 def test_a_sibling_below_the_floor_stays_until_an_old_context_replaces_it():
     lone = with_horizon()
     lone.put(b"beside", contexts=[lone.token(b"")])

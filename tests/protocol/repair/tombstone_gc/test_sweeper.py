@@ -104,6 +104,7 @@ def test_many_dead_rows_are_deleted_in_steps(listed: int) -> None:
     assert not member.sweeper.has_dead(PARTITION, 2 * NOW)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other", [LASTING, NEXT_YEAR], ids=["lasting", "expiring next year"])
 def test_a_sweep_reads_only_the_rows_that_it_deletes(other: bytes) -> None:
     """Each risen horizon caused a scan of the whole partition."""
