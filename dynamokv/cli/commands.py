@@ -17,6 +17,7 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import fields
+from functools import cache
 from typing import Any, Final, NoReturn
 
 from dynamokv import DynamoKVError, NodeConfig, UsageError, __version__
@@ -219,6 +220,7 @@ def run_parsed(parse: Callable[[], argparse.Namespace]) -> int:
         return _failed(error, EXIT_FAILED)
 
 
+@cache
 def _parser() -> argparse.ArgumentParser:
     parser = _Parser(
         prog=PROGRAM, description="A key-value store that lives inside Python applications."

@@ -29,7 +29,6 @@ def test_no_argument_of_any_command_shows_a_secret(word, tmp_path, monkeypatch, 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("logging.basicConfig", lambda **_: None)
     parser, tried = commands._parser(), 0
-    monkeypatch.setattr(commands, "_parser", lambda: parser)
     for name, own in parser._subparsers._group_actions[0].choices.items():
         for action, line in lines_with(word, own):
             tried += 1
