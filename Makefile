@@ -21,8 +21,13 @@ IDENTITY := -c 'import os, sys; print(os.getcwd(), sys.version)'
 $(shell now=$$($(or $(PYTHON),$(PY)) $(IDENTITY) 2>/dev/null); \
     [ "$$now" = "$$(cat $(VENV)/.identity 2>/dev/null)" ] || rm -f $(PY))
 
-PYTEST = $(PY) -m pytest -q --benchmark-disable
-PARALLEL := -n auto --dist=worksteal
+# If pytest finds a plug-in by itself, it rewrites the assertions of that whole package. It would
+# compile all of dynamokv and Hypothesis a second time.
+PLUGINS := dynamokv.testing.plugin _hypothesis_pytestplugin pytest_asyncio.plugin \
+    pytest_benchmark.plugin pytest_timeout
+OPTIONS := -q --disable-plugin-autoload $(PLUGINS:%=-p %) --benchmark-disable
+PYTEST = $(PY) -m pytest $(OPTIONS)
+PARALLEL := -p xdist -n auto --dist=worksteal
 PLAIN := not chaos and not program and not site
 QUICK_TESTS = $(PYTEST) $(PARALLEL) -m 'not slow and $(PLAIN)' -rfEs tests
 # The longer targets take folders of tests/: make test-slow ONLY='api cli', or EXCEPT=storage.
@@ -81,7 +86,7 @@ test: $(HAS)-bytecode ## the quick tests
 
 test-changed: BASE ?= HEAD
 test-changed: install ## all tests of the folders that differ from BASE=HEAD, also the slow ones
-	@$(PY) -m tests.changed '$(BASE)' -q --benchmark-disable $(PARALLEL) -m 'not chaos and not site'
+	@$(PY) -m tests.changed '$(BASE)' $(OPTIONS) $(PARALLEL) -m 'not chaos and not site'
 
 # One test plays a seed on two Pythons, once `make python3.15` has made the second environment.
 test-slow: export OTHER_PYTHON ?= $(wildcard .venv-python$(NEWEST)/bin/python)
@@ -90,7 +95,7 @@ test-slow: install ## the tests that neither `make test` nor `make coverage` run
 
 coverage: $(HAS)-bytecode ## the tests of the pure packages, which must reach every branch
 	$(PY) -m coverage erase
-	$(PY) -m coverage run -m pytest -q --benchmark-disable $(PARALLEL) -m 'measured and $(PLAIN)' \
+	$(PY) -m coverage run -m pytest $(OPTIONS) $(PARALLEL) -m 'measured and $(PLAIN)' \
 	    --timeout=1800 $(COVERED)
 	$(PY) -m coverage combine -q
 	$(PY) -m coverage report
@@ -216,10 +221,14 @@ $(addprefix $(HAS)-,test dev bench fuzz): $(HAS)-%: pyproject.toml $(LOCK) $(PY)
 	@touch $(HAS)-library $@
 
 # Without their bytecode, each process of a parallel run would compile all tests at the same time.
-# Here each compiles a share. What cannot be imported is reported by the run that follows.
+# Here each imports half of the files, and collects no test. What cannot be imported is reported by
+# the run that follows.
 $(HAS)-bytecode: $(HAS)-test
 	@echo 'Compiling the tests ...'
-	@find tests -name 'test_*.py' | sort | xargs -P 2 -n 350 $(PYTEST) --collect-only >/dev/null || :
+	@$(PY) -m compileall -qq -j 0 dynamokv || :
+	@for others in '[a-ot-z]' '[!a-ot-z]'; do \
+	    $(PYTEST) --collect-only -o python_functions= --ignore-glob="tests/$$others*" >/dev/null & \
+	done; wait
 	@touch $@
 
 # uWSGI has no wheels, and needs a C compiler. The tests of a server that is missing are skipped.
