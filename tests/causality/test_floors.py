@@ -77,6 +77,7 @@ def history(seed):
     return states
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_floors_change_no_siblings_and_keep_the_laws_of_a_join(seed):
     states, random = history(seed), Random(seed)

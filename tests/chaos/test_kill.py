@@ -37,7 +37,7 @@ def assert_untroubled(loads: list[tuple[Member, str]]) -> None:
         assert not found["errors"], (load, found)
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", [0, 2], ids=["founder", "last"])
 def test_two_go_on_while_the_third_is_killed(tmp_path: Path, victim: int) -> None:
     with Ring(tmp_path) as ring:

@@ -190,6 +190,7 @@ def test_writes_under_way_make_no_store_be_read() -> None:
     assert_equal(one, other, {**contents, b"1": b"xy", b"2": b"xy"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("full_asks", [False, True])
 def test_one_side_without_the_partition(full_asks: bool) -> None:
     """With long keys, too: no message grows, and each side reads its rows about once."""

@@ -158,6 +158,7 @@ def test_a_tree_is_equal_to_no_other_thing() -> None:
     assert Tree(SEED) == Tree(SEED)
 
 
+@pytest.mark.slow
 def test_every_leaf_is_used() -> None:
     """Also by keys of a single partition, whose hashes share their high bits."""
     hashes = [xxh3_64_intdigest(b"%d" % n, SEED) for n in range(200_000)]

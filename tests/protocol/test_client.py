@@ -171,6 +171,7 @@ def test_a_ring_of_another_name_at_a_members_address_is_only_avoided() -> None:
     assert asking.client.state.peers.up == set(MEMBERS[1:])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 3])
 def test_it_follows_a_ring_at_the_same_addresses_at_once(count: int) -> None:
     cluster = plain_cluster()

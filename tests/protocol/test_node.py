@@ -94,6 +94,7 @@ def test_before_there_is_a_ring_requests_are_refused() -> None:
         assert (refused.id, refused.reason) == (7, m.RefusedReason.NOT_READY)
 
 
+@pytest.mark.slow
 def test_a_newer_request_waits_for_the_topology() -> None:
     for at in KINDS:
         lone = SingleNode()
@@ -106,6 +107,7 @@ def test_a_newer_request_waits_for_the_topology() -> None:
         assert of(e.Send, effects + lone.durable()), f"{type(message).__name__} was served"
 
 
+@pytest.mark.slow
 def test_trees_are_compared_once_the_topology_is_on_the_disk() -> None:
     """It is there behind all writes that were accepted before it. Otherwise a copy could miss one
     of them, and count as complete."""

@@ -95,6 +95,7 @@ def test_no_tombstone_is_collected_after_the_stop() -> None:
     assert lone.node.next_deadline() == float("inf")
 
 
+@pytest.mark.slow
 def test_a_late_write_is_refused_and_the_stored_trees_match_the_store() -> None:
     cluster = Cluster(seed=3)
     one, *_ = cluster.ring(3)

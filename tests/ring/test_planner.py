@@ -133,6 +133,7 @@ def test_one_plan_is_enough_for_a_join(zones: str, n: int) -> None:
         assert plan(ring, owners, n, moves_max=ALL) == []
 
 
+@pytest.mark.slow
 def test_first_owners_stay_even_when_a_member_gives_most_of_its_partitions_away() -> None:
     """Member 2 owned all as the only one of its zone, until three others joined it there. It keeps
     the partitions of which it should stay the first owner."""
@@ -156,6 +157,7 @@ def test_a_ring_that_shrinks_below_n_copies_nothing() -> None:
     assert {move.owners for move in plan(left, owners, 3, moves_max=ALL)} == {ids(1)}
 
 
+@pytest.mark.slow
 def test_the_partners_of_a_member_are_many() -> None:
     """Otherwise all reads of a lost member, and all copies of its data, would burden two others."""
     owners = new_ring(members(100), 512)

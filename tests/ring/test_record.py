@@ -428,6 +428,7 @@ def test_a_wrong_member_is_refused(fields: dict[str, Any], message: str) -> None
 # ``tests/protocol/membership/test_request_gate.py`` compares requests across such histories.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_random_histories_keep_the_invariants(seed: int) -> None:
     records, refused = random_history(seed)

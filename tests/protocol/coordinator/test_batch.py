@@ -33,6 +33,7 @@ def test_names_of_the_same_owners_travel_together() -> None:
     assert len(groups) == len(set.union(*owners)), "no group more than there are sets of owners"
 
 
+@pytest.mark.slow
 def test_in_a_ring_where_all_own_all_there_is_one_group() -> None:
     assert group(SingleNode().state, names_of(200), [1] * 200) == [list(range(200))]
 

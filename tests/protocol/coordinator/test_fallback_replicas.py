@@ -163,6 +163,7 @@ def test_a_next_owner_that_is_away_has_a_stand_in() -> None:
 # --- what counts ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_stand_in_counts_for_its_owner_and_the_receipt_says_so() -> None:
     lone = Away(2)
     fallback_replicas = list(sent(m.Hint, lone.begin()))
@@ -317,6 +318,7 @@ def test_a_put_of_which_nothing_is_written_is_no_sloppy_one() -> None:
     assert (done.errors, done.sloppy, done.hinted) == ([m.PutError.SIBLINGS], False, [])
 
 
+@pytest.mark.slow
 def test_owners_that_go_during_a_put_get_fallback_replicas_too() -> None:
     """The put waited for the owners and failed, while later puts of its key succeeded."""
     for sloppy in (False, True):

@@ -209,6 +209,7 @@ def test_what_a_stranger_or_a_latecomer_shows_is_not_joined() -> None:
     assert reply(lone.receive(second, m.DigestMatch(id))).records == [MINE]
 
 
+@pytest.mark.slow
 def test_the_answer_for_a_client_goes_to_the_client() -> None:
     lone = SingleNode()
     lone.hold(MINE)

@@ -146,6 +146,7 @@ def test_timers_of_what_is_done_do_not_pile_up() -> None:
 # --- whose answer it is ---------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_ids_differ_between_lives() -> None:
     first, second = SingleNode(), SingleNode()
     second.state.rng.random()

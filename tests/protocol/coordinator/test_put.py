@@ -255,6 +255,7 @@ def test_names_of_different_owners_have_to_be_grouped_again() -> None:
     assert (failed(effects), of(e.Write, effects)) == (FailedCode.REGROUP, [])
 
 
+@pytest.mark.slow
 def test_keys_of_the_same_owners_are_one_write_for_any_primary() -> None:
     lone = SingleNode()
     first, *_ = lone.state.ring.owners

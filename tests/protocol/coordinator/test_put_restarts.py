@@ -147,6 +147,7 @@ def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
     assert reply(acknowledge(lone, owners[2], id)).replicas == [*owners]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("returns", [False, True], ids=["it has left", "it has no copy yet"])
 def test_a_write_that_moved_away_from_its_coordinator_is_not_made_again(returns: bool) -> None:
     """The first of two puts of a key got a dot after that of the second, and erased it."""

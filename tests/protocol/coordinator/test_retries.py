@@ -185,6 +185,7 @@ def test_an_atomic_write_under_way_is_repeated_if_that_can_tell_its_outcome(deta
         assert failed(client.after(0.1)) == FailedCode.REPEAT
 
 
+@pytest.mark.slow
 def test_a_waiting_call_holds_its_place_until_it_is_cancelled() -> None:
     lone = member(up=[], in_flight_max=1)
     assert no_reply(lone.put())

@@ -135,6 +135,7 @@ def test_a_fallback_member_that_reaches_an_owner_lets_that_coordinate():
     assert only(m.PutDone, lone.durable()).sloppy
 
 
+@pytest.mark.slow
 def test_a_lone_member_serves_any_but_no_quorum():
     lone = Listed(6)
     assert (
@@ -321,6 +322,7 @@ def test_an_extension_beside_one_owner_outlives_it_but_undoes_no_delete():
         assert (others[0].get("kept"), others[0].get("deleted")) == (1, None)
 
 
+@pytest.mark.slow
 def test_overloaded_owners_are_not_replaced():
     lone = Listed(0, [1])
     lone.put(level=SLOPPY)

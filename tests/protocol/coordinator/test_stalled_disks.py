@@ -41,6 +41,7 @@ def test_a_withdrawn_owner_gets_a_hint_of_a_sloppy_put():
         assert runtime_of(sick).state.node_id in runtime_of(fallback).state.hints.by_target
 
 
+@pytest.mark.slow
 def test_a_withdrawn_member_serves_the_pages_of_a_backup():
     with Ring(3, partitions=8) as ring:
         freeze(ring[0])

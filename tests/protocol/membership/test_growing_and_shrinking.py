@@ -75,6 +75,7 @@ def leave_and_keep_running(ring, leaving):
     ring.until(lambda: ticket in leaving.replies)
 
 
+@pytest.mark.slow
 def test_a_member_that_has_left_forwards_its_calls_if_its_runtime_can() -> None:
     ring = ChangingRing(2)
     leaving = ring.members[1]
@@ -85,6 +86,7 @@ def test_a_member_that_has_left_forwards_its_calls_if_its_runtime_can() -> None:
     assert core.request(8, request) == [Forward(8, request)]
 
 
+@pytest.mark.slow
 def test_a_member_that_has_left_tells_an_outdated_client_to_refresh() -> None:
     ring = ChangingRing(2)
     stays, leaving = ring.members
@@ -118,6 +120,7 @@ def test_the_last_member_cannot_leave() -> None:
     ring.check()
 
 
+@pytest.mark.slow
 def test_a_member_in_memory_cannot_be_left_alone_in_a_ring_on_disks() -> None:
     """The voters could not choose a record any more. The core raised an exception at every tick."""
     ring = ChangingRing(1)

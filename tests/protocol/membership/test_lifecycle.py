@@ -388,6 +388,7 @@ def test_a_member_that_shall_wait_for_its_place_waits() -> None:
     assert SingleNode().receive(rings.node_id(1), answer) == []
 
 
+@pytest.mark.slow
 def test_a_member_names_its_epoch_now_and_then() -> None:
     """A member that no other has a link to hears of a newer topology so."""
     lone = SingleNode()

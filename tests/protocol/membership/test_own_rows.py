@@ -91,6 +91,7 @@ def test_lost_hints_are_made_up_for_by_anti_entropy():
     assert member.state.hints.unhinted == set(range(8))
 
 
+@pytest.mark.slow
 def test_a_lost_ballot_is_not_forgotten_at_the_next_clean_start():
     member = damaged()
     promised = atomic.ballot_of(1, 5, ELSE)

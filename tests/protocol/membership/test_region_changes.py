@@ -162,6 +162,7 @@ def test_a_region_beyond_nine_copies_is_refused():
 # --- cuts and drops -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_nobody_is_advised_to_remove_the_members_of_a_region_that_is_cut_off():
     """Without remove_after, the status said of each to start it, or to remove it."""
     site = Site("eu", "us", n=1)
@@ -170,6 +171,7 @@ def test_nobody_is_advised_to_remove_the_members_of_a_region_that_is_cut_off():
     assert "may only be cut off" in why
 
 
+@pytest.mark.slow
 def test_a_call_that_a_cut_refuses_names_the_level_that_works():
     site = Site("eu", "us", n=1)
     far = site.members[1]
@@ -305,6 +307,7 @@ def test_what_cannot_be_dropped_says_why():
     assert (stranger, site.members[0].core.life.changes.wanted) == ([], {})
 
 
+@pytest.mark.slow
 def test_a_plan_counts_the_copies_of_a_new_region():
     site = Site("eu")
     request = m.ManageRequest(0, 0, 5000, m.Management.PLAN_IN_REGION, ["us"], 2)
@@ -331,6 +334,7 @@ def test_a_process_without_a_place_has_no_entry_to_correct():
     assert (move.correction, move.tick()) == (None, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("id", "regions", "n"), [(0, (), 2), (NAMES_LEVEL, ("eu", "us"), 1)])
 def test_a_client_gets_all_owners_in_a_record_that_its_release_reads(id, regions, n):
     site = Site("eu", "us", n=1)

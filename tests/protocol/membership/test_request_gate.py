@@ -132,6 +132,7 @@ def test_a_peer_is_asked_once_for_a_topology_that_several_requests_wait_for() ->
     assert park(state, parked, OTHER_PEER, fetch(2)) == [e.Send(OTHER_PEER, question)]
 
 
+@pytest.mark.slow
 def test_the_leader_is_asked_once_for_a_topology_that_clients_know() -> None:
     """The client was asked, which never answers. Its call then waited for the next gossip."""
     ring = ChangingRing(3)

@@ -110,6 +110,7 @@ def test_a_way_back_to_a_release_with_the_sloppy_levels_keeps_them():
     assert not SingleNode(rollback_to="0.5.0").state.features.strict
 
 
+@pytest.mark.slow
 def test_the_level_stays_down_while_a_member_is_away():
     """It may be on its way back to the previous release."""
     ring = ChangingRing(partitions=2)
@@ -162,6 +163,7 @@ def test_a_member_below_the_level_is_told_why_and_counts_as_down():
     assert not lone.state.features.refused
 
 
+@pytest.mark.slow
 def test_a_refused_member_gets_no_answer_to_its_probes():
     ring = ChangingRing(partitions=2)
     *others, refused = ring.members

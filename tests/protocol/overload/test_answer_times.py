@@ -157,6 +157,7 @@ def test_synced_writes_are_not_compared_with_reads(member):
     assert not member.load.answer_times.lags
 
 
+@pytest.mark.slow
 def test_a_ring_that_stays_slow_has_no_laggards(member):
     member.reads(16)
     member.seconds = dict.fromkeys(member.peers, BUSY)
@@ -194,6 +195,7 @@ def test_a_lag_ends_with_the_connection(member):
     assert not member.load.answer_times.lags
 
 
+@pytest.mark.slow
 def test_a_member_without_a_copy_asks_the_two_fastest_owners():
     member = Member(5)
     member.reads(16)
@@ -255,6 +257,7 @@ def test_a_read_is_not_hedged_early_once_the_peers_are_timely_again(member):
     assert not member.is_hedged_within(BUSY / 4)
 
 
+@pytest.mark.slow
 def test_early_hedges_leave_half_of_the_budget_for_a_frozen_peer():
     member = Member()
     after_outliers(member)

@@ -361,6 +361,7 @@ def test_no_kind_takes_the_whole_rate(repairs_per_second: int, repair_bytes: int
     assert min(shares.values()) > 0.2, shares
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_a_few_repairs_are_not_delayed() -> None:
     shares = moved(100, 3 << 10)

@@ -6,6 +6,8 @@ from collections import Counter
 from itertools import pairwise
 from typing import Any
 
+import pytest
+
 from dynamokv.limits import (
     ANSWER_LOST_SECONDS,
     CREDIT_BYTES,
@@ -215,6 +217,7 @@ def silent(lone: SingleNode, count: int = 100) -> None:
         lone.durable()
 
 
+@pytest.mark.slow
 def test_a_linked_but_silent_peer_costs_a_bounded_part() -> None:
     lone = SingleNode(credit_messages=10)
     asked: Counter[bytes] = Counter()

@@ -46,6 +46,7 @@ def test_a_read_is_late_after_the_percentile_between_its_bounds() -> None:
     assert hedging.delay == 0.0005
 
 
+@pytest.mark.slow
 def test_a_node_learns_from_its_own_reads() -> None:
     lone = SingleNode()
     lone.hold(MINE)
@@ -142,6 +143,7 @@ def asked_of_overloaded(lone: SingleNode, count: int) -> int:
     return messages
 
 
+@pytest.mark.slow
 def test_retries_of_overloaded_owners_are_a_tenth_of_the_requests_and_a_burst() -> None:
     lone = SingleNode(5)
     messages = asked_of_overloaded(lone, 300)

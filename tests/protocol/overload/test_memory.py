@@ -143,6 +143,7 @@ def test_a_replica_refuses_only_new_writes_that_grow(held, purpose, is_stored):
     assert is_stored or only(m.Refused, effects)[2:] == (FULL.text, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "content", "is_refused"), [(KEY, b"1", True), (KEY, b"", False), (LOCK, b"1", False)]
 )

@@ -41,6 +41,7 @@ def test_the_refused_ballots_grow_although_the_clock_was_set_back():
     assert dots.mint() > ceiling
 
 
+@pytest.mark.slow
 def test_a_busy_member_forces_one_sync_for_its_ceilings_in_each_period():
     lone, synced = SingleNode(), []
     for ticket in range(2 * limits.CLOCK_CEILING_SYNC_MS // 500):

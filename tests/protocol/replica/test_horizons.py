@@ -116,6 +116,7 @@ def test_an_old_write_that_is_known_is_joined_as_ever() -> None:
     assert member.state.counters["below_horizon"] == 0
 
 
+@pytest.mark.slow
 def test_an_old_tombstone_cannot_touch_what_was_made_anew() -> None:
     """The doomstone: the new value is not among what the old delete had seen."""
     member = Member()

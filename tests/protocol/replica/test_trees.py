@@ -403,6 +403,7 @@ def kept(process: Process) -> int:
     return sum(1 for _ in rows)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("memory", [False, True])
 @pytest.mark.unmeasured
 def test_a_clean_stop_keeps_them(memory: bool) -> None:
@@ -468,6 +469,7 @@ def test_all_members_know_their_stores_whatever_ends_them(seed: int) -> None:
         assert not list(wrong_trees(process))
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_the_first_write_after_a_clean_stop_invalidates_the_stored_trees() -> None:
     """Also where the disk has refused the identity of this life.

@@ -142,7 +142,7 @@ def test_copies_lie_in_as_many_zones_as_there_are(
             assert used[label] >= min(size, max(used.values()) - 1)
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("zones", ["a", "ab", "abc", "abcd", "abcdef"])
 @pytest.mark.parametrize("count", [12, 24, 36, 96])
 def test_members_of_equal_zones_keep_the_bound(count: int, zones: str) -> None:
@@ -284,7 +284,7 @@ def test_more_tokens_keep_the_first_ones(node: NodeId, seed: int, count: int) ->
 # --- replacements -------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [0, 3, 9])
 @pytest.mark.parametrize(
     ("count", "zone", "weight"),

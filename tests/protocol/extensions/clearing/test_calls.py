@@ -50,6 +50,7 @@ def test_every_kind_of_write_finds_a_cleared_key_empty() -> None:
     assert len(ring.coordinator.state.ring.clears) == 1
 
 
+@pytest.mark.slow
 def test_a_write_that_is_repeated_across_a_clear_is_applied_once() -> None:
     ring, request = CacheRing(), write()
     ring.ask(ring.coordinator, request)
@@ -112,6 +113,7 @@ def test_a_member_that_is_behind_does_not_take_an_earlier_mark_for_its_own() -> 
     assert ring.value(behind) == b""
 
 
+@pytest.mark.slow
 def test_it_does_not_return_before_a_majority_has_the_mark() -> None:
     ring = CacheRing()
     leader, *others = ring.owners
@@ -153,6 +155,7 @@ def test_no_listing_leaves_out_what_a_holder_still_shows() -> None:
     assert not ring.read_table(holder)
 
 
+@pytest.mark.slow
 def test_late_requests_clear_nothing_again() -> None:
     ring = CacheRing()
     leader, caller, _ = ring.owners
@@ -188,6 +191,7 @@ def test_a_ring_with_an_earlier_release_makes_no_mark() -> None:
     assert type(ring.ask(caller, ASK)) is ClearReply
 
 
+@pytest.mark.slow
 def test_members_with_full_disks_or_in_doubt_make_no_mark() -> None:
     ring = CacheRing()
     caller, full, _ = ring.owners

@@ -27,6 +27,7 @@ HEAD = heads.Head(bytes(16), 1, False, False, 1, bytes(16), True).content(heads.
 PARTS = [atomic_name(PARTS_BUCKET.encode(), it.encode()) for it in part_names(bytes(16), 1)]
 
 
+@pytest.mark.slow
 def test_the_values_go_and_then_the_mark() -> None:
     ring = CacheRing(1, sweeps=True)
     member, names = ring.coordinator, [PREFIX + b"%d" % it for it in range(ROWS_AT_ONCE + 2)]

@@ -99,6 +99,7 @@ def test_a_member_whose_disk_refuses_writes_abstains_also_without_a_majority():
     assert seen.used_share == 0
 
 
+@pytest.mark.slow
 def test_a_write_stops_waiting_when_its_member_is_passed_over():
     """It woke the evictor, which had nothing to do, in an endless loop."""
     cache = filled()

@@ -91,6 +91,7 @@ def test_a_value_is_busy_only_while_it_is_read():
     assert cache.kept(BUSY) != BUSY
 
 
+@pytest.mark.slow
 def test_a_cache_of_busy_values_takes_new_ones():
     cache = alone()
     old = cache.fill_to_start()

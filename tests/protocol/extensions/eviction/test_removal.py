@@ -148,6 +148,7 @@ def test_an_eviction_wins_against_a_touch():
     assert records.join_records(touched, cache.record("key")) == cache.record("key")
 
 
+@pytest.mark.slow
 def test_an_ordinary_value_is_freed_without_any_other_member():
     cache = unbounded(is_atomic=False)
     cache.put("key", evict=False, ttl_ms=1000)

@@ -198,6 +198,7 @@ def test_the_unsettled_keys_are_bounded_and_locks_do_not_count(lone, monkeypatch
 # --- comparisons
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", ["branches", "busy"])
 def test_only_the_branch_that_differs_or_is_busy_needs_quorums(field):
     lone = holding()

@@ -77,6 +77,7 @@ def test_copies_that_exceed_an_answer_are_read_as_usual(monkeypatch):
     assert sent(m.Fetch, lone.get())
 
 
+@pytest.mark.slow
 def test_a_worker_without_a_topology_gets_no_reply():
     lone = holding()
     worker = ProcessState(Settings(), lone.state.clock, lone.state.rng)

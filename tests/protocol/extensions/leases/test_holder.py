@@ -30,6 +30,7 @@ def test_a_member_that_is_not_read_has_no_timer_and_no_listener():
     assert lone.holder.why_not == NOT_READ
 
 
+@pytest.mark.slow
 def test_a_read_makes_the_timer_due():
     lone = Leasing()
     assert lone.node.next_deadline() > lone.state.clock.monotonic()

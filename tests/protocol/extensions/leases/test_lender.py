@@ -128,6 +128,7 @@ def test_a_loan_that_nobody_renews_is_forgotten(terms, is_same):
     )
 
 
+@pytest.mark.slow
 def test_a_renewal_does_not_revive_copies_from_before_a_missed_write():
     lone = lending()
     lone.wait(2 * TERM)

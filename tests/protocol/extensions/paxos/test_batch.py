@@ -92,6 +92,7 @@ def test_what_does_nothing_is_confirmed_first() -> None:
     assert (first.applied, second.applied) == (False, True)
 
 
+@pytest.mark.slow
 def test_a_read_after_a_write_of_the_same_round_shows_it() -> None:
     one = Together()
     prepare = only(PrepareAll, one.ask_all(write(b"\0next"), read()))

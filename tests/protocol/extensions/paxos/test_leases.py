@@ -60,6 +60,7 @@ def test_the_next_coordinator_ends_a_lease_after_its_ttl(behind):
         assert take(ring[second])
 
 
+@pytest.mark.slow
 def test_a_wall_clock_that_jumps_ahead_does_not_end_a_lease():
     with Ring(3) as ring:
         assert take(ring[0])

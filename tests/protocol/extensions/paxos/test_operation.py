@@ -247,6 +247,7 @@ def test_a_lost_majority_ends_what_is_under_way() -> None:
     assert failed(one.step(e.PeerDown(one.peers[1]))) == FailedCode.UNAVAILABLE
 
 
+@pytest.mark.slow
 def test_an_owner_that_misses_a_value_is_compared_later() -> None:
     one = Coordinator(up=[0])
     one.put()

@@ -116,6 +116,7 @@ def test_the_newest_record_counts_whoever_has_it() -> None:
     assert "n5:1" in {member.address for member in record_of(behind).members}
 
 
+@pytest.mark.slow
 def test_a_member_that_was_given_up_is_out_when_it_returns() -> None:
     ring = ChangingRing(3)
     gone = ring.members[0]
@@ -130,6 +131,7 @@ def test_a_member_that_was_given_up_is_out_when_it_returns() -> None:
     ring.check()
 
 
+@pytest.mark.slow
 def test_members_that_are_up_or_unknown_cannot_be_given_up() -> None:
     ring = ChangingRing(3)
     caller = ring.members[0]
@@ -139,6 +141,7 @@ def test_members_that_are_up_or_unknown_cannot_be_given_up() -> None:
     )
 
 
+@pytest.mark.slow
 def test_members_that_cannot_vote_cannot_recover() -> None:
     ring = ChangingRing(1)
     visitor = ring.join("n2", durable=False)[0]

@@ -332,7 +332,7 @@ def test_everything_is_exchanged_now_and_then() -> None:
 # --- accusations ----------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("state", [ProbedState.SUSPECT, ProbedState.DOWN])
 @pytest.mark.parametrize("links", [True, False])
 def test_a_false_accusation_is_objected_to(state: ProbedState, links: bool) -> None:

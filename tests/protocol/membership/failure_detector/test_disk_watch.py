@@ -141,6 +141,7 @@ def test_a_member_serves_reads_again_when_a_second_one_fails(ring, fault):
     assert ring[0].get("k") == ring[2].get("k") == 2
 
 
+@pytest.mark.slow
 def test_another_member_restarts_during_the_stall(ring):
     freeze(ring[0])
     ring.advance(4)
@@ -151,6 +152,7 @@ def test_another_member_restarts_during_the_stall(ring):
         assert ring[0].get(f"k{number}") == ring[0].atomic("a").incr(f"k{number}", number) == number
 
 
+@pytest.mark.slow
 def test_a_pause_of_the_process_is_no_stall(ring):
     freeze(ring[0])
     ring.advance(1)
@@ -162,6 +164,7 @@ def test_a_pause_of_the_process_is_no_stall(ring):
     assert not ring[0].metrics()["counters"]["disk_stalls"]
 
 
+@pytest.mark.slow
 def test_a_disk_that_stays_slow_stays_withdrawn(ring):
     slow_down(ring[0], 4)
     ring[1].put("k", 1)

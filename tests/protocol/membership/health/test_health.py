@@ -22,6 +22,7 @@ def test_one_dead_member_makes_no_other_unready():
     assert [health(member)[:2] for member in ring.members] == [("", True)] * 2
 
 
+@pytest.mark.slow
 def test_a_member_is_ready_for_as_long_as_calls_wait_for_the_majority():
     ring = ChangingRing()
     first, *others = ring.members
@@ -36,6 +37,7 @@ def test_a_member_is_ready_for_as_long_as_calls_wait_for_the_majority():
     assert not health(first, level=Consistency.SLOPPY_QUORUM).ready
 
 
+@pytest.mark.slow
 def test_no_member_is_ready_at_a_sloppy_level_beside_an_earlier_release():
     first, second, _ = ChangingRing().members
     first.state.features.strict.add(second.state.node_id)
@@ -108,6 +110,7 @@ def test_a_full_disk_is_reported_and_only_a_broken_one_makes_unready():
     assert health(member, fault="I/O error")[:2] == ("I/O error", False)
 
 
+@pytest.mark.slow
 def test_of_two_rings_at_the_seeds_one_is_ready_and_neither_is_healthy():
     ring = ChangingRing(1)
     ring.kill(first := ring.members[0])
@@ -132,6 +135,7 @@ def test_a_member_that_has_stepped_aside_is_ready_when_it_owns_all_again():
     assert record_of(first).replicas == record_of(second).replicas == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("survivor", ["voter", "other", "stepped aside"])
 def test_the_cure_that_the_last_of_two_hosts_names_makes_it_ready(survivor):
     ring = ChangingRing(2)

@@ -43,6 +43,7 @@ def test_a_slow_member_costs_no_copy():
     assert copies_text(3, 3) == "writes are still sent to all owners"
 
 
+@pytest.mark.slow
 def test_a_lost_majority_is_logged_with_its_cure():
     ring = ChangingRing()
     ring.kill(*ring.members[1:])

@@ -146,6 +146,7 @@ def test_a_region_in_memory_is_told_that_it_needs_data_directories():
         assert "no data_dir" in region_fault(record, region_healths(state)[-1], state.contact)[1]
 
 
+@pytest.mark.slow
 def test_a_region_for_which_there_is_no_room_is_told_so():
     with Ring(1, n=5) as ring:
         assert "at most 9 copies" in ring.add(region="us").status()["not_ready_because"]

@@ -49,6 +49,7 @@ from tests.support.soak import SOAK
 from tests.testing.simulation.clusters import put
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("second", ["n2", "n9"])
 def test_a_process_that_started_twice_counts_once(second: str) -> None:
     cluster = plain_cluster()
@@ -70,7 +71,7 @@ def test_a_process_that_started_twice_counts_once(second: str) -> None:
     assert all(member.ready for member in (first, *others))
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("seed", range(10))
 def test_founders_are_linked_at_once(seed: int) -> None:

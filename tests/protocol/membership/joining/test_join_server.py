@@ -62,6 +62,7 @@ def test_a_follower_names_the_leader() -> None:
     assert answered(lone.receive(ROUTE, request(7))) == (JoinReason.ASK, address)
 
 
+@pytest.mark.slow
 def test_without_a_leader_a_member_that_has_moved_is_connected_to() -> None:
     """Its vote may be needed."""
     lone = SingleNode(number=OTHER, topology=replace(RING, voters=(rings.node_id(LEADER),)), up=[])

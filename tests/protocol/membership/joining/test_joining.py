@@ -229,6 +229,7 @@ def without_secrets(*numbers: int) -> list[Any]:
     return encode(record)
 
 
+@pytest.mark.slow
 def test_a_founder_that_learns_of_a_ring_asks_its_voters_for_a_place() -> None:
     bench = seeking()
     effects = bench.receive(LINK, m.TopologyReply(0, without_secrets(3, 4)))

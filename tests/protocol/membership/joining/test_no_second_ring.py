@@ -105,6 +105,7 @@ def test_a_silent_ring_is_waited_for_until_empty_hosts_have_its_addresses():
     assert decided(host.after(0.2) + host.after(0.2))
 
 
+@pytest.mark.slow
 def test_a_ring_is_founded_beside_a_silent_seed_within_a_short_timeout():
     cluster = plain_cluster()
     hosts = [cluster.member(name, **LISTED, join_timeout=6.0) for name in ("n1", "n2")]

@@ -50,6 +50,7 @@ def test_the_order_of_the_seeds_does_not_matter(
     assert len(topology.members) == 3
 
 
+@pytest.mark.slow
 def test_the_least_address_is_found_by_comparing_text() -> None:
     """Ports differ in length, so an order by number would differ from one by text."""
     cluster = plain_cluster()
@@ -85,6 +86,7 @@ def test_a_founder_without_data_waits_until_the_other_seeds_answer() -> None:
     assert again.state.ring.topology == second.state.ring.topology
 
 
+@pytest.mark.slow
 def test_a_ring_of_two_is_founded_when_both_seeds_are_up() -> None:
     cluster = plain_cluster()
     seeds = ("n1:1", "n2:1")

@@ -80,6 +80,7 @@ def test_new_hosts_that_started_first_join_the_old_one(has_users):
     assert [judge(host.core.life).reason for host in hosts] == [""] * 3
 
 
+@pytest.mark.slow
 def test_one_side_that_knows_is_enough_and_tells_its_fellows():
     cluster, machine, new = two_rings()
     cluster.network.cut("n3:1", "n2:1")
@@ -251,6 +252,7 @@ def test_a_snapshot_gives_way_to_the_original_that_has_restarted_since(before, a
     assert values(cluster, original, "session") == ["bob"]
 
 
+@pytest.mark.slow
 def test_a_snapshot_that_starts_first_waits_for_the_original_that_has_crashed():
     """Both had the same clock ceiling, so the snapshot won, and the last writes were set aside."""
     cluster, machine = one_host(**CATTLE)

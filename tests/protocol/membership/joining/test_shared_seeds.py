@@ -56,6 +56,7 @@ def works(cluster: Cluster, *processes: Process) -> bool:
 # --- founding -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_all_start_at_once() -> None:
     cluster = plain_cluster()
     assert works(cluster, *founded(cluster))
@@ -183,6 +184,7 @@ def test_without_expect_members_a_process_joins_the_ring_that_is_there() -> None
     assert_one_ring([*members, fourth], 4)
 
 
+@pytest.mark.slow
 def test_addresses_of_ended_processes_delay_no_start() -> None:
     """A name server lists them for a while. The first of them would have founded."""
     cluster = plain_cluster()

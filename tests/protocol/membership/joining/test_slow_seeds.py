@@ -14,6 +14,7 @@ from tests.protocol.joining import LINK, THERE, TICK, decided, seeking
 from tests.protocol.single_node import SingleNode
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expect_members", [None, 2])
 def test_most_seeds_found_no_ring_while_they_connect_to_a_distant_one(expect_members):
     cluster, seeds = plain_cluster(), ("a:1", "b:1", "far:1")
@@ -33,6 +34,7 @@ def founder_with_a_slow_seed():
     return bench
 
 
+@pytest.mark.slow
 def test_the_wait_of_a_founder_is_bounded_and_names_the_seed():
     bench = founder_with_a_slow_seed()
     assert f"answer of {THERE}" in bench.node.why_not_ready()

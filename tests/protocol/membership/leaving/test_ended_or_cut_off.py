@@ -160,6 +160,7 @@ def test_only_the_voter_goes_on_in_a_cut_ring_of_two() -> None:
     assert "was replaced or removed" in other.refused[0], "so its process joins again"
 
 
+@pytest.mark.slow
 def test_a_recovery_without_the_silent_voter_is_logged() -> None:
     ring = ring_in_memory(2)
     voter, other = ring.members

@@ -20,6 +20,7 @@ from tests.protocol.single_node import NOW, SingleNode, record, sent
 # --- what it is for -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_both_end_with_what_either_had() -> None:
     common = some(20)
@@ -33,6 +34,7 @@ def test_both_end_with_what_either_had() -> None:
     assert sum(side.count("read_repairs") for side in sides) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_records_are_joined_not_replaced() -> None:
     mine = record((Actor(b"actor a."), NOW - 5, b"a"))
@@ -44,6 +46,7 @@ def test_records_are_joined_not_replaced() -> None:
     assert b"b" in pair.one.rows[row(1)]
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_what_the_peer_has_just_shown_is_not_sent_back_to_it() -> None:
     pair = Pair(some(1), {row(0): held(NOW - 3)})
@@ -101,6 +104,7 @@ NOT_COMPARING = {"Probe", "ProbeAck", "KnownEpoch", "Horizons", "Identify", "Ide
 NOT_COMPARING |= {"TopologyRequest", "Features"}
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_equal_owners_exchange_roots_and_nothing_else() -> None:
     pair = Pair(some(20), some(20))
@@ -124,6 +128,7 @@ def test_each_partition_is_compared_once_a_round_by_one_of_two() -> None:
     assert anti_entropy.rounds.compared_at() is None, "the third is down"
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_the_age_of_a_round_is_that_of_the_slowest_peer() -> None:
     lone = SingleNode(2, n=2, up=[0])
@@ -153,6 +158,7 @@ def test_a_return_is_followed_by_a_comparison() -> None:
     assert pair.equal
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_what_is_asked_for_is_compared() -> None:
     pair = Pair(some(3), some(3))
@@ -164,6 +170,7 @@ def test_what_is_asked_for_is_compared() -> None:
     assert pair.one.count("trees_compared") + pair.other.count("trees_compared") == compared + 1
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_what_has_no_tree_yet_waits() -> None:
     pair = Pair(some(3), some(3))
@@ -176,6 +183,7 @@ def test_what_has_no_tree_yet_waits() -> None:
     assert anti_entropy.waiting == before + 1
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_partitions_with_unhinted_writes_are_compared() -> None:
     pair = Pair(some(3), some(3))
@@ -249,6 +257,7 @@ def test_a_new_ring_begins_anew() -> None:
 # --- two at once ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_a_question_about_a_partition_takes_the_place_of_ones_own() -> None:
     pair = Pair(some(3), some(4))

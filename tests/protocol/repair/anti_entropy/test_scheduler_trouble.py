@@ -114,6 +114,7 @@ def test_an_answer_to_another_question_ends_the_exchange(answer: Any) -> None:
     assert session not in lone.node.anti_entropy.sessions.values()
 
 
+@pytest.mark.slow
 def test_an_answer_with_too_many_records_ends_it() -> None:
     pair = Pair(some(1), some(2))
     asked = capture(pair, "Fetched")
@@ -269,6 +270,7 @@ def test_only_what_both_own_is_compared_on_a_return() -> None:
         assert lone.node.anti_entropy.waiting - wanted == shared
 
 
+@pytest.mark.slow
 def test_an_asker_that_cannot_read_gives_up(monkeypatch: pytest.MonkeyPatch) -> None:
     lone = SingleNode()
     tree = lone.state.trees.tree(3)
@@ -305,6 +307,7 @@ def test_repair_waits_while_the_foreground_is_hindered() -> None:
     assert pair.equal
 
 
+@pytest.mark.slow
 def test_what_went_meanwhile_is_not_pushed() -> None:
     pair = Pair(some(3), some(2))
     pair.one.store.visible = lambda key: None

@@ -105,6 +105,7 @@ def test_a_late_notice_is_ignored() -> None:
     assert not side.receive(side.peers[0], StillReading(7, 2000))
 
 
+@pytest.mark.slow
 def test_an_exchange_ends_if_each_step_reads_one_row(monkeypatch: pytest.MonkeyPatch) -> None:
     ours, theirs = some(6), some(6, 10)
     pair = Pair(ours, theirs)

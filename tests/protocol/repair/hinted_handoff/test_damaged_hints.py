@@ -121,6 +121,7 @@ def test_hints_that_can_be_read_again_are_all_delivered() -> None:
     assert not any(hints.holds(partition) for partition in holder.both)
 
 
+@pytest.mark.slow
 def test_sums_of_hints_do_not_fall_below_zero() -> None:
     holder = ReadableAgain(2)
     holder.acknowledge(holder.comes_up())

@@ -111,6 +111,7 @@ def test_without_room_new_ones_are_refused_and_none_is_dropped() -> None:
 # --- delivering -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_target_that_comes_up_is_sent_what_was_kept_and_only_then_is_it_gone() -> None:
     holder = Holder()
     holder.keep(2)
@@ -257,6 +258,7 @@ def test_a_page_that_is_lost_comes_again(way: str) -> None:
     assert holder.kept() == []
 
 
+@pytest.mark.slow
 def test_a_large_page_has_time_to_cross_a_slow_link() -> None:
     """It was sent again after five seconds, behind the first one, and so on for ever."""
     holder = Holder()
@@ -456,6 +458,7 @@ def test_a_former_owner_is_sent_only_what_it_still_owns() -> None:
     assert page.keys == [lone.state.ring.locate(stays)[0]]
 
 
+@pytest.mark.slow
 def test_looking_through_goes_on_at_once_until_it_is_done() -> None:
     before = Holder()
     before.hint(*[OLD] * (limits.HINT_COUNT_ITEMS + 1))

@@ -109,6 +109,7 @@ def test_a_copy_is_reported_when_it_is_on_the_disk() -> None:
     assert told[0] == m.CopyReport(0, version, [PARTITION], [version])
 
 
+@pytest.mark.slow
 def test_reports_are_repeated_until_the_topology_changes() -> None:
     copying = Copying()
     copying.settle()

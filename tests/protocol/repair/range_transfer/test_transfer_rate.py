@@ -29,6 +29,7 @@ from tests.protocol.repair.range_transfer.copying import (
 from tests.protocol.single_node import put_request
 
 
+@pytest.mark.slow
 def test_exchanges_do_not_all_fetch_before_the_first_has_paid() -> None:
     rows = {row(number, number % 8): held() for number in range(8 * limits.EXCHANGE_KEYS)}
     a_page = limits.EXCHANGE_KEYS * limits.BACKGROUND_ROW_BYTES
@@ -62,6 +63,7 @@ def test_rows_that_are_only_compared_count_against_the_rate() -> None:
     assert pair.sent["CompareKeys"]
 
 
+@pytest.mark.slow
 def test_a_move_begins_at_the_base_rate_but_a_later_phase_does_not() -> None:
     copying = Copying()
     rate = copying.state.load.background_rate
@@ -91,6 +93,7 @@ def leftovers(pages: int, partition: int) -> Store:
     return store
 
 
+@pytest.mark.slow
 def test_leftovers_are_deleted_at_the_background_rate_and_hold_up_no_copy() -> None:
     store = leftovers(4, PARTITION - 1)
     store.disk.drops = False

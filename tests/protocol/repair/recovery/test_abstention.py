@@ -142,6 +142,7 @@ def test_the_row_of_version_1(row, partitions):
     assert (doubt.rows() == []) == (partitions == [1, 5])
 
 
+@pytest.mark.slow
 def test_an_unreadable_row_puts_all_in_doubt_also_before_there_is_a_ring():
     store = Store()
     store.disk.damaged.add(DOUBT_ROW)

@@ -208,6 +208,7 @@ DIFFERENCES = {
 """What one owner holds, and what the others do."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DIFFERENCES)
 @pytest.mark.parametrize("busy", [False, True], ids=["quiet", "busy"])
 @pytest.mark.parametrize("behind", [0, 1], ids=["the driver", "another owner"])
@@ -347,6 +348,7 @@ def test_too_many_busy_keys_end_the_round(monkeypatch: pytest.MonkeyPatch) -> No
     assert RoundStep.CONFIRM not in council.sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("room_for", [1, 2])
 def test_partitions_take_turns_if_there_is_no_room_for_all(
     room_for: int, monkeypatch: pytest.MonkeyPatch

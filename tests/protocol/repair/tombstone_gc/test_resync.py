@@ -347,6 +347,7 @@ def test_a_node_hands_it_answers_refusals_and_the_end_of_a_link() -> None:
 # the horizon with the old row behind it.
 
 
+@pytest.mark.slow
 def test_a_row_that_came_in_without_a_fence_is_compared() -> None:
     council = Restored()
     behind, ahead = council.restored, council.ahead

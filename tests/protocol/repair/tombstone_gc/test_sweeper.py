@@ -123,6 +123,7 @@ def test_a_risen_horizon_alone_causes_no_read() -> None:
     assert (member.sweep(), member.disk.read) == ([], 0)
 
 
+@pytest.mark.slow
 def test_a_flood_is_found_by_a_scan_of_its_own_buckets() -> None:
     member = Swept(listed=8)
     member.write(keys_of(range(300), b"m"), NEXT_YEAR)
@@ -247,6 +248,7 @@ def test_what_a_full_disk_keeps_is_deleted_later(listed: int) -> None:
     assert member.keys == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_each_sweep_leaves_exactly_the_rows_that_are_not_dead(seed: int) -> None:
     """Also with more rows and buckets than the index has room for, and writes during its scans."""

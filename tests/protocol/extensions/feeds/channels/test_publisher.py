@@ -79,6 +79,7 @@ def test_each_owner_is_tried_with_the_same_number(fault, code):
     assert failed(fault(client, THIRD, first)) == code
 
 
+@pytest.mark.slow
 def test_a_late_acknowledgement_counts_and_a_late_refusal_does_not():
     client = Client()
     id = client.publish().id
