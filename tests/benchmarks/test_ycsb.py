@@ -13,6 +13,22 @@ from benchmarks.workloads import ycsb
 from dynamokv.bench.load import Outcomes
 
 
+def at_rate(rate):
+    outcomes = Outcomes(seconds=1)
+    outcomes.goodput[0] = rate
+    return outcomes
+
+
+def test_reads_and_writes_each_have_a_p99_that_is_compared():
+    played, results = {"dynamokv": at_rate(0), "redis": at_rate(0)}, Results(ycsb.FIGURES, {})
+    for outcomes, seconds in zip(played.values(), (0.01, 0.04), strict=True):
+        outcomes.succeeded("read", 0.002, 0)
+        outcomes.succeeded("update", seconds, 0)
+    ycsb._report_round("ycsb.peers.A", played, results)
+    tails = [row.median for row in results.rows() if "p99" in row.name]
+    assert tails == pytest.approx([2, 10, 1, 0.25], rel=0.02)
+
+
 @dataclass
 class FakeStore:
     """Above the rate ``limit``, one more call has the outcome ``excess``."""
@@ -24,7 +40,7 @@ class FakeStore:
 
     async def peak(self, workload, seconds, callers):
         self.turns.append((self.rate, workload, callers))
-        return self.rate
+        return at_rate(self.rate)
 
     async def offer(self, workload, seconds, rate):
         outcomes = Outcomes(seconds)
@@ -58,7 +74,7 @@ class WarmingStore:
 
     async def peak(self, workload, seconds, callers):
         self.used += seconds
-        return 100 + 900 * min(1, self.used / self.cold_seconds)
+        return at_rate(100 + 900 * min(1, self.used / self.cold_seconds))
 
 
 def test_each_store_is_measured_once_its_rate_has_stopped_rising():
@@ -103,6 +119,7 @@ def test_a_missing_peer_is_named_with_its_install_command(monkeypatch):
         ("ycsb --parts network --stores etcd", "network.F.etcd"),
         ("ycsb --parts network --stores mongodb", "network.F.mongodb"),
         *((f"ycsb --parts peers --stores {it}", f"peers.E.{it}") for it in ycsb.PEERS),
+        ("ycsb --parts layers", "layers.A128.layer.records"),
         ("ycsb --parts rings", "rings.F.six"),
         ("ycsb --parts latency sustained", "sustained.A.redis"),
         ("ycsb --against=a8c0bafc", "peers.F.revision"),

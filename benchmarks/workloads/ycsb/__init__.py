@@ -4,12 +4,14 @@ Three asyncio instances make the calls of `dynamokv bench`. Each is a member wit
 settings, or a client of another store. The stores take short turns, and each ratio compares two
 turns of one round. A store that is not installed is named and skipped.
 
-  peers      A to F on loopback, against Redis, etcd and MongoDB. A1 is A with one caller.
+  peers      A to F on loopback, against Redis, etcd and MongoDB. A1 and A128 are A with so many
+             callers in each instance.
   latency    the highest rate of A with a p99 of 10 ms for reads and 50 ms for writes, against
              Redis. With --mostly-reads, that of B.
   sustained  one long turn of A, over flushes and compactions, against Redis.
   network    A, B and F with a round trip of 1 ms, against the three peers.
   rings      A, B and F against a ring of six, of which three call, and a ring with a secret.
+  layers     the CPU time that each layer adds to a call of A.
 
 With --against REVISION, a ring of that revision is the only other store, and the default parts are
 `peers` and `latency`.
@@ -30,7 +32,7 @@ from benchmarks.harness import background, network, page, servers
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
 from benchmarks.harness.network import LOOPBACK, Network
 from benchmarks.harness.report import shown
-from benchmarks.workloads.ycsb import deployments
+from benchmarks.workloads.ycsb import deployments, layers
 from benchmarks.workloads.ycsb.deployments import OURS, TITLES, Deployment
 from benchmarks.workloads.ycsb.peers import PEERS
 from dynamokv.bench.child import Processes
@@ -40,6 +42,7 @@ from dynamokv.bench.ycsb import P99_TARGETS_MS
 CASES: Final = {
     "A1": "A, one caller",
     "A": "A, half writes",
+    "A128": "A, 128 callers",
     "B": "B, 95 % reads",
     "C": "C, only reads",
     "D": "D, latest records",
@@ -70,14 +73,26 @@ PARTS: Final = {
     "sustained": Part("sustained", ("A",), ("redis",)),
     "network": Part("1 ms", ("A1", "A", "B", "F"), tuple(PEERS), "1ms"),
     "rings": Part("other rings", ("A", "B", "F"), ("six", "secret")),
+    "layers": Part("CPU time of a call", ("A", "A128"), ()),
 }
 GROUPS: Final = {
     f"ycsb.{name}.{case}": f"{part.title}: {CASES[case]}"
     for name, part in PARTS.items()
     for case in part.cases
 }
-ROWS: Final = {store: (title, "ops/s") for store, title in TITLES.items()} | {
-    f"{store}.ratio": (f"dynamokv / {title}", "x") for store, title in TITLES.items()
+TAILS: Final = {"reads": {"read", "scan"}, "writes": {"update", "insert", "read-modify-write"}}
+"""The kinds of calls that share a p99."""
+
+ROWS: Final = {
+    **{store: (title, "ops/s") for store, title in TITLES.items()},
+    **{f"{store}.ratio": (f"dynamokv / {title}", "x") for store, title in TITLES.items()},
+    **{f"{OURS}.{it}.p99": (f"p99 of {it}", "ms") for it in TAILS},
+    **{
+        f"{store}.{it}.p99.ratio": (f"p99 of {it}, dynamokv / {title}", "x")
+        for it in TAILS
+        for store, title in TITLES.items()
+    },
+    **{f"layer.{name}": (label, "µs") for name, label in layers.LABELS.items()},
 }
 CHART: Final = page.PERFORMANCE.with_name("ycsb.svg")
 WORK: Final = "background work in the sustained turn, of the member that did least"
@@ -130,6 +145,7 @@ QUICK: Final = Counts(
 )
 
 Rates = Mapping[str, float]
+Round = Mapping[str, Outcomes]
 Stores = Mapping[str, Deployment]
 
 
@@ -149,8 +165,8 @@ async def measure(counts: Counts, results: Results) -> None:
                 stores[name] = Deployment(name, ring, instances, counts.keys, failures)
                 await stores[name].load()
             for part in same:
-                compare = {"latency": _latency, "sustained": _sustained}.get(part, _throughput)
-                await compare(part, stores, counts, results)
+                special = {"latency": _latency, "sustained": _sustained, "layers": _layers}
+                await special.get(part, _throughput)(part, stores, counts, results)
                 net.report("ycsb", results)
     results.add("ycsb.failed", failures.errors.total())
     results.add("ycsb.wrong", failures.errors["WrongValue"])
@@ -173,7 +189,7 @@ def _installed(part: str, counts: Counts, results: Results) -> list[str]:
 async def _throughput(part: str, stores: Stores, counts: Counts, results: Results) -> None:
     order = list(stores)
 
-    async def play_round(workload: str, callers: int) -> Rates:
+    async def play_round(workload: str, callers: int) -> Round:
         await results.turns.next()
         order.reverse()
         return {it: await stores[it].peak(workload, counts.seconds, callers) for it in order}
@@ -186,15 +202,14 @@ async def _throughput(part: str, stores: Stores, counts: Counts, results: Result
                 continue
             for store in stores.values():
                 await store.load(ordered=True)
-        callers = 1 if case == "A1" else counts.callers
-        play = partial(play_round, case[0], callers)
+        play = partial(play_round, case[0], int(case[1:] or counts.callers))
         for name in await _warm_up(play, counts.warm_up_phases):
             results.notes.append(f"not in a steady state: {TITLES[name]}, {GROUPS[group]}")
         for _ in range(counts.rounds):
-            _report(group, await play(), results)
+            _report_round(group, await play(), results)
 
 
-async def _warm_up(play_round: Callable[[], Awaitable[Rates]], phases: int) -> list[str]:
+async def _warm_up(play_round: Callable[[], Awaitable[Round]], phases: int) -> list[str]:
     """Play rounds until no store's rate rises, and return the stores that did not get there.
 
     Each phase has twice the rounds of the last, so that a cache that fills slowly still shows as a
@@ -204,7 +219,7 @@ async def _warm_up(play_round: Callable[[], Awaitable[Rates]], phases: int) -> l
     rising: list[str] = []
     for phase in range(phases):
         played = [await play_round() for _ in range(2**phase)]
-        rates = {name: median(it[name] for it in played) for name in played[0]}
+        rates = {name: median(it[name].rate for it in played) for name in played[0]}
         rising = [name for name, rate in rates.items() if rate > RISE * best.get(name, 0)]
         if not rising and phase >= NOISY_PHASES:
             break
@@ -216,8 +231,8 @@ async def _sustained(part: str, stores: Stores, counts: Counts, results: Results
     progress(GROUPS[group := f"ycsb.{part}.A"])
     seconds = counts.sustained_seconds
     async with background.counted(stores[OURS].ring) as done:
-        rates = {it: await stores[it].peak("A", seconds, counts.callers) for it in stores}
-    _report(group, rates, results)
+        played = {it: await stores[it].peak("A", seconds, counts.callers) for it in stores}
+    _report_round(group, played, results)
     for name, count in done.items():
         results.add(f"ycsb.{name}", count)
 
@@ -233,16 +248,37 @@ async def _latency(part: str, stores: Stores, counts: Counts, results: Results) 
             await results.turns.next()
             order.reverse()
             for name in order:
-                rate = held[name] + peaks[name] / 2**step
+                rate = held[name] + peaks[name].rate / 2**step
                 if _meets_targets(await stores[name].offer(workload, counts.seconds, rate)):
                     held[name] = rate
         _report(group, held, results)
+
+
+async def _layers(part: str, stores: Stores, counts: Counts, results: Results) -> None:
+    ring = stores[OURS]
+    for case in (case for case in PARTS[part].cases if case in counts.cases):
+        progress(GROUPS[group := f"ycsb.{part}.{case}"])
+        play = partial(ring.peak, case[0], counts.seconds, int(case[1:] or counts.callers))
+        await play()
+        for _ in range(counts.rounds):
+            for name, seconds in (await layers.of_a_call(ring.instances, play)).items():
+                results.add(f"{group}.layer.{name}", seconds * 1e6)
 
 
 def _meets_targets(outcomes: Outcomes) -> bool:
     return not outcomes.errors and all(
         outcomes.percentile_ms(0.99, kind) <= P99_TARGETS_MS[kind] for kind in outcomes.histograms
     )
+
+
+def _report_round(group: str, played: Round, results: Results) -> None:
+    _report(group, {name: it.rate for name, it in played.items()}, results)
+    for tail, kinds in TAILS.items():
+        for kind in kinds.intersection(*[it.histograms for it in played.values()]):
+            p99 = {name: it.percentile_ms(0.99, kind) for name, it in played.items()}
+            results.add(f"{group}.{OURS}.{tail}.p99", ours := p99.pop(OURS))
+            for name, theirs in p99.items():
+                results.add(f"{group}.{name}.{tail}.p99.ratio", ours / theirs)
 
 
 def _report(group: str, rates: Rates, results: Results) -> None:

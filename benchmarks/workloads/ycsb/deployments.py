@@ -60,9 +60,9 @@ class Deployment:
         await asyncio.gather(*jobs)
         await background.wait_until_done(self.ring)
 
-    async def peak(self, workload: str, seconds: float, callers: int) -> float:
-        """The calls per second of a closed loop, with this many callers in each instance."""
-        return (await self._turn(workload, Load.run, seconds, callers)).rate
+    async def peak(self, workload: str, seconds: float, callers: int) -> Outcomes:
+        """Run a closed loop, with this many callers in each instance."""
+        return await self._turn(workload, Load.run, seconds, callers)
 
     async def offer(self, workload: str, seconds: float, rate: float) -> Outcomes:
         """Run an open loop, at this rate of all instances together."""
