@@ -252,7 +252,9 @@ class LSMEngine:
         """Like ``get``, but may return only the first ``ROW_HEAD_BYTES`` of a large value."""
         self.reads += 1
         view = self.store.view
-        for memtable in (view.active, *view.frozen):
+        if key in view.rows:
+            return view.rows[key]
+        for memtable in view.frozen:
             if key in memtable.rows:
                 return memtable.rows[key]
         value = self._get_cached(key)
@@ -280,8 +282,8 @@ class LSMEngine:
         self.disk_reads += blocks.misses != misses
         if value is MISSING or value is None:
             return None
-        if head and len(value) == ROW_HEAD_BYTES:
-            return value  # the row cache holds only whole values
+        if head:
+            return value  # It may be cut off, and is often about to be replaced.
         if blocks.hits != hits or not blocks.budget_bytes:
             # The block was cached, so its rows are read repeatedly. A row that is read once would
             # only evict others, and caching it costs a tenth of a read.
