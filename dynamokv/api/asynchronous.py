@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
@@ -107,7 +108,12 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         session, scope = self._session, self._scope
         if not session.opened or scope.kind is ITEM:
             await self._open()
-        record = calls.read_here(session, scope, key, consistency, timeout)
+        record = None
+        if not session.must_yield:
+            record = calls.read_here(session, scope, key, consistency, timeout)
+        if record is None and session.must_yield:
+            await asyncio.sleep(0)
+            record = calls.read_here(session, scope, key, consistency, timeout)
         if record is not None:
             return calls.value_of(scope, record, default, calls.NO_SEAL, key)
         request = calls.get_request(scope, key, consistency, timeout)

@@ -35,7 +35,14 @@ class Stoppable(Protocol):
 
 
 class Access(abc.ABC):
-    """A session. The default methods suit one that is open from its start."""
+    """A session. The default methods suit one that is open from its start.
+
+    Attributes:
+        must_yield: this round of the event loop has had its share of local reads. So a task lets
+            the others run before its next one.
+    """
+
+    must_yield = False
 
     @property
     @abc.abstractmethod

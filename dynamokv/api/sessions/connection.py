@@ -59,10 +59,7 @@ T = TypeVar("T")
 
 HITS_IN_A_ROW: Final = 32
 """After this many reads of the table, a task or a greenlet lets the others run. One of them may
-be the member, which has to renew its leases."""
-
-STORE_READS_IN_A_ROW: Final = 16
-"""Reads of the store between two requests. The rest of a batch is requested, in bounded steps."""
+be the member, which has to renew its leases, and to confirm the writes of others."""
 
 OPEN_SECONDS: Final = 5.0
 """A worker that is stopped while it boots lets an opening last this long. It may have replaced the
@@ -92,6 +89,8 @@ class RingConnection(Access):
         opens_at_first_call: whether a call opens it, as for an asyncio client.
     """
 
+    opened = False  # whether it has a runtime; no property, because each call asks
+
     def __init__(
         self,
         open_runtime: Callable[[Hooks], Coroutine[Any, Any, Runtime]],
@@ -119,16 +118,12 @@ class RingConnection(Access):
         self._closing_task: asyncio.Task[None] | None = None
         self.users = 0
         self._shares_thread = True  # its callers are tasks or greenlets on the loop's thread
-        self._hits, self._store_reads = 0, STORE_READS_IN_A_ROW
+        self._hits = 0
 
     # --- its state, for any thread ----------------------------------------------------------------
 
     def __del__(self) -> None:
         switch_interval.restore(self)  # an asyncio handle may be dropped without being closed
-
-    @property
-    def opened(self) -> bool:
-        return self._runtime is not None
 
     @property
     def life(self) -> Life:
@@ -327,7 +322,7 @@ class RingConnection(Access):
             switch_interval.lower(self, self._switch_interval)
             self._scheduler = self._scheduler or LoopScheduler(runtime, self.thread)
             self._scheduler.runtime = runtime
-            self._runtime = runtime  # after the scheduler, because other threads read it
+            self._runtime, self.opened = runtime, True  # last, because other threads read them
             # A member sets ``needs_successor`` when it has lost its place in the ring.
             if self._again is not None:
                 cast("MemberRuntime", runtime).needs_successor.add_done_callback(
@@ -366,7 +361,7 @@ class RingConnection(Access):
         if self._opening is not None and self._opening.locked():
             async with self._opening:
                 pass  # the opening has cleaned up
-        runtime, self._runtime = self._runtime, None
+        runtime, self.opened, self._runtime = self._runtime, False, None
         if runtime is not None:
             if runtime.loop.is_closed():
                 switch_interval.restore(self)
@@ -406,16 +401,21 @@ class RingConnection(Access):
         runtime = self._runtime
         if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
             return None
-        if self._shares_thread:
-            self._hits = hits = (self._hits + 1) % HITS_IN_A_ROW
-            if not (hits and (self.thread or runtime.calls.runs_here())):
-                return None  # the request lets others run, or refuses a task of the wrong loop
+        if not (self.thread or runtime.calls.runs_here()):
+            return None  # the request refuses a task of the wrong loop
+        if self._shares_thread and self._hits >= HITS_IN_A_ROW - 1:
+            self._hits = 0
+            if not (self.thread or self.must_yield):
+                self.must_yield = True
+                runtime.loop.call_soon(setattr, self, "must_yield", False)
+            return None  # a request lets others run too
         began = monotonic()
         if (copy := table.get(name)) is None:
             # Only a task on the member's own loop may look into its store.
-            if self.thread or not self._store_reads or (copy := runtime.stored_copy(name)) is None:
+            if self.thread or (copy := runtime.stored_copy(name)) is None:
                 return None
-            self._store_reads -= 1
+            self._hits += 1  # That counts twice.
+        self._hits += 1
         runtime.latencies.reads.add(monotonic() - began)
         return copy
 
@@ -447,7 +447,6 @@ class RingConnection(Access):
         runtime = self._runtime
         if runtime is None or self._origin.is_parent or not runtime.calls.runs_here():
             runtime = before_sending(messages, self.here)
-        self._store_reads = STORE_READS_IN_A_ROW
         return suspend_task(runtime, messages, None)
 
     def requests_for_view(self, messages: list[Any]) -> Coroutine[Any, Any, list[Any]]:
