@@ -36,6 +36,9 @@ its requests wait for."""
 SLOW_CALLS_MAX: Final = 128
 """The latest slow calls that a process keeps."""
 
+APART_SECONDS: Final = 0.01
+"""While that many wait, further ones are sampled. To note all would slow an overloaded process."""
+
 SHARE_MIN: Final = 1 / 4
 """The share of a slow call's duration that something has to take, to be named as its cause."""
 
@@ -51,14 +54,18 @@ class CallObserver:
         self.local_copies = local_copies
         self._process = f"{os.uname().nodename}/{os.getpid()}"
         self._unreported: deque[SlowCall] = deque(maxlen=SLOW_CALLS_MAX)
+        self._noted_at = 0.0
         self._local_reads, self._taps = KeySample(), Taps()
 
     def note_slow(self, requests: Sequence[Any], began: float, cpu_seconds: float = 0.0) -> None:
         """A slow call, which began at this monotonic time, has just ended. Any thread may call.
         ``cpu_seconds``: what this process has computed meanwhile."""
+        now = time.monotonic()
+        if now < self._noted_at + APART_SECONDS and len(self._unreported) == SLOW_CALLS_MAX:
+            return
         if not requests or not KEY_CALLS.issuperset(map(type, requests)):
             return
-        duration_ms = round((time.monotonic() - began) * 1000)
+        self._noted_at, duration_ms = now, round((now - began) * 1000)
         call = SlowCall(
             process=self._process,
             action=_action_of(requests[0]),
