@@ -16,7 +16,8 @@ UNCHECKED = {
     "protocol/base/effects.py": 1,  # a local hit of the store
     "protocol/coordinator/new_versions.py": 1,  # each row of a put
     "protocol/router.py": 1,  # a local hit of the store
-    "runtime/calls/batcher.py": 2,  # each key of a batch
+    "runtime/calls/batcher.py": 1,  # each key of a batch
+    "runtime/calls/shared_put.py": 1,  # each key of a batch
     "runtime/shared/server.py": 1,  # a local hit of the store, for a worker
     "util/classes.py": 1,  # the constructors themselves
     "wire/generated.py": 1,  # decoders, which are generated from the fields

@@ -24,6 +24,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event, Send
 from dynamokv.protocol.base.features import LATER_REQUESTS, no_sloppy_levels
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.coordinator.forward import is_too_new
 from dynamokv.protocol.coordinator.lost_write import LostPutLookup, Next, is_lost_put
 from dynamokv.protocol.coordinator.retries import NOT_SERVED, is_recent
 from dynamokv.protocol.extensions.feeds.channels.publisher import WorkerPublisher
@@ -33,6 +34,7 @@ from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.calls import ONE_BY_ONE
 from dynamokv.wire.messages.inspection import SampleReads
 from dynamokv.wire.schema import (
     CALL_ANSWERS,
@@ -258,6 +260,8 @@ class WorkerNode:
         if self.state.features.earlier:
             # The member's release may not know the consistency levels of multi-region rings.
             request = self.state.for_any_release(request)
+        if type(request) is m.PutRequest and is_too_new(self.state, request, MEMBER):
+            return self._reply(id, call, m.Failed.because(0, m.FailedCode.REGROUP, ONE_BY_ONE))
         needed, text = LATER_REQUESTS.get(type(request), (None, ""))
         if needed is None or self.state.features.supports(MEMBER, needed):
             return [Send(MEMBER, request)]

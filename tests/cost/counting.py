@@ -27,14 +27,14 @@ def cost_of(work: Callable[[], object], operations: int = 1) -> Cost:
     and once for each figure."""
     work()
     work()
-    return Cost(ceil(_calls(work) / operations), ceil(_bytecodes(work) / operations))
+    return Cost(ceil(calls_of(work) / operations), ceil(_bytecodes(work) / operations))
 
 
 def _is_ours(frame: FrameType) -> bool:
     return frame.f_code.co_filename.startswith(_OURS)
 
 
-def _calls(work: Callable[[], object]) -> int:
+def calls_of(work: Callable[[], object]) -> int:
     count = 0
 
     def profile(frame: FrameType, event: str, _: Any) -> None:

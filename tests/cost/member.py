@@ -108,8 +108,20 @@ def bare_member(loop: Any, core: Any, transport: Any, committer: Any) -> MemberR
     )
 
 
-class Member(AsyncStore):
+class Store(AsyncStore):
     """What an application holds."""
+
+    def __init__(self, loop: Any, runtime: MemberRuntime, clock: Still, level: int = 0) -> None:
+        async def opened(_: object) -> MemberRuntime:
+            return runtime
+
+        self._session = RingConnection(opened, "")
+        self._scope = Scope(level=level, clock=clock)
+        loop.run_until_complete(self._session.open())
+
+
+class Member(Store):
+    """The store of a single member."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, level: int = 0) -> None:
         committer: Any = Writes(MemoryEngine(), Durability.OS)
@@ -118,11 +130,4 @@ class Member(AsyncStore):
         core.state.peers.slow.clear()
         # As in a ring that has been quiet for a while: no partition waits for its tree.
         core.state.trees.unknown.clear()
-        transport: Any = Peers(loop)
-
-        async def opened(_: object) -> MemberRuntime:
-            return bare_member(loop, core, transport, committer)
-
-        self._session = RingConnection(opened, "")
-        self._scope = Scope(level=level, clock=clock)
-        loop.run_until_complete(self._session.open())
+        super().__init__(loop, bare_member(loop, core, Peers(loop), committer), clock, level)

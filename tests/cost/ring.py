@@ -50,8 +50,8 @@ class Wires(Peers):
 
 
 class Disk(CommitQueue):
-    def __init__(self, ring):
-        super().__init__(MemoryEngine(), Durability.FSYNC)
+    def __init__(self, ring, engine):
+        super().__init__(engine, Durability.FSYNC)
         self.ring = ring
 
     def _start(self, job):
@@ -85,7 +85,8 @@ class Ring:
         assert all(len(it.state.leases.grants.leases) == 2 * leases for it in self.members)
 
     def _member(self, number, leases):
-        disk, options = Disk(self), {"table": DictTable(self.clock), "read_lease": TERM * leases}
+        disk = Disk(self, MemoryEngine())
+        options = {"table": DictTable(self.clock), "read_lease": TERM * leases}
         core, _ = samples.node(number, disk, self.clock, **options)
         core.state.peers.returned.clear()
         core.state.peers.slow.clear()

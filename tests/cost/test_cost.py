@@ -12,7 +12,7 @@ CALLS_MAX = {
     "core: get": 29,
     "core: put": 50,
     "core: get on the general path": 84,
-    "core: put with a context": 69,
+    "core: put with a context": 68,
     "core: fetch": 9,
     "core: replicate": 14,
     "core: get for a client": 35,
@@ -24,40 +24,57 @@ CALLS_MAX = {
     "core: accept a proposal": 16,
     "client: get": 43,
     "client: put": 43,
-    "store: write": 31,
-    "store: write in company": 16,
+    "store: write": 27,
+    "store: write in company": 11,
     "member: get": 64,
-    "member: put": 104,
-    "member: get in company": 26,
-    "member: put in company": 36,
-    "member: incr of a counter": 114,
-    "member: incr of a counter in company": 33,
-    "ring: put": 214,
-    "ring: incr of a counter": 220,
+    "member: put": 106,
+    "member: get in company": 23,
+    "member: put in company": 33,
+    "member: incr of a counter": 115,
+    "member: incr of a counter in company": 35,
+    "ring: put": 220,
+    "ring: incr of a counter": 232,
     "member: get at LOCAL_QUORUM": 66,
     "member: get at SLOPPY_QUORUM": 66,
-    "member: get at ONE": 11,
-    "member: get at ANY": 13,
-    "member: put at LOCAL_QUORUM": 104,
-    "member: put at SLOPPY_QUORUM": 107,
-    "member: put at ONE": 157,
-    "member: put at ANY": 176,
-    "ring: atomic write": 229,
-    "ring: atomic write, forwarded": 290,
-    "ring: increment, forwarded": 292,
-    "ring: atomic read": 116,
-    "ring with leases: atomic write": 243,
-    "ring with leases: atomic write, forwarded": 304,
+    "member: get at ONE": 10,
+    "member: get at ANY": 12,
+    "member: put at LOCAL_QUORUM": 106,
+    "member: put at SLOPPY_QUORUM": 109,
+    "member: put at ONE": 159,
+    "member: put at ANY": 178,
+    "ring: atomic write": 242,
+    "ring: atomic write, forwarded": 304,
+    "ring: increment, forwarded": 306,
+    "ring: atomic read": 118,
+    "ring with leases: atomic write": 256,
+    "ring with leases: atomic write, forwarded": 318,
     "ring with leases: atomic read": 54,
 }
 """Calls of Python functions. ``python -m tests.cost`` also reports bytecodes, which have no bound:
 they change with every edit, and with the version of Python."""
 
+CROWD_MAX = {
+    "48": {"calls": 59, "look_ups": 2.2, "frames": 0.45},
+    "384": {"calls": 44, "look_ups": 2.2, "frames": 0.07},
+}
+"""Of one call among so many concurrent ones. Each owner has to look a written key up once, and two
+owners one that is read. That makes 2.5 look-ups, less those of hot keys."""
+
+
+def _costs(module: str):
+    # In an interpreter of its own: pytest rewrites the assertions of packages with a plug-in.
+    run = [sys.executable, "-m", module]
+    return json.loads(subprocess.run(run, check=True, capture_output=True, text=True).stdout)
+
+
+def test_concurrent_calls_of_hot_keys_cost_no_more_than_they_did() -> None:
+    found = _costs("tests.cost.crowd")
+    for callers, bounds in CROWD_MAX.items():
+        assert all(0 < found[callers][name] <= most for name, most in bounds.items()), found
+
 
 def test_no_request_costs_more_than_it_did() -> None:
-    # In an interpreter of its own: pytest rewrites the assertions of packages with a plug-in.
-    run = [sys.executable, "-m", "tests.cost"]
-    found = json.loads(subprocess.run(run, check=True, capture_output=True, text=True).stdout)
+    found = _costs("tests.cost")
     assert found.keys() == CALLS_MAX.keys() == REQUESTS.keys()
     assert {name: calls for name, (calls, _) in found.items() if calls > CALLS_MAX[name]} == {}
     for place in "member", "ring":

@@ -298,7 +298,7 @@ def test_every_message_has_one_tag() -> None:
         (introductions.Reach, {"MINORITY": 0, "MAJORITY": 1, "SERVING": 2}),
         (introductions.Stake, {"NOTHING": 0, "INDEPENDENCE": 1, "WRITES": 2}),
         (introductions.Intent, {"ANSWER": 0, "QUESTION": 1, "RELAY": 2}),
-        (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2}),
+        (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2, "ELSEWHERE": 3}),
         (ProbedState, {"ALIVE": 0, "SLOW": 1, "SUSPECT": 2, "DOWN": 3}),
         (
             rounds.RoundStep,

@@ -227,7 +227,7 @@ BEYOND: list[tuple[str, dict[str, Any]]] = [
     ("GetRequest", {"names": [NAMES[0], NAMES[0]]}),
     ("GetRequest", {"names": [NAMES[0], NAMES[1], NAMES[0]]}),
     ("PutRequest", {"names": [], "values": [], "contexts": []}),
-    ("PutRequest", {"names": [NAMES[1], NAMES[1]]}),
+    ("PutRequest", {"names": [NAMES[1], NAMES[1]], "contexts": []}),
     ("PutRequest", {"names": [b"\x05abc", NAMES[0]]}),
     ("PutRequest", {"values": [VALUE + b"x", b""]}),
     ("PutRequest", {"values": [b"", VALUE + b"x"]}),

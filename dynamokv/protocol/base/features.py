@@ -76,6 +76,10 @@ class PeerFeatures:
         """Whether a member is known to have this feature."""
         return self.levels.get(member, 0) >= feature
 
+    def all_had(self, feature: Feature) -> bool:
+        """Whether each member that has ever answered had this feature at its last answer."""
+        return min(self.last_levels.values(), default=feature) >= feature
+
     def lacks(self, member: bytes, feature: Feature) -> bool:
         """Whether a member is known not to have this feature."""
         return self.levels.get(member, feature) < feature

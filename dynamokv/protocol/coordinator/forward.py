@@ -34,6 +34,8 @@ from dynamokv.ring.regions import no_copies_in
 from dynamokv.types import SINGLES, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Failed, FailedCode
+from dynamokv.wire.messages.calls import ONE_BY_ONE
+from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.schema import (
     CALL_ANSWERS,
     Trait,
@@ -60,6 +62,11 @@ _FOR_ANY_MEMBER: Final = having(Trait.FOR_ANY_MEMBER)
 _AWAY: Final = FailedCode.UNAVAILABLE, FailedCode.READ_FAILED
 _NOT_DONE: Final = *_AWAY, FailedCode.OVERLOADED, FailedCode.RATE_LIMITED
 """The answers of an owner that has changed nothing."""
+
+
+def is_too_new(state: ProcessState, put: Any, coordinator: bytes) -> bool:
+    """Whether a put has to be split for this coordinator's release."""
+    return put.repeats_a_name and not state.features.supports(coordinator, Feature.HOT_KEYS)
 
 
 class ForwardStage(Enum):
@@ -313,6 +320,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             at_one = getattr(self.request, "level", None) in SINGLES
             silent = [it for it in self.untried if credit.is_silent(it, now, at_one=at_one)]
             self.untried.sort(key=lambda it: (it in silent, it in state.peers.slow))
+        has_contexts = type(self.request) is m.PutRequest and self.request.contexts[1:]
         while self.untried and left > 0:
             owner = self.untried.pop(0)
             if owner == state.node_id or owner not in state.peers.up:
@@ -325,6 +333,8 @@ class ForwardOp(PendingOperation[ProcessState]):
                 self.failures.append((owner, why_not.value))
                 if why_not is NotAsked.NO_CREDIT:  # An owner with a stalled disk counts as down.
                     self.short.append(owner)
+            elif has_contexts and is_too_new(state, self.request, owner):
+                return self._end(state, FailedCode.REGROUP, ONE_BY_ONE)
             else:
                 self.asked.append(owner)
                 budget_ms = max(1, round(left * 1000))

@@ -74,7 +74,7 @@ def make_all(
     batch has to be split."""
     if not any(request.contexts):
         return make_plain(state, request, keys, request.values)
-    made = map(partial(make, state, request), keys, request.values, request.contexts)
+    made = map(partial(make, state, request, earlier={}), keys, request.values, request.contexts)
     # The sender of increments does not split them, and a counter has no large value.
     may_split = keys[1:] and request.contexts[0][:1] not in counters.CHANGES
     return unless_too_large(state, made) if may_split else [*made]
@@ -104,27 +104,33 @@ def count_refusals(state: NodeState, errors: Iterable[int]) -> None:
 
 
 def make(
-    state: NodeState, request: PutRequest, key: bytes, value: bytes, token: bytes
+    state: NodeState,
+    request: PutRequest,
+    key: bytes,
+    value: bytes,
+    token: bytes,
+    earlier: dict[bytes, bytes],
 ) -> NewVersion | PutError:
-    """The record of one key, whose writer has seen ``token``, or the reason why it is refused."""
-    if not token:
-        return make_plain(state, request, [key], [value])[0]
+    """The record of one key, whose writer has seen ``token``, or the reason why it is refused.
+    ``earlier`` collects the records of this request, on which later writes of a key build."""
     is_counter = token[:1] in counters.CHANGES
-    held = state.store.read_for_write(key, head=not is_counter)
+    held = earlier.get(key) or state.store.read_for_write(key, head=not is_counter)
     if is_counter:
-        return _make_counter(state, request, key, value, token, held, None)
-    if token == _token_for(state, key, held or records.ABSENT):
+        made = _make_counter(state, request, key, value, token, held, None)
+    elif not token or token == _token_for(state, key, held or records.ABSENT):
         # The usual case: the writer has seen just what is here, so it replaces all of that.
-        return make_plain(state, request, [key], [value])[0]
-    if held and len(held) == limits.ROW_HEAD_BYTES:
-        held = state.store.read_for_write(key)  # Some of its values may stay.
-    made = _make_over(state, request, key, value, token, held, None)
-    if type(made) is NewVersion and made.record[ENTRY_COUNT] > SHORT:
-        # The version vector has many entries.
-        record = with_floor(state, key, made.record)
-        is_whole = not own_dot(made.token)  # The writer gets the record's context, so prune both.
-        token = _token_for(state, key, record) if is_whole else made.token
-        return NewVersion(record, token)
+        [made] = make_plain(state, request, [key], [value], [held])
+    else:
+        if held and len(held) == limits.ROW_HEAD_BYTES and key not in earlier:
+            held = state.store.read_for_write(key)  # Some of its values may stay.
+        made = _make_over(state, request, key, value, token, held, None)
+        if type(made) is NewVersion and made.record[ENTRY_COUNT] > SHORT:
+            # The version vector has many entries.
+            record = with_floor(state, key, made.record)
+            is_whole = not own_dot(made.token)  # The writer gets the record's context: prune both.
+            made = NewVersion(record, _token_for(state, key, record) if is_whole else made.token)
+    if type(made) is NewVersion:
+        earlier[key] = made.record
     return made
 
 
@@ -230,15 +236,20 @@ def _make_over(
 
 
 def make_plain(
-    state: NodeState, request: PutRequest, keys: Iterable[bytes], values: Iterable[bytes]
+    state: NodeState,
+    request: PutRequest,
+    keys: Sequence[bytes],
+    values: Iterable[bytes],
+    heads: Iterable[bytes | None] = (),
 ) -> list[NewVersion]:
-    """The records of writes without a context: each replaces all versions that this node holds."""
+    """The records of writes without a context: each replaces all versions that this node holds.
+    ``heads`` are those of its records, if the caller has read them."""
     wall_ms, context_key = state.clock.wall_ms(), _context_key(state)
     expires_ms, tombstone = _expires_ms(request, wall_ms), request.delete
-    held_of, tick = state.store.read_for_write, state.hybrid.tick
-    made = []
-    for key, value in zip(keys, values, strict=True):
-        held, actor = held_of(key, head=True), state.dots.actor
+    heads = heads or map(partial(state.store.read_for_write, head=True), keys)
+    made, tick = [], state.hybrid.tick
+    for key, value, held in zip(keys, values, heads, strict=True):
+        actor = state.dots.actor  # after the read, which changes it if the record is damaged
         time = tick(wall_ms, records.time_of(held, actor) if held else 0)
         kept = b"" if tombstone else value
         record = records.encode_over(

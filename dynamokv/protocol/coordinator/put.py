@@ -17,6 +17,8 @@ up for a moment (``_pause``).
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from copy import copy
 from enum import Enum
 
 from dynamokv.ports import Row
@@ -26,7 +28,7 @@ from dynamokv.protocol.coordinator import visibility
 from dynamokv.protocol.coordinator.new_versions import NewVersion, count_refusals, make_all
 from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.quorum import LOST, WON, Quorum, QuorumOperation, quorum_of
-from dynamokv.protocol.coordinator.retries import next_attempt
+from dynamokv.protocol.coordinator.retries import is_shared, next_attempt
 from dynamokv.protocol.coordinator.sloppy_quorum import NO_FALLBACKS, Fallbacks, prefer_owners_until
 from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.coordinator.write_set import WriteSet
@@ -169,7 +171,7 @@ class PutOp(QuorumOperation[NodeState]):
         message = m.Replicate(*head, writes.keys, writes.records, purpose)
         sends: list[Effect] = []
         if writes.parts:
-            # The keys have different owners by now, so each owner gets a message of its own.
+            # Some owners need only some of the keys, so each gets a message of its own.
             sends = [Send(it, m.Replicate(*head, *writes.part(it), purpose)) for it in peers]
             peers = []
         if fallbacks.unreachable:
@@ -308,8 +310,11 @@ class PutOp(QuorumOperation[NodeState]):
 
     # --- Detours: further rounds, each under a new id so that earlier answers do not count --------
 
-    def _restart(self, state: NodeState, rows: list[Row]) -> list[Effect]:
-        """Replicate again, to the present owners. Each set of owners has to reach the level."""
+    def _restart(
+        self, state: NodeState, rows: list[Row], parts: Iterable[tuple[NodeId, list[int]]] = ()
+    ) -> list[Effect]:
+        """Replicate again, to the present owners. Each set of owners has to reach the level.
+        ``parts``: owners that lack only the records at these positions."""
         keys, level = self.writes.keys, self.request.level
         self.id, self.owner_sets = state.new_id(), state.ring.owner_sets(keys)
         must_invalidate = visibility.must_invalidate(state.ring, level, self.owner_sets)
@@ -317,13 +322,28 @@ class PutOp(QuorumOperation[NodeState]):
         level = visibility.level_for(state, level, self.owner_sets)
         peers = self._choose_replicas(state, keys[0], level)
         self.writes.split(state.ring, self.quorum.owners if len(self.owner_sets) > 1 else ())
+        self.writes.parts.update(parts)
         return self._replicate(state, rows, peers) + self._advance(state)
 
     def _reissue(self, state: NodeState) -> list[Effect]:
-        """Replicate later versions of the same values, which also replace the missed writes."""
-        if why_not := self.writes.why_not_reissue(state):
-            return self._give_up(why_not)
-        return self._restart(state, self.writes.reissue(state))
+        """Replicate later versions of the values that have missed writes, to replace those too.
+
+        The other keys have their quorum. If they are of other calls of this process, they are
+        answered now. Otherwise only the owners that have yet to confirm them get them again.
+        """
+        writes, quorum = self.writes, self.quorum
+        effects, parts = list[Effect](), dict[NodeId, list[int]]()
+        is_unmoved = self.epoch == state.ring.epoch and self.after_quorum is REPLY
+        if is_unmoved and not writes.parts and len(writes.missed) < len(writes.keys):
+            if is_shared(self.origin):
+                finished = copy(self)  # It keeps the id to which the holders of leases answer.
+                finished.writes = writes.take_finished()
+                effects = finished._reply(state)
+            else:
+                parts = {it: [*writes.missed] for it in quorum.yes if it not in quorum.fallbacks}
+        if why_not := writes.why_not_reissue(state):
+            return effects + self._give_up(why_not)
+        return effects + self._restart(state, writes.reissue(state), parts.items())
 
     def _invalidate(self, state: NodeState) -> list[Effect]:
         """Ask the owners that have acknowledged to wait for the holders of read leases, whom a

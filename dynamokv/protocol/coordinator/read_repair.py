@@ -54,6 +54,8 @@ def repair(
 def _repair_here(state: NodeState, stale: list[tuple[bytes, bytes]]) -> list[Effect]:
     rows = []
     for key, whole in stale:
+        if whole == state.reader.staged.get(key):
+            continue  # The read has met a write that is still on its way to this disk.
         try:
             merged = state.store.merge(key, whole) if state.store.can_merge(key, whole) else None
         except ClockDrift:

@@ -34,6 +34,7 @@ class ReadSet:
     """
 
     local: list[bytes] | None = None
+    _merged: list[bytes] | None = None  # of the answers so far
     may_differ = False
 
     def __init__(self, keys: list[bytes], quorum: Quorum, *, is_split: bool) -> None:
@@ -65,12 +66,12 @@ class ReadSet:
     def add_local(self, node_id: NodeId, local: list[bytes], raised: int) -> None:
         """Count the local copy, which was read when horizons had been ``raised`` so many times."""
         self.local = self.answers[node_id] = local
-        self._raised = raised
+        self._raised, self._merged = raised, None
         self._quorum.add(node_id)
 
     def question(self, id: int, version: int, budget_ms: int) -> Message:
         """What the other owners are asked."""
-        digests = [*map(records.digest, self.local or ())]
+        digests = records.digests(self.local or ())
         return Fetch(id, version, budget_ms, self.keys[: len(digests) or None], digests)
 
     def must_reread(self, state: NodeState) -> bool:
@@ -84,10 +85,8 @@ class ReadSet:
             return "its answer cannot be checked, because the coordinator's own copy is unreadable"
         found = self.local  # An owner whose copy matches the digests sends no records.
         if type(message) is Fetched:
-            found = message.records
             try:
-                for record in filter(None, found):
-                    records.check(record)
+                found = self._checked(message.records)
             except ValueError as error:
                 state.counters["poison_records"] += 1
                 return f"sent a damaged record: {error}"
@@ -99,18 +98,35 @@ class ReadSet:
             self.may_differ = True
             if self.local is not None and state.horizons.adopted:
                 found = self._without_deleted(state, found, self.local)
-        self.answers[owner] = found
+        self.answers[owner], self._merged = found, None
         self._quorum.add(owner)
         return None
 
+    def _checked(self, sent: list[bytes]) -> list[bytes]:
+        """The records of an answer, with the local ones in place of those that it confirms. Raises
+        ``ValueError`` if one is malformed."""
+        found, local = [*sent], self.local or ()
+        for at, record in enumerate(sent):
+            if record == records.SAME:
+                if at >= len(local):
+                    return found[:at]  # The local copy was read again, and fewer records fit.
+                found[at] = local[at]
+            elif record:
+                records.check(record)
+        return found
+
     def merged(self) -> list[bytes]:
         """The merge of all answers, key by key, as far as the shortest one goes."""
-        merged, *others = self.answers.values()
-        for answered in others:
-            if answered is not merged:
-                pairs = zip(merged, answered, strict=False)
-                merged = [records.join_records(held, it) if it else held for held, it in pairs]
-        return merged
+        if self._merged is None:
+            merged, *others = self.answers.values()
+            for answered in others:
+                if answered is not merged:
+                    pairs = zip(merged, answered, strict=False)
+                    merged = [
+                        _joined(held, it) if it and it != held else held for held, it in pairs
+                    ]
+            self._merged = merged
+        return self._merged
 
     def _only_owned(self, state: NodeState, owner: NodeId, found: list[bytes]) -> list[bytes]:
         """An owner's records, without those of keys that only others own. It may have left their
@@ -122,4 +138,10 @@ class ReadSet:
         self, state: NodeState, found: list[bytes], local: list[bytes]
     ) -> list[bytes]:
         """The records ``found``, without the versions below the horizon that ``local`` lacks."""
-        return [*map(state.horizons.believe, self.keys, found, local)]
+        believe, rows = state.horizons.believe, zip(self.keys, found, local, strict=False)
+        return [it if it is held else believe(key, it, held) for key, it, held in rows]
+
+
+def _joined(held: bytes, other: bytes) -> bytes:
+    """The merge of two valid records."""
+    return records.join_checked(held, records.context_of(held), other, records.context_of(other))

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.errors import RECOVER_ADVICE, recover_advice
-from dynamokv.protocol.base.effects import Effect, Reply, Request, Requeue, Send
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Reply, Request, Requeue, Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.ring.regions import Group
@@ -108,6 +108,12 @@ def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:
         return request.partitions
     names = [request.name] if type(request) is m.Touch else getattr(request, "names", ())
     return [partition_of(state.ring.locate(name)[0]) for name in names]
+
+
+def is_shared(origin: Origin) -> bool:
+    """Whether several calls of this process share a request, so that it may be answered in parts.
+    Its ticket is then below -1."""
+    return origin.peer == LOCAL and BACKGROUND_TICKETS < origin.id < -1
 
 
 class FailedCall(NamedTuple):

@@ -50,6 +50,7 @@ from dynamokv.ring.record import replicas_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.messages.calls import ONE_BY_ONE
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import NOTHING_SEEN, open_token, own_dot
 
@@ -114,6 +115,8 @@ class SloppyPut(PutOp):
     def _stand_in(self, state: NodeState, keys: list[bytes]) -> list[Effect]:
         """Create the new versions as a fallback replica, and spread them."""
         request = self.request
+        if request.repeats_a_name:
+            return self._end(FailedCode.NO_COPY, ONE_BY_ONE)
         tokens = request.contexts or [b""] * len(keys)
         for key, token in zip(keys, tokens, strict=True):
             if why := self._why_owner_needed(state, key, token):

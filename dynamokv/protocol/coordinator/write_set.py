@@ -10,7 +10,8 @@ have missed such a write. An owner that has it then reports it as a sibling, and
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from copy import copy
 
 from dynamokv.causality.vector_clock import Context, join_contexts
 from dynamokv.ports import Row
@@ -37,7 +38,7 @@ class WriteSet:
         contexts, errors: for the reply, the new context and the error code of each requested key.
             ``errors`` is empty if no key was refused.
         missed: by position in ``records``, the context of the writes that it has yet to replace.
-        parts: by owner, the positions of its records; empty while all keys have the same owners.
+        parts: the positions of the records for each owner that does not get all.
     """
 
     def __init__(
@@ -45,15 +46,22 @@ class WriteSet:
     ) -> None:
         self.keys, self._given = keys, given
         self._positions: Sequence[int] = range(len(keys))  # of the records, in the request
-        self.records = [it.record for it in made if type(it) is NewVersion]
+        self.records = [it.record if type(it) is NewVersion else b"" for it in made]
         self.contexts = [it.token if type(it) is NewVersion else b"" for it in made]
         self.errors: list[int] = []
-        if len(self.records) < len(keys):
+        if not all(self.records):
             self.errors = [it if isinstance(it, PutError) else 0 for it in made]
-            self._positions = [at for at, error in enumerate(self.errors) if not error]
-            self.keys = [keys[at] for at in self._positions]
+        if self.errors or not made or (given and given[1:]):
+            # The last record of a key includes its earlier ones.
+            self._keep({keys[at]: at for at, it in enumerate(self.records) if it}.values())
         self.missed: dict[int, Context] = {}
         self.parts: dict[NodeId, list[int]] = {}
+
+    def _keep(self, kept: Collection[int]) -> None:
+        """Drop all records but those at these positions."""
+        self.keys = [*map(self.keys.__getitem__, kept)]
+        self.records = [*map(self.records.__getitem__, kept)]
+        self._positions = [*map(self._positions.__getitem__, kept)]
 
     # --- When the owners change during the put ----------------------------------------------------
 
@@ -109,6 +117,17 @@ class WriteSet:
         if not siblings or given is None or (given and given[self._positions[at]]):
             return
         self.missed[at] = join_contexts(self.missed.get(at, {}), records.decode_context(siblings))
+
+    def take_finished(self) -> WriteSet:
+        """Move the keys that have missed nothing to a write set with a reply of its own."""
+        finished, missed, count = copy(self), self.missed, len(self.contexts)
+        finished._keep([at for at in range(len(self.keys)) if at not in missed])
+        self._keep(missed)
+        self.missed = dict(enumerate(missed.values()))
+        finished.errors, self.errors = self.errors or [0] * count, [PutError.ELSEWHERE] * count
+        for position in self._positions:
+            finished.errors[position], self.errors[position] = PutError.ELSEWHERE, 0
+        return finished
 
     def why_not_reissue(self, state: NodeState) -> str | None:
         """Why this node must not make the later versions; ``None`` if it may."""

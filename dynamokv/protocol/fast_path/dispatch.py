@@ -29,7 +29,7 @@ FastStart: TypeAlias = Callable[[Origin, Any], "list[Effect] | None"]
 FastHandler: TypeAlias = Callable[[bytes, Any], "list[Effect] | None"]
 """Called with (sender, message)."""
 
-_ANSWERS: Final = m.DigestMatch, m.Siblings, Promise, Nack, m.AtomicDone, m.AtomicBatchDone
+_ANSWERS: Final = m.DigestMatch, Promise, Nack, m.AtomicDone, m.AtomicBatchDone
 
 
 class FastPath:
@@ -63,6 +63,7 @@ class FastPath:
             **dict.fromkeys((*REQUESTS, Submit), _if_current(state, atomic.on_request)),
             **dict.fromkeys(_ANSWERS, quorums.on_answer),
             m.Replicated: quorums.on_stored,
+            m.Siblings: quorums.on_siblings,
         }
         self.on_stored, self.healthy_others = quorums.on_stored, quorums.healthy_others
         self.on_proposal = partial(submitted.on_proposal, quorums)

@@ -17,7 +17,7 @@ from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuor
 from dynamokv.types import SLOPPY
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import Fetch, GetDone, GetRequest
-from dynamokv.wire.stored.record import digest, fitting
+from dynamokv.wire.stored.record import digests, fitting
 
 
 def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Effect] | None:
@@ -60,7 +60,7 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
         version=get.version,
         budget_ms=request.budget_ms,
         keys=keys,
-        digests=[*map(digest, found)],
+        digests=digests(found),
     )
     get.sent = [Send(peer, fetch)]
     return get.sent

@@ -5,7 +5,7 @@ context covers, or without a context all that this member holds.
 
 It writes the new records to its disk, and sends them to the other owners (replicas).
 ``FastQuorums`` counts the confirmations, and sends the reply that is prepared here. If an owner
-fails, is late or reports siblings, the general ``PutOp`` takes over.
+fails, is late or reports a write that the put has missed, the general ``PutOp`` takes over.
 """
 
 from __future__ import annotations
@@ -54,10 +54,13 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         made: Any = make_all(state, request, keys)
         if not made or PutError in map(type, made):
             return None  # a key or the batch is refused, which the general path reports
-        put.versions = made
+        put.versions, put.keeps_siblings = made, all(request.contexts)
     else:
         put.versions = make_plain(state, request, keys, request.values)
     records, contexts = [*map(_RECORD, put.versions)], [*map(_CONTEXT, put.versions)]
+    if request.contexts[1:]:
+        latest = dict(zip(keys, records, strict=True))  # It includes the earlier ones of its key.
+        keys, records = [*latest], [*latest.values()]
     sent_bytes = sum(map(len, keys + records), MESSAGE_BYTES)
     id = pending.enter(put, others, sent_bytes)
     if sent_bytes - size > LARGE_RECORDS_BYTES:
@@ -95,6 +98,7 @@ class FastPut(FastWrite):
     """A put that waits for the owners to store its new ``versions``, one for each key."""
 
     versions: list[NewVersion]
+    awaits_own_disk = True
 
     def full(self, state: ExtendedState) -> PutOp:
         """The general operation that takes over."""

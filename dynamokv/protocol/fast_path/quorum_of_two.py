@@ -81,8 +81,11 @@ class FastWrite(_Counted):
         reply: what the caller gets at the quorum; ``None`` until the records are known here.
         written: those records. ``acknowledge`` holds the reply back until no holder of a read
             lease, which serves reads from its own copy, has older ones.
+        awaits_own_disk: the two peers are no quorum without this member.
+        keeps_siblings: it replaces only what its writers have seen, whatever else an owner has.
     """
 
+    awaits_own_disk = keeps_siblings = False
     coordinator: NodeId
     reply: m.Message | None = None
     written: AcknowledgedRecords
@@ -106,7 +109,8 @@ class FastQuorums:
         yes, is_own = write.yes, owner == state.node_id
         # With this answer, at least two owners have the write, and the coordinator is one of them.
         has_quorum = bool(yes) and (owner == write.coordinator or write.coordinator in yes)
-        if owner in yes or (has_quorum and not is_own and state.node_id not in yes):
+        lacks_own = has_quorum and not is_own and state.node_id not in yes
+        if owner in yes or (lacks_own and not write.awaits_own_disk):
             # A duplicate, or both peers were quicker than this member's disk. The general path
             # knows whether to wait for that.
             return self.on_answer(owner, stored)
@@ -114,10 +118,16 @@ class FastQuorums:
         now = state.clock.monotonic()
         if not is_own and (asked_at := state.load.credit.give_back(owner, id, now)) is not None:
             state.load.answer_times.answered(owner, m.Replicated, now - asked_at, now)
-        if not has_quorum:
+        if lacks_own or not has_quorum:
             return []
         self.pending.end(id, now)
         return state.acknowledge(write, write.reply, write.written)
+
+    def on_siblings(self, owner: Any, stored: Any) -> list[Effect] | None:
+        """An owner has stored a write beside versions that it does not replace."""
+        write = self.pending.operations.get(stored.id)
+        is_stored = isinstance(write, FastWrite) and write.keeps_siblings
+        return self.on_stored(owner, stored) if is_stored else self.on_answer(owner, stored)
 
     def on_answer(self, peer: Any, answer: Any) -> list[Effect] | None:
         """Handle any other answer. Usually it completes a read, or its request has ended."""

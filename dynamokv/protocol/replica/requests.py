@@ -20,14 +20,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from itertools import islice, repeat
+from itertools import compress, count, islice, repeat, zip_longest
 from math import inf
-from operator import attrgetter
+from operator import attrgetter, ne
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.causality.hlc import COUNTER_BITS, wall_ms_of
-from dynamokv.causality.vector_clock import FLOOR, Context, KeyState, Version, dominates
+from dynamokv.causality.vector_clock import FLOOR, Context, KeyState, Version
 from dynamokv.errors import StorageError
 from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.cleared import as_listed, is_marked
@@ -38,7 +38,6 @@ from dynamokv.protocol.base.effects import (
     Requeue,
     Send,
     Write,
-    Written,
     refuse,
 )
 from dynamokv.protocol.base.nearby import pass_on
@@ -66,6 +65,7 @@ from dynamokv.wire.messages import (
     Siblings,
 )
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
+from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_atomic_row, partition_of, partition_range, prefix_range
 from dynamokv.wire.stored.record import is_passing, last_expiry_ms, time_over
@@ -98,8 +98,12 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
         state.counters[full.counter] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, full.text, no_room=True)
     id, _, _, keys, found, purpose = message
-    effects = supersede(state, peer, id, keys, found, purpose) if id else None
-    return effects or _merge(state, peer, message)
+    times = direct_times(state, keys, found, purpose)
+    if not (id and all(times)) or (purpose is REPAIR and peer in state.ring.abroad):
+        return _merge(state, peer, message, times)
+    failed = Send(peer, Refused(id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
+    rows = state.reader.stage(zip(keys, found, strict=True))
+    return [Write(rows, then=Send(peer, Replicated(id)), otherwise=failed)]
 
 
 def grows(state: NodeState, message: Any) -> bool:
@@ -118,38 +122,32 @@ def grows(state: NodeState, message: Any) -> bool:
     return atomic_grows(message, keys, state.store.peek)
 
 
-def supersede(
-    state: NodeState, peer: bytes, id: int, keys: list[bytes], found: list[bytes], purpose: Purpose
-) -> list[Effect] | None:
-    """Store the usual write, which needs no merge: each incoming record in ``found`` is a single
-    version by another member, which directly replaces the stored record. Returns ``None`` if the
-    records need the full merge."""
-    reader, wall_ms = state.reader, state.clock.wall_ms()
+def direct_times(
+    state: NodeState, keys: list[bytes], found: list[bytes], purpose: Purpose
+) -> list[int]:
+    """Find the usual writes among the incoming records: single versions by other members, which
+    *directly* replace the stored records. Returns their timestamps, and 0 for each other record,
+    which needs a merge."""
+    wall_ms = state.clock.wall_ms()
     try:
-        # ``time_over`` is the timestamp of such a write, and 0 for any other record.
-        held = map(reader.newest_head, keys)
-        times = sorted(map(time_over, found, held, repeat(state.dots.actor)))
-        earliest, latest = times[0], times[-1]
-    except (StorageError, IndexError):
-        return None
-    # The full merge also decides on writes that may be too old for tombstone collection
-    # (``let_in``), or too far ahead of this member's clock (``observe``).
-    if not (earliest and state.horizons.let_in(earliest) and state.hybrid.observe(latest, wall_ms)):
-        return None
+        held = map(state.reader.newest_head, keys)
+        times = [*map(time_over, found, held, repeat(state.dots.actor))]
+    except StorageError:
+        return [0] * len(keys)
+    # The merge also decides on writes that may be too old for tombstone collection (``let_in``),
+    # or too far ahead of this member's clock (``observe``).
+    new = sorted(filter(None, times))
+    if not (new and state.horizons.let_in(new[0]) and state.hybrid.observe(new[-1], wall_ms)):
+        return [0] * len(keys)
     if purpose is not REPAIR:
         # Sample the replication lag: the present time, and the age of the write.
-        state.store.lags_ms.append((wall_ms, wall_ms - (latest >> COUNTER_BITS)))
-    elif peer in state.ring.abroad:
-        return None  # repair from another region has to be passed on
-    # The write may be this member's own request, for which another owner was the Paxos proposer.
-    is_own = peer == state.node_id
-    done = Written(id) if is_own else Send(peer, Replicated(id))
-    refused = Send(peer, Refused(id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
-    return [Write(reader.stage(zip(keys, found, strict=True)), then=done, otherwise=refused)]
+        state.store.lags_ms.append((wall_ms, wall_ms - (new[-1] >> COUNTER_BITS)))
+    return times
 
 
-def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
-    """Merge any records by their vector clocks. One invalid record refuses the message."""
+def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) -> list[Effect]:
+    """Merge the records that have no direct time by their vector clocks, and take the others as
+    they are. One invalid record refuses the message."""
     ring, store, is_new = state.ring, state.store, message.purpose is not REPAIR
     rows: list[tuple[bytes, bytes]] = []
     kept_out: set[KeptOut] = set()  # why records are too old to be stored
@@ -163,16 +161,22 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
             if room < 0 and at > first and not (is_new and is_atomic_row(key)):
                 rest = at
                 break
-            theirs = store.validate(incoming)
-            merged = store.merge_valid(key, incoming, theirs)  # ``None``: nothing is new
-            if isinstance(merged, KeptOut):
-                kept_out.add(merged)
+            if times[at]:
+                rows.append((key, incoming))
                 continue
-            if merged is not None and is_new:
-                _note_lag(state, key, theirs)
+            # A record often comes twice, by its write and by the repair after a concurrent read.
+            before, merged = store.peek(key, head=True), None  # ``None``: nothing is new
+            if is_news := before != incoming:
+                theirs = store.validate(incoming)
+                outcome = store.merge_valid(key, incoming, theirs, before)
+                if isinstance(outcome, KeptOut):
+                    kept_out.add(outcome)
+                    continue
+                if (merged := outcome) and is_new:
+                    _note_lag(state, before, merged, theirs)
             # The result is not simply the sender's record, and the sender awaits an answer.
-            must_report = merged is not incoming and message.id
-            if must_report and (held := merged or store.read_for_write(key, head=True)):
+            must_report = is_news and merged is not incoming and message.id
+            if must_report and (held := merged or before):
                 if is_new and _is_below_floor(held, incoming):
                     kept_out.add(KeptOut.OUTDATED)
                 elif context := records.beside(incoming, held):
@@ -256,11 +260,11 @@ def _answer(
     return Replicated(message.id)
 
 
-def _note_lag(state: NodeState, key: bytes, theirs: Context) -> None:
+def _note_lag(state: NodeState, before: bytes | None, merged: bytes, theirs: Context) -> None:
     """Sample the replication lag: the age of a write that is new here. A write whose expiry is
     extended arrives again under the same vector clock, and is not sampled."""
-    held, wall_ms = state.store.read_for_write(key, head=True), state.clock.wall_ms()
-    if not held or not dominates(records.context_of(held), theirs):
+    if not before or records.context_bytes(before) != records.context_bytes(merged):
+        wall_ms = state.clock.wall_ms()
         state.store.lags_ms.append((wall_ms, wall_ms - wall_ms_of(max(theirs.values(), default=0))))
 
 
@@ -271,9 +275,10 @@ def _is_below_floor(held: bytes, incoming: bytes) -> bool:
     this one for replaced, and drop it. It must not be acknowledged. This happens only if its
     coordinator has lost its stored promise to create no writes that old.
     """
-    floor, kept = records.context_of(held).get(FLOOR, 0), records.dots_of(held)
+    if not (floor := records.context_of(held).get(FLOOR)):
+        return False
     newest = max(records.dots_of(incoming), key=attrgetter("time"), default=None)
-    return newest is not None and newest.time <= floor and newest not in kept
+    return newest is not None and newest.time <= floor and newest not in records.dots_of(held)
 
 
 def _has_copy(ring: RingMap, peer: bytes, key: bytes) -> bool:
@@ -289,19 +294,35 @@ def _has_replaced(held: bytes, incoming: bytes) -> bool:
 
 
 def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
-    """Return the records, or ``DigestMatch`` if they match the coordinator's digests."""
+    """Return the records that differ from the coordinator's digests, or else ``DigestMatch``."""
+    keys, theirs, read = message.keys, message.digests, state.reader.visible
     try:
-        if message.purpose is REPAIR and not message.digests:
+        if message.purpose is REPAIR and not theirs:
             return _fetch_page(state, peer, message)
-        heads = map(state.reader.visible_head, message.keys)
-        if message.digests and [*map(records.digest, heads)] == message.digests:
+        ours = theirs and records.digests(map(state.reader.visible_head, keys))
+        if theirs and ours == theirs:
             return [Send(peer, DigestMatch(message.id))]
         # If the records are too large for one answer, only the first ones are sent.
-        shown = records.fitting(map(state.reader.visible, message.keys))
+        if theirs and state.features.supports(peer, Feature.HOT_KEYS):
+            shown = _differing(read, keys, [*map(ne, ours, theirs)])
+        else:
+            shown = records.fitting(map(read, keys))
     except StorageError as error:
         state.health.on_failed_read(map(partition_of, message.keys))
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
     return [Send(peer, Fetched(message.id, shown))]
+
+
+def _differing(
+    read: Callable[[bytes], bytes | None], keys: list[bytes], differs: list[bool]
+) -> list[bytes]:
+    """The records of the keys that differ, as many as fit, and ``SAME`` for those between them."""
+    found, shown = records.fitting(map(read, compress(keys, differs))), [records.SAME] * len(keys)
+    for at, record in zip_longest(compress(count(), differs), found):
+        if record is None:
+            return shown[:at]
+        shown[at] = record
+    return shown
 
 
 def _fetch_page(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:

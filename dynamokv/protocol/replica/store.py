@@ -150,15 +150,18 @@ class ReplicaStore:
             )
         return theirs
 
-    def merge_valid(self, key: bytes, incoming: bytes, theirs: Context) -> bytes | KeptOut | None:
-        """Merge a valid record whose context is ``theirs``.
+    def merge_valid(
+        self, key: bytes, incoming: bytes, theirs: Context, head: bytes | None = None
+    ) -> bytes | KeptOut | None:
+        """Merge a valid record whose context is ``theirs``. ``head`` is that of the own record, if
+        the caller has read it.
 
         Returns:
             The record to write, or ``None`` if the incoming one has nothing new. ``KeptOut`` if it
             is older than the partition's *horizon*, below which tombstones have been collected:
             it could bring a deleted value back.
         """
-        held, is_known = self.read_for_write(key, head=True), False
+        held, is_known = head or self.read_for_write(key, head=True), False
         if held and len(held) == ROW_HEAD_BYTES and not records.replaces(incoming, theirs, held):
             is_known = records.adds_nothing(incoming, theirs, held)
             held = held if is_known else self.read_for_write(key)

@@ -44,7 +44,7 @@ from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.horizon_rules import collectable_at
 from dynamokv.wire.stored.keys import is_data_row, partition_of
-from dynamokv.wire.stored.record import head_of
+from dynamokv.wire.stored.record import cut_to_heads, lasting_digest
 
 QUEUED_MAX: Final = 8
 """The most changes that a tree queues before it hashes them. It is small, because counting the rows
@@ -142,7 +142,11 @@ class PartitionTree:
             if len(self._noted) > NOTED_MAX:
                 self.end_notes()
         for key, new in after.items():
-            self.replace(key, before[key], new)
+            old = before[key]
+            if old and new and (was := lasting_digest(old)) and (now := lasting_digest(new)):
+                self._tree.replace(key, was, now)  # The usual write changes no count.
+            else:
+                self.replace(key, old, new)
         return self._tree
 
     def replace(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
@@ -377,7 +381,7 @@ class MerkleTrees:
         after = dict(rows)
         if self.custody and self.custody.proofs:
             self.custody.on_written(after)
-        for key, new in after.items():
+        for key in after:
             # ``partition_of``, inlined: this runs for each row of each write.
             partition = key[0] << 8 | key[1]
             tree = self.by_partition.get(partition)
@@ -386,10 +390,10 @@ class MerkleTrees:
                     continue
             elif key in tree.after:
                 # A queued change already has the current head.
-                before[key], after[key] = tree.after[key], new and head_of(new)
+                before[key] = tree.after[key]
                 continue
-            old = visible(key)
-            before[key], after[key] = old and head_of(old), new and head_of(new)
+            before[key] = visible(key)
+        cut_to_heads(before.keys(), before, after)
         return before, after
 
     def changed(self, changes: Changes) -> None:

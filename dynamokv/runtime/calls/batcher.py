@@ -16,31 +16,35 @@ Terms:
       calls, until a batch of that lane is answered.
 
 Rules:
-    - Writes of one key keep their order. Reads of one key share one result, and increments of one
-      counter are added up.
+    - Writes of one key keep their order, within a batch (``shared_put.py``) and between batches.
+      Reads of one key share one result.
     - A batch is limited in keys and in bytes, so that no call waits long for the rest of its batch.
     - A batch stays open beyond its round while its lane is busy, or its kind has ``REQUESTS_MAX``
-      unanswered requests. It leaves anyway when it is full, or at a flush after ``WAIT_SECONDS``.
+      unanswered requests. Under load, one is enough. It leaves anyway when it is full, or after
+      ``WAIT_SECONDS``.
     - A key that cannot be read or written fails only its own call.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sized
-from itertools import chain, count, repeat
+from itertools import chain, repeat
 from operator import attrgetter
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import common_owners
+from dynamokv.runtime.calls.shared_put import SharedPut
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import counters
 from dynamokv.wire.stored.keys import partition_of
 
-CALLS_MAX: Final = 32
+CALLS_MAX: Final = 64
+ATOMIC_CALLS_MAX: Final = 32
 """Calls in a batch. A larger batch saves little, and its owners start later."""
 
 COLD_CALLS_MAX: Final = 4
@@ -48,6 +52,9 @@ COLD_CALLS_MAX: Final = 4
 
 BYTES_MAX: Final = 64 * limits.KiB
 """Bytes of values in a batch. They cross a slow link in a tenth of a second."""
+
+LARGE_BYTES: Final = BYTES_MAX // COLD_CALLS_MAX
+"""The size of a large call. One that waits for the disk counts as large."""
 
 WAIT_SECONDS: Final = 0.02
 """How long calls wait at most for the batch before them."""
@@ -59,6 +66,10 @@ REQUESTS_MAX: Final = 4
 """Unanswered requests of one kind: enough to keep their owners busy. With a distant owner, a call
 waits for a quarter of a round trip at most."""
 
+LOAD_CALLS: Final = 8
+"""With this many unanswered calls a process is *under load*. They then wait longer for the CPU than
+for a near member, so fewer requests and frames make them quicker."""
+
 SMOOTHING: Final = 8
 """The average size of a read is taken over about this many batches."""
 
@@ -68,13 +79,13 @@ _INCREMENT: Final = [counters.INCREMENT]
 # The fields that must be equal in all calls of a batch.
 _GET_OPTIONS: Final[attrgetter[Any]] = attrgetter("budget_ms", "level", "sealed")
 _PUT_OPTIONS: Final[attrgetter[Any]] = attrgetter(
-    "budget_ms", "level", "sloppy", "delete", "ttl_ms"
+    "budget_ms", "level", "sloppy", "delete", "ttl_ms", "expires_ms"
 )
 
-_NOT_TOGETHER: Final = (m.FailedCode.REGROUP, m.FailedCode.RATE_LIMITED)
+_NOT_TOGETHER: Final = (m.FailedCode.REGROUP, m.FailedCode.RATE_LIMITED, m.FailedCode.NO_COPY)
 """Nothing was done, and a single call may succeed."""
 
-_NOT_READ: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedCode.NO_COPY)
+_NOT_READ: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 
 
 class _Batch:
@@ -82,17 +93,33 @@ class _Batch:
 
     Attributes:
         calls: the ticket and the own request of each.
+        written: by name, the last put.
+        puts: the shared request of puts, once it is sent.
         names: those of the shared request, once it is sent.
         deadline: while it is open, the end of its wait; afterwards, that of its timeout.
         lane: the kind for forwarded puts, the first owner for atomic calls; None if it has no lane.
     """
 
-    __slots__ = ("bytes", "calls", "deadline", "kind", "lane", "names")
+    __slots__ = (
+        "bytes",
+        "calls",
+        "deadline",
+        "is_atomic",
+        "kind",
+        "lane",
+        "names",
+        "puts",
+        "written",
+    )
+
+    puts: SharedPut
 
     def __init__(self, kind: object) -> None:
         self.kind = kind
         self.calls: list[tuple[int, Any]] = []
         self.names: list[bytes] = []
+        self.written: dict[bytes, m.PutRequest] = {}
+        self.is_atomic = False
         self.bytes = 0.0
         self.deadline = 0.0
         self.lane: object = None
@@ -102,6 +129,7 @@ class Batcher:
     """The open batches of one process.
 
     Args:
+        calls: all unanswered calls of the process.
         begin: starts a request under a ticket.
         answer: delivers the reply of each call that was in a batch.
         flush_within: calls ``flush`` after this many seconds.
@@ -118,24 +146,22 @@ class Batcher:
     def __init__(
         self,
         state: ProcessState,
+        calls: Sized,
         begin: Callable[[int, Any], None],
         answer: Callable[[int, Message], None],
         flush_within: Callable[[float], object],
     ) -> None:
-        self._state = state
+        self._state, self._calls = state, calls
         self._begin = begin
         self._answer = answer
         self._flush_within = flush_within
         self.held: Sized = ()
         self.is_cold: Callable[[bytes, bool], bool]
         self._open: dict[Any, _Batch] = {}  # by kind, the batches that still take calls
-        # Keys written in this round, or by puts that wait.
-        self._written: set[bytes] = set()
+        self._written: dict[bytes, _Batch] = {}  # by name, the open batch that writes it
         self._under_way: dict[int, _Batch] = {}  # by ticket, those that were sent
         self._read_bytes = 0.0  # the average of recent reads, as the size of the next one
-        # The open batches for atomic keys, and the lanes that have a batch under way.
-        self._atomic: dict[Any, _Batch] = {}
-        self._busy: set[object] = set()
+        self._busy: set[object] = set()  # the lanes that have a batch under way
         self.kind_of: dict[int, object] = {}
         # How many unanswered requests each kind has.
         self._unanswered: dict[object, int] = {}
@@ -148,105 +174,101 @@ class Batcher:
         verb, begun = type(request), False
         if verb is m.GetRequest:
             options, size = _GET_OPTIONS(request), self._read_bytes
-        elif verb is m.PutRequest and not request.contexts and not request.expires_ms:
+        elif verb is m.PutRequest and not (request.contexts and counters.is_change(request)):
             options, size = _PUT_OPTIONS(request), len(request.values[0])
         elif verb is m.AtomicRequest and not request.again:  # a second attempt travels alone
             # An owner serves its own reads. All else goes to the first owner.
             if request.action != Action.READ or not self._state.ring.owns(request.names[0]):
                 return self._add_atomic(ticket, request)
             options, size = (verb, request.budget_ms), self._read_bytes
-        elif verb is m.PutRequest and request.contexts == _INCREMENT and not request.expires_ms:
+        elif verb is m.PutRequest and request.contexts == _INCREMENT:
             options, size = (counters.INCREMENT, _PUT_OPTIONS(request)), counters.AMOUNT_BYTES
-        else:  # such as a put with a context, which names the versions that it replaces
+        else:
             return self._add_alone(ticket, request)
         names, writes = request.names, verb is m.PutRequest
         if len(names) != 1:
             return self._add_alone(ticket, request)
-        name = names[0]
-        if writes:
-            # The earlier write of this key leaves first. Only increments need no order.
-            if name in self._written and not request.contexts:
-                self.flush(every_put=True)
-                begun = True
-            self._written.add(name)
-        kind = options
+        name, kind = names[0], options
         if not self._state.ring.owns_all:  # otherwise this member coordinates every key
             kind = common_owners(self._state, name, writes=writes), options
         if self.held and self.is_cold(name, writes):  # it must not delay calls for cached keys
-            kind, size = (kind, "cold"), max(size, BYTES_MAX / COLD_CALLS_MAX)
-        batch = self._open.get(kind)
-        if batch is not None and batch.bytes + size > BYTES_MAX:
+            kind, size = (kind, "cold"), max(size, LARGE_BYTES)
+        earlier = self._written.get(name) if writes else None
+        if earlier and not self._may_follow(earlier, kind, request):
+            self._send(earlier)
+            begun = True
+        while (batch := self._open.get(kind)) and batch.bytes + size > BYTES_MAX:
             self._send(batch)
-            batch, begun = None, True
+            begun = True
         if batch is None:
             batch = self._open[kind] = _Batch(kind)
             if writes and not (self._state.ring.owns_all or self._state.ring.owns(name)):
                 batch.lane = kind  # these puts are forwarded to an owner
+        if writes:
+            self._written[name], batch.written[name] = batch, request
         batch.calls.append((ticket, request))
         batch.bytes += size
         if len(batch.calls) < CALLS_MAX:
             return begun
-        self._send(self._open.pop(kind))
+        self._send(batch)
         return True
+
+    def _may_follow(self, batch: _Batch, kind: object, put: m.PutRequest) -> bool:
+        """Whether a put may join the batch that has an earlier write of its key."""
+        if batch.kind != kind or bool(put.contexts) != bool(batch.written[put.names[0]].contexts):
+            return False
+        needed = Feature.HOT_KEYS if put.contexts else Feature.COALESCING
+        return self._state.features.all_had(needed)
 
     def _add_atomic(self, ticket: int, request: m.AtomicRequest) -> bool:
         state = self._state
         row, owners = state.ring.locate(request.names[0])
         owner = state.ring.owners[partition_of(row)][0]
         kind = owner, owners, request.budget_ms
-        batch = self._atomic.get(kind)
+        batch = self._open.get(kind)
         if batch is None:
-            batch = self._atomic[kind] = _Batch(kind)
-            batch.lane = owner
+            batch = self._open[kind] = _Batch(kind)
+            batch.lane, batch.is_atomic = owner, True
         batch.calls.append((ticket, request))
         batch.bytes += len(request.content)
-        if len(batch.calls) < CALLS_MAX and batch.bytes < BYTES_MAX:
+        if len(batch.calls) < ATOMIC_CALLS_MAX and batch.bytes < BYTES_MAX:
             return False
-        self._send(self._atomic.pop(kind))
+        self._send(batch)
         return True
 
-    def _must_wait(self, batch: _Batch) -> bool:
-        """Whether a batch stays open, because earlier ones are unanswered (Nagle's algorithm).
+    def _add_alone(self, ticket: int, request: Any) -> bool:
+        for batch in [*self._open.values()]:
+            if not (batch.is_atomic and self._wait_seconds(batch) > 0):
+                self._send(batch)  # The call must not overtake a put.
+        self._begin(ticket, request)
+        return True
+
+    def _wait_seconds(self, batch: _Batch) -> float:
+        """How long a batch may stay open, because earlier ones are unanswered (Nagle's algorithm).
 
         Otherwise calls that arrive one by one would fill the members' queues with single requests.
         And callers whose next keys have different owners would split into ever smaller batches.
         """
-        if batch.lane not in self._busy and self._unanswered.get(batch.kind, 0) < REQUESTS_MAX:
-            return False
+        # Large, cold and distant calls wait for the disk or the network, and not for the CPU.
+        is_bound_by_cpu = (
+            len(self._calls) >= LOAD_CALLS
+            and batch.bytes < len(batch.calls) * LARGE_BYTES
+            and not (batch.is_atomic or self._state.round_trips.distances)
+        )
+        most = 1 if is_bound_by_cpu else REQUESTS_MAX
+        if batch.lane not in self._busy and self._unanswered.get(batch.kind, 0) < most:
+            return 0
         now = self._state.clock.monotonic()
         batch.deadline = batch.deadline or now + WAIT_SECONDS
-        return now < batch.deadline
+        return batch.deadline - now
 
-    def _add_alone(self, ticket: int, request: Any) -> bool:
-        self.flush(every_put=True)
-        self._begin(ticket, request)
-        return True
-
-    def flush(self, *, every_put: bool = False) -> None:
-        """Send the batches that need not wait, at the end of a round.
-
-        ``every_put``: a call follows that must not overtake any put. So all batches are sent,
-        except those of atomic calls that wait for their first owner.
-        """
-        self._written.clear()
-        if self._open:
-            batches, self._open = self._open, {}
-            for kind, batch in batches.items():
-                if self.kind_of and not every_put and self._must_wait(batch):
-                    self._open[kind] = batch
-                    puts = [it for _, it in batch.calls if type(it) is m.PutRequest]
-                    self._written.update([put.names[0] for put in puts])
-                else:
-                    self._send(batch)
-        if self._atomic:
-            batches, self._atomic = self._atomic, {}
-            for kind, batch in batches.items():
-                if self._must_wait(batch):
-                    self._atomic[kind] = batch
-                else:
-                    self._send(batch)
-        if self._open or self._atomic:
-            self._flush_within(WAIT_SECONDS)
+    def flush(self) -> None:
+        """Send the batches that need not wait, at the end of a round."""
+        for batch in [*self._open.values()]:
+            if not self.kind_of or (seconds := self._wait_seconds(batch)) <= 0:
+                self._send(batch)
+            else:
+                self._flush_within(seconds)
 
     def request_ended(self, ticket: int) -> bool:
         """A request is answered or dropped. Returns whether calls may have waited for that."""
@@ -255,17 +277,17 @@ class Batcher:
             return False
         if left := self._unanswered.pop(kind) - 1:
             self._unanswered[kind] = left
-        return kind in self._open or kind in self._atomic
+        return kind in self._open
 
     def forget(self, ticket: int) -> None:
         """Drop a cancelled call. A request that was already started continues."""
         self.request_ended(ticket)
-        for batch in [*self._open.values(), *self._atomic.values()]:
+        for batch in self._open.values():
             batch.calls = [call for call in batch.calls if call[0] != ticket]
 
     def has_unsent_atomic(self, ticket: int) -> bool:
         """Whether this call for an atomic key is in a batch that still waits."""
-        return any(call[0] == ticket for batch in self._atomic.values() for call in batch.calls)
+        return any(call[0] == ticket for batch in self._open.values() for call in batch.calls)
 
     def take_back(self, ticket: int) -> list[tuple[int, Any]]:
         """The calls of a batch that was not applied; none if the ticket is not a batch's."""
@@ -283,7 +305,11 @@ class Batcher:
         if type(reply) is m.GetDone:
             self._answer_gets(batch, reply)
         elif type(reply) is m.PutDone:
-            self._answer_puts(batch, reply)
+            answered, batch.calls = batch.puts.split(reply)
+            if batch.calls:
+                self._under_way[ticket] = batch  # Their keys need a second round.
+            for done in answered:
+                self._answer(done.id, done)
         elif type(reply) is m.AtomicBatchDone:
             self._answer_atomic(batch, reply)
         elif (
@@ -298,6 +324,11 @@ class Batcher:
         return True
 
     def _send(self, batch: _Batch) -> None:
+        if self._open.get(batch.kind) is not batch:
+            return  # An immediate reply has led to a call that has sent it.
+        del self._open[batch.kind]
+        for name in batch.written:
+            self._written.pop(name, None)
         calls = batch.calls
         if not calls:  # all were cancelled
             return
@@ -321,10 +352,9 @@ class Batcher:
                 calls=packed,
                 confirmed=[],
             )
-        elif type(request) is m.PutRequest and request.contexts:
-            joined = _added_up([call for _, call in calls])
         elif type(request) is m.PutRequest:
-            joined = request._replace(names=names, values=[call.values[0] for _, call in calls])
+            batch.puts = SharedPut(calls)
+            joined = batch.puts.request
         else:
             joined = request._replace(names=list(dict.fromkeys(names)))
         batch.names = joined.names
@@ -372,21 +402,3 @@ class Batcher:
                 # write, it would say that the first attempt may have been applied, and it was not.
                 again = request.action == Action.READ
                 self._begin(caller, request._replace(budget_ms=left, again=again))
-
-    def _answer_puts(self, batch: _Batch, reply: m.PutDone) -> None:
-        _, epoch, needed, replicas, sloppy, hinted, contexts, errors = reply
-        indexes = dict(zip(batch.names, count()))
-        for caller, request in batch.calls:
-            at = indexes[request.names[0]]
-            context, error = contexts[at : at + 1], errors and errors[at : at + 1]
-            done = (caller, epoch, needed, replicas, sloppy, hinted, context, error)
-            self._answer(caller, tuple.__new__(m.PutDone, done))  # keywords cost 1 µs a key
-
-
-def _added_up(increments: list[m.PutRequest]) -> m.PutRequest:
-    """One request with the sum of the increments of each counter."""
-    sums: dict[bytes, int] = {}
-    for it in increments:
-        sums[it.names[0]] = sums.get(it.names[0], 0) + counters.decode_amount(it.values[0])
-    values = [*map(counters.encode_amount, sums.values())]
-    return increments[0]._replace(names=[*sums], values=values, contexts=_INCREMENT * len(sums))

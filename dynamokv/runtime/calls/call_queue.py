@@ -442,11 +442,8 @@ class CallQueue:
     def _may_replace(self, last: _Place, lane: _CallLane) -> bool:
         """Whether a put without a context takes the place of this write of its key. A member of an
         earlier release would refuse the context that the replaced put gets."""
-        # A member's *feature level* says which messages its release understands.
-        levels = self._state.features.last_levels.values()
-        return (
-            last.is_blind and last.lane is lane and min(levels, default=inf) >= Feature.COALESCING
-        )
+        is_alike = last.is_blind and last.lane is lane
+        return is_alike and self._state.features.all_had(Feature.COALESCING)
 
     def _lend_turn(self, last: _Place, now: float) -> None:
         """Priority inheritance: a new call waits for this write, which may be old. So the first

@@ -20,12 +20,13 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Protocol, Self
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self
 
 from dynamokv import limits
 from dynamokv.errors import JoinError
 from dynamokv.ports import CopyReader
 from dynamokv.protocol.base import effects as e
+from dynamokv.runtime.calls.batcher import LOAD_CALLS
 from dynamokv.runtime.calls.observer import CallObserver
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
@@ -44,6 +45,12 @@ if TYPE_CHECKING:  # a client does not load the store
     from dynamokv.runtime.commits.commit_queue import CommitQueue
 
 log = get_logger("dynamokv.runtime")
+
+HOLD_SECONDS: Final = 0.01
+LONG_HOLDS_SHARE: Final = 1 / 20
+"""Messages are held for one round of the loop at most, in which the application may run. If that
+has taken longer than ``HOLD_SECONDS``, nothing is held for a while. So such rounds delay the peers
+for less than this share of the time."""
 
 
 class Hooks(NamedTuple):
@@ -104,6 +111,8 @@ class Runtime:
         self.hooks, self.keys, self.table = hooks, keys, table
         self.state = core.state
         self.closed = False
+        self._held_since: float | None = None
+        self._holds_from = -math.inf
         self.before_close: BeforeClose | None = None
         self.background = Background(loop)
         self.timer = DeadlineTimer(loop, self._tick)
@@ -117,7 +126,7 @@ class Runtime:
         self.on_reply = self.calls.on_reply
         # Also during the close: the core then refuses requests, so that their senders do not wait.
         self.on_frame = self.executor.on_frame
-        self.on_drained: Callable[[], None] = self.flush  # a socket has no more frames
+        self.on_drained: Callable[[], None] = self.after_io  # a socket has no more frames
         transport.listener = self
         # Overload protection asks this whether received frames are still unread.
         self.state.load.queue_delay.more_waits = transport.has_frames
@@ -255,7 +264,7 @@ class Runtime:
     def _on_drained_at_start(self) -> None:
         self.startup.recheck()  # a frame may be the greeting that the start waits for
         if self.startup.over:
-            self.on_drained = self.flush
+            self.on_drained = self.after_io
         self.flush()
 
     def on_link(self, peer: bytes, up: bool) -> None:
@@ -274,6 +283,20 @@ class Runtime:
 
     # --- rounds and ticks -------------------------------------------------------------------------
 
+    def after_io(self) -> None:
+        """Send what has followed from received frames, or from a finished write.
+
+        Under load, that is *held* until the callers that these have woken have made their next
+        calls. So each peer gets one frame for the whole round.
+        """
+        if self._held_since is not None:
+            return
+        if len(self.calls.unanswered) < LOAD_CALLS or (now := self.loop.time()) < self._holds_from:
+            self.flush()
+        else:
+            self._held_since = now
+            self._flush_soon()
+
     def _flush_soon(self) -> None:
         """Flush once after all callbacks that are ready, so that their calls share frames."""
         if not self.calls.round_ends:
@@ -281,7 +304,11 @@ class Runtime:
             self.loop.call_soon(self._end_round)
 
     def _end_round(self) -> None:
-        self.calls.round_ends = False
+        if self._held_since is not None:
+            now = self.loop.time()
+            if (held := now - self._held_since) > HOLD_SECONDS:
+                self._holds_from = now + held / LONG_HOLDS_SHARE
+        self.calls.round_ends, self._held_since = False, None
         self.calls.end_round()
         self.flush()
 

@@ -86,7 +86,7 @@ class MemberRuntime(Runtime):
         # A finished write releases the answers that waited for it, and updates the Merkle trees.
         committer.release = self.executor.release
         # ``answers_first``: ``flush`` sends those answers before the trees are updated.
-        committer.on_job_done, committer.answers_first = self.flush, True
+        committer.on_job_done, committer.answers_first = self._after_job, True
         committer.change_listener = core.state.trees
         committer.watched = core.state.store.watched  # keys whose writes it reports to watches
         core.state.peers.link_has_failed = transport.has_failed
@@ -94,6 +94,11 @@ class MemberRuntime(Runtime):
         core.forwards = True
         self.executor.handle(e.Forward, self._forward)
         self.before_close = self._stop = make_stop(self)
+
+    def _after_job(self) -> None:
+        self.after_io()
+        if self._held_since is not None:
+            self.committer.commit()  # The Merkle trees must be current before the next event.
 
     def describe(self) -> bytes:
         return self._describe(self)

@@ -6,11 +6,11 @@ A client sends them to a member. A member that does not own the key forwards the
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Final, TypeAlias
+from typing import Annotated, Final, TypeAlias
 
 from dynamokv.types import NODE_ID_BYTES
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, Trait, message
+from dynamokv.wire.declaration import Bounds, Parallel, ParallelOrEmpty, Trait, message
 from dynamokv.wire.fields import (
     Cursor,
     Duration,
@@ -45,6 +45,8 @@ class PutRequest(NamedTuple):
     expire ``ttl_ms`` after the put by the coordinator's wall clock, or at ``expires_ms``, which
     keeps the expiry of an earlier write. 0 means no expiry. For a counter, the context names a
     change instead (``stored/counters.py``).
+
+    A name with a context may be repeated. Its writes are applied in their order.
     """
 
     id: int
@@ -54,15 +56,22 @@ class PutRequest(NamedTuple):
     sloppy: bool
     delete: bool
     ttl_ms: Duration
-    names: Names
+    names: Annotated[list[Name], Bounds(least=1)]
     values: Parallel[list[Value]]
     contexts: ParallelOrEmpty[list[Label]]
     expires_ms: int = 0
+
+    @property
+    def repeats_a_name(self) -> bool:
+        """If so, it needs ``Feature.HOT_KEYS``: earlier releases take it for malformed."""
+        return len({*self.names}) < len(self.contexts)
 
     def validate(self) -> None:
         """A tombstone with a value would be a record that cannot be decoded."""
         if self.delete and any(self.values):
             raise ValueError("malformed message: PutRequest.values must be empty for a delete")
+        if not self.contexts and len({*self.names}) < len(self.names):
+            raise ValueError("malformed message: PutRequest.names must have no item twice")
 
 
 class PutError(IntEnum):
@@ -70,6 +79,11 @@ class PutError(IntEnum):
 
     CONTEXT = 1
     SIBLINGS = 2
+    ELSEWHERE = 3
+    """No refusal: another reply to this request answers the name. It never leaves a process."""
+
+
+ONE_BY_ONE: Final = "the coordinator takes only one write of a key in a request"
 
 
 @message(9, Trait.CALL_ANSWER)

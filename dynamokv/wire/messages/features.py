@@ -32,7 +32,7 @@ class Feature(IntEnum):
     REGIONS = LONG_LEASES = 12
     RING_LEVELS = 13
     SLOPPY_LEVELS = KEY_RANGES = 14
-    CUSTODY = KEY_KINDS = 15
+    CUSTODY = KEY_KINDS = HOT_KEYS = 15
 
 
 FEATURE_LEVEL: Final = max(Feature).value

@@ -78,7 +78,7 @@ class Fetch(NamedTuple):
 @message(4, Trait.REPLICA_ANSWER | Trait.HEAVY)
 class Fetched(NamedTuple):
     """The requested records, ``b""`` for a missing one. If they do not fit in one answer, only the
-    first ones."""
+    first ones. A reader with ``Feature.HOT_KEYS`` gets ``record.SAME`` for each matching digest."""
 
     id: int
     records: list[bytes]

@@ -26,7 +26,7 @@ Rules:
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from itertools import repeat
 from struct import Struct
 
@@ -54,6 +54,7 @@ LONG_AGO_MS = 1
 _HEAD = Struct(">BBHH")
 _ENTRY = Struct(">8sQ")
 _VERSION = Struct(">8sQBQI")
+_ENTRY_BYTES = _ENTRY.size
 
 _PLAIN = Struct(">BBHH8sQ8sQBQI")
 """The *plain* record, by far the most frequent: one version, and only its actor in the context."""
@@ -73,6 +74,7 @@ _TIME = slice(_ACTOR.stop, _HEAD.size + _ENTRY.size)
 _ENDS = [_HEAD.size + _ENTRY.size * actors + _VERSION.size for actors in range(256)]
 _HEADS = [slice(end) for end in _ENDS]
 _VALUES = [slice(end, None) for end in _ENDS]
+_CONTEXTS = [slice(_HEAD.size, end - _VERSION.size) for end in _ENDS]
 _FLAGS_AND_EXPIRY = [slice(end - _VERSION.size + _ENTRY.size, end - 4) for end in _ENDS]
 """The parts of such a record, by the number of its actors."""
 
@@ -102,6 +104,9 @@ _NO_LENGTH = bytes(4)
 ABSENT = b""
 """Stands for a missing record in messages."""
 
+SAME = b"="
+"""In the answer to a digest read, it stands for a record that has the reader's digest."""
+
 
 def encode(state: KeyState) -> bytes:
     versions, context = state
@@ -125,14 +130,17 @@ def encode_over(
     if not held or (held[4:6] == _ONE and held[_ACTOR] == actor):
         fields = (RECORD_VERSION, 0, 1, 1, actor, time, actor, time, flags, expires_ms, length)
         return _PLAIN.pack(*fields) + value
-    if held[2:4] != _ONE:
+    if held[2:5] != _SINGLE:
         # The entries of the siblings may be below the floor, and go with them.
         new = Version(Dot(actor, time), value, tombstone, expires_ms)
         return encode(update(KeyState((), context_of(held)), None, new))
-    context = _covering(context_bytes(held), _ENTRY.pack(actor, time))
-    head = _HEAD.pack(RECORD_VERSION, 0, 1, len(context) // _ENTRY.size)
-    version = _VERSION.pack(actor, time, flags, expires_ms, length)
-    return b"".join((head, context, version, value))
+    context, dot, at = held[_CONTEXTS[held[5]]], _ENTRY.pack(actor, time), 0
+    while b"" < (entry := context[at : at + _ENTRY_BYTES]) < actor:
+        at += _ENTRY_BYTES
+    entries = max(entry, dot) if entry.startswith(actor) else dot + entry
+    context = context[:at] + entries + context[at + _ENTRY_BYTES :]
+    head = _HEAD.pack(RECORD_VERSION, 0, 1, len(context) // _ENTRY_BYTES)
+    return b"".join((head, context, _VERSION.pack(actor, time, flags, expires_ms, length), value))
 
 
 def time_of(record: bytes, actor: Actor) -> int:
@@ -148,16 +156,14 @@ def decode(record: bytes) -> KeyState:
     Raises:
         ValueError: these bytes are not the encoding of any state.
     """
-    context = check(record)
-    _, _, version_count, actor_count = _HEAD.unpack_from(record)
-    at = _HEAD.size + _ENTRY.size * actor_count
-    value_at = at + _VERSION.size * version_count
-    versions = []
-    for _ in range(version_count):
-        actor, time, flags, expires_ms, length = _VERSION.unpack_from(record, at)
-        at += _VERSION.size
-        value = record[value_at : value_at + length]
-        value_at += length
+    return _state_of(record, check(record))
+
+
+def _state_of(record: bytes, context: Context) -> KeyState:
+    """``decode`` for a valid record whose context is known."""
+    (end, heads), versions = version_heads(record), []
+    for actor, time, flags, expires_ms, length in heads:
+        value = record[end : (end := end + length)]
         versions.append(Version(Dot(actor, time), value, flags == TOMBSTONE, expires_ms))
     return KeyState(tuple(versions), context)
 
@@ -226,8 +232,17 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     if context == dot:
         # The dots of an actor sort by time, behind the actor's id.
         return time if not held or (held[4:6] == _ONE and actor < held[_CONTEXT] < dot) else 0
-    known = context_bytes(held or ABSENT)
-    return time if known != context == _covering(known, dot) else 0
+    if not held or held[4]:
+        return 0
+    # The context has to be the known one, with the dot in the place of its actor's entry.
+    known, (before, found, after) = held[_CONTEXTS[held[5]]], context.partition(dot)
+    old = known[len(before) : len(known) - len(after)]
+    if not found or len(before) % _ENTRY_BYTES or known != before + old + after:
+        return 0
+    if old:
+        return time if len(old) == _ENTRY_BYTES and actor < old < dot else 0
+    is_sorted = before[-_ENTRY_BYTES:] < actor and (not after or actor < after[:ACTOR_BYTES])
+    return time if is_sorted else 0
 
 
 def _time_beside(record: bytes, held: bytes, own: Actor) -> int:
@@ -259,18 +274,6 @@ def version_heads(record: bytes) -> tuple[int, Iterable[tuple[Actor, int, int, i
     start = _HEAD.size + _ENTRY.size * actor_count
     end = start + _VERSION.size * version_count
     return end, _VERSION.iter_unpack(record[start:end])
-
-
-def _covering(context: bytes, dot: bytes) -> bytes:
-    """An encoded context, raised so that it covers an encoded dot."""
-    actor = dot[:ACTOR_BYTES]
-    for at in range(0, len(context), _ENTRY.size):
-        entry = context[at : at + _ENTRY.size]
-        if entry.startswith(actor):
-            return context[:at] + max(entry, dot) + context[at + _ENTRY.size :]
-        if entry > dot:
-            return context[:at] + dot + context[at:]
-    return context + dot
 
 
 def newest_first(record: bytes) -> list[Version]:
@@ -354,7 +357,8 @@ def last_expiry_ms(record: bytes) -> int:
 
 
 def context_of(record: bytes) -> Context:
-    return dict(_ENTRY.iter_unpack(context_bytes(record)))
+    end = _HEAD.size + _ENTRY.size * int.from_bytes(record[ENTRY_COUNT])
+    return dict(_ENTRY.iter_unpack(record[_HEAD.size : end]))
 
 
 def dots_of(record: bytes) -> list[Dot]:
@@ -384,15 +388,15 @@ def are_single(found: Iterable[bytes]) -> bool:
 def beside(record: bytes, joined: bytes) -> bytes:
     """The encoded context of ``joined``, if the only version of ``record`` has siblings there, or
     if a later write has replaced it and left others; else ``b""``."""
-    several = len(dots_of(record)) == 1 < len(dots_of(joined))
+    several = record[VERSION_COUNT] == _ONE < joined[VERSION_COUNT]
     return context_bytes(joined) if several else b""
 
 
 def context_bytes(record: bytes) -> bytes:
     """The encoded context of a record, for ``decode_context``. An absent record has an empty
     context."""
-    if record[4:6] == _ONE or not record:
-        return record[_HEAD.size : _HEAD.size + _ENTRY.size]
+    if not record or not record[4]:
+        return record and record[_CONTEXTS[record[5]]]
     _, _, _, actor_count = _HEAD.unpack_from(record)
     return record[_HEAD.size : _HEAD.size + _ENTRY.size * actor_count]
 
@@ -424,6 +428,14 @@ def head_of(record: bytes) -> bytes:
         return record[_HEADS[record[5]]]
     _, _, version_count, actor_count = _HEAD.unpack_from(record)
     return record[: _HEAD.size + _ENTRY.size * actor_count + _VERSION.size * version_count]
+
+
+def cut_to_heads(keys: Collection[bytes], *tables: dict[bytes, bytes | None]) -> None:
+    """In each table, replace the records of these keys with their heads."""
+    for rows in tables:
+        for key in keys:
+            if row := rows[key]:
+                rows[key] = row[_HEADS[row[5]]] if row[2:5] == _SINGLE else head_of(row)
 
 
 def head_bytes(start: bytes) -> int:
@@ -467,13 +479,31 @@ def without_values(record: bytes) -> bytes:
     return encode(KeyState(tuple(versions_without_values(record)), context_of(record)))
 
 
+def lasting_digest(head: bytes) -> int:
+    """The digest of a record with one version that does not expire; 0 for any other record."""
+    if head[2:5] == _SINGLE and head[_FLAGS_AND_EXPIRY[head[5]]] == _LASTING:
+        return xxh3_64_intdigest(head[_HEADS[head[5]]]) or 1
+    return 0
+
+
 def digest(record: bytes | None) -> int:
     """A 64-bit digest, which replicas compare instead of records. Only an absent record has 0."""
     if not record:
         return 0
-    # ``head_of``, inlined for the usual record: both sides of each read come here.
+    # ``head_of``, inlined for the usual record.
     head = record[_HEADS[record[5]]] if record[2:5] == _SINGLE else head_of(record)
     return xxh3_64_intdigest(head) or 1
+
+
+def digests(found: Iterable[bytes | None]) -> list[int]:
+    """The ``digest`` of each of these records. Both sides of each read come here."""
+    made = []
+    for record in found:
+        if record and record[2:5] == _SINGLE:
+            made.append(xxh3_64_intdigest(record[_HEADS[record[5]]]) or 1)
+        else:
+            made.append(digest(record))
+    return made
 
 
 def fitting(found: Iterable[bytes | None]) -> list[bytes]:
@@ -501,7 +531,7 @@ def join_records(held: bytes | None, incoming: bytes) -> bytes:
 
 def _is_lasting(record: bytes) -> bool:
     """Whether ``lasting_value`` returns a value, without a copy of it."""
-    return record[2:5] == _SINGLE and not is_passing(record)
+    return record[2:5] == _SINGLE and record[_FLAGS_AND_EXPIRY[record[5]]] == _LASTING
 
 
 def _may_differ_in_expiry(held: bytes, incoming: bytes) -> bool:
@@ -542,5 +572,5 @@ def join_checked(held: bytes | None, ours: Context, incoming: bytes, theirs: Con
     ahead, behind = dominates(ours, theirs), dominates(theirs, ours)
     if ahead != behind and not _may_differ_in_expiry(held, incoming):
         return held if ahead else incoming
-    joined = encode(join(decode(held), decode(incoming)))
+    joined = encode(join(_state_of(held, ours), _state_of(incoming, theirs)))
     return held if joined == held else joined

@@ -20,4 +20,4 @@ def test_the_shortcut_makes_the_same_record_and_context(fields, held, monkeypatc
     general = made(new_versions._make_over, held, None)
     monkeypatch.delattr(new_versions, "update")
     assert type(general) is new_versions.NewVersion
-    assert made(new_versions.make) == general
+    assert made(new_versions.make, {}) == general

@@ -23,6 +23,8 @@ from dynamokv.wire.messages.atomic import (
     decode_call,
     encode_outcome,
 )
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored.context import NOTHING_SEEN
 from dynamokv.wire.stored.counters import DELETE, INCREMENT, encode_amount
 from dynamokv.wire.stored.keys import atomic_name, name_of
 from tests.protocol.extensions.paxos.requests import delete, increment, read
@@ -35,7 +37,10 @@ class Calls:
     def __init__(self, count: int = 3) -> None:
         self.lone = SingleNode(count)
         self.waits: list[float] = []
-        self.batcher = Batcher(self.lone.state, self.begin, self.answer, self.waits.append)
+        self.unanswered: list[int] = []
+        self.batcher = Batcher(
+            self.lone.state, self.unanswered, self.begin, self.answer, self.waits.append
+        )
         self.begun: list[tuple[int, Any]] = []
         self.answers: dict[int, Any] = {}
 
@@ -114,13 +119,79 @@ def test_a_call_alone_stays_what_it_is() -> None:
     assert not calls.batcher.reply(1, got([b"A"])), "its answer goes straight to it"
 
 
-def test_writes_of_one_key_stay_in_order() -> None:
+def stored(*contexts: bytes, errors: Any = ()) -> m.PutDone:
+    return m.PutDone(0, 1, 2, [b"x"], False, [], [*contexts], [*errors])
+
+
+@pytest.mark.parametrize("case", ["usual", "few calls", "large", "far"])
+def test_under_load_calls_collect_behind_a_single_request(case: str) -> None:
     calls = Calls()
-    calls.put(1, "a", b"first")
-    calls.put(2, "b")
-    assert calls.put(3, "a", b"second"), "what came before it is on its way"
+    calls.unanswered += range(batching.LOAD_CALLS - (case == "few calls"))
+    if case == "far":
+        calls.lone.state.round_trips.distances = {calls.lone.peers[0]: 0.1}
+    for ticket in 1, 2, 3:
+        calls.put(ticket, str(ticket), bytes(20_000 if case == "large" else 1000))
+        calls.batcher.flush()
+    assert len(calls.begun) == (1 if case == "usual" else 3)
+
+
+def test_a_batch_is_due_at_the_same_time_after_each_round() -> None:
+    calls, _ = behind_forwarded_puts(batching.LARGE_CALLS)
+    calls.lone.wait(batching.WAIT_SECONDS * 3 / 4)
     calls.batcher.flush()
-    assert [request.values for _, request in calls.begun] == [[b"first", b"value"], [b"second"]]
+    assert calls.waits[-1] == pytest.approx(batching.WAIT_SECONDS / 4)
+
+
+def test_a_put_replaces_an_earlier_one_whose_receipt_then_covers_nothing() -> None:
+    calls = Calls()
+    assert not any([calls.put(1, "a", b"first"), calls.put(2, "b"), calls.put(3, "a", b"second")])
+    calls.put(4, "a", b"cancelled")
+    calls.batcher.forget(4)
+    calls.batcher.flush()
+    [(ticket, request)] = calls.begun
+    assert (request.values, request.contexts) == ([b"second", b"value"], [])
+    calls.batcher.reply(ticket, stored(b"A", b"B"))
+    assert [it.contexts for it in calls.answers.values()] == [[NOTHING_SEEN], [b"B"], [b"A"]]
+
+
+def test_puts_with_contexts_share_a_request_and_are_all_sent() -> None:
+    calls = Calls()
+    calls.put(1, "a", b"first", contexts=[b"seen"])
+    calls.put(2, "b")
+    calls.put(3, "a", b"second", contexts=[b"seen"])
+    calls.batcher.flush()
+    [(ticket, request)] = calls.begun
+    assert request.values == [b"first", b"value", b"second"]
+    assert request.contexts == [b"seen", b"", b"seen"]
+    calls.batcher.reply(ticket, stored(b"1", b"2", b"3"))
+    assert [it.contexts for it in calls.answers.values()] == [[b"1"], [b"2"], [b"3"]]
+
+
+@pytest.mark.parametrize(
+    ("contexts", "level"), [([], Feature.COALESCING), ([b"seen"], Feature.HOT_KEYS)]
+)
+def test_beside_an_earlier_release_each_write_of_a_key_has_a_request(contexts, level) -> None:
+    calls = Calls()
+    calls.lone.state.features.last_levels[calls.lone.peers[0]] = level - 1
+    calls.put(1, "a", contexts=contexts)
+    assert calls.put(2, "a", contexts=contexts)
+    calls.batcher.flush()
+    assert [ticket for ticket, _ in calls.begun] == [1, 2]
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_reply_in_parts_answers_each_call_once(fails: bool) -> None:
+    calls, later = Calls(), m.PutError.ELSEWHERE
+    for ticket, key in enumerate("aba", 1):
+        calls.put(ticket, key)
+    calls.batcher.flush()
+    [(ticket, _)] = calls.begun
+    calls.batcher.reply(ticket, stored(b"", b"B", errors=[later, 0]))
+    assert ([*calls.answers], calls.answers[2].errors, calls.batcher.kind_of) == ([2], [], {})
+    failed = m.Failed.because(0, m.FailedCode.INDETERMINATE, "")
+    calls.batcher.reply(ticket, failed if fails else stored(b"A", b"", errors=[0, later]))
+    assert [it == failed for it in calls.answers.values()] == [False, fails, fails]
+    assert not calls.batcher.reply(ticket, failed)
 
 
 def test_writes_of_one_key_stay_in_order_where_they_are_not_alike() -> None:
@@ -144,7 +215,7 @@ def test_each_write_gets_its_own_outcome() -> None:
     done = m.PutDone(0, 1, 2, [b"x"], False, [], [b"", b"context b"], [m.PutError.SIBLINGS, 0])
     calls.batcher.reply(calls.begun[0][0], done)
     first, second = calls.answers[1], calls.answers[2]
-    assert (first.errors, second.errors) == ([m.PutError.SIBLINGS], [0])
+    assert (first.errors, second.errors) == ([m.PutError.SIBLINGS], [])
     assert (first.contexts, second.contexts) == ([b""], [b"context b"])
 
 
@@ -203,7 +274,7 @@ def test_what_fails_fails_for_all() -> None:
         {"ttl_ms": 7},
         {"delete": True},
         {"sloppy": False},
-        {"contexts": [b"context"]},
+        {"contexts": [DELETE]},
         {"expires_ms": 7},
     ],
 )
@@ -271,9 +342,9 @@ def test_forwarded_puts_collect_behind_a_large_batch(until: str) -> None:
     """The batches of a client with 64 callers fell apart into batches of six."""
     calls, key = behind_forwarded_puts(batching.LARGE_CALLS)
     [(ticket, _)] = calls.begun
-    assert calls.waits == [batching.WAIT_SECONDS]
+    assert calls.waits == [pytest.approx(batching.WAIT_SECONDS)]
     if until == "reply":
-        calls.batcher.reply(ticket, m.PutDone(0, 1, 2, [], False, [], [], []))
+        calls.batcher.reply(ticket, stored(*[b""] * batching.LARGE_CALLS))
     elif until == "time":
         calls.lone.wait(batching.WAIT_SECONDS)
     else:
@@ -362,6 +433,9 @@ def test_every_call_is_answered_as_it_would_be_alone(seed: int) -> None:
     assert calls.answers.keys() == asked.keys()
     for ticket, reply in calls.answers.items():
         [found] = reply.contexts if type(reply) is m.PutDone else reply.records
+        if found == NOTHING_SEEN:
+            assert not last[asked[ticket]].startswith(b"%d " % ticket), "a later put replaced it"
+            continue
         assert not found or found.endswith(b" of " + asked[ticket])
         assert type(reply) is m.GetDone or found.startswith(b"%d " % ticket)
 
@@ -477,7 +551,7 @@ def test_requests_for_atomic_keys_wait_for_the_batch_before_them() -> None:
         calls.batcher.add(later, delete(names=[ATOMIC], budget_ms=1000))
         calls.batcher.flush()
     assert len(calls.begun) == 1
-    assert calls.waits[-1] == batching.WAIT_SECONDS, "they do not wait for a reply that never comes"
+    assert calls.waits[-1] == pytest.approx(batching.WAIT_SECONDS), "the reply may never come"
     calls.batcher.reply(ticket, AtomicBatchDone(0, [encode_outcome(False, 0, b"", 0)] * 2))
     calls.batcher.flush()
     assert len(calls.begun[1][1].names) == 2
@@ -494,9 +568,9 @@ def test_a_slow_coordinator_holds_up_no_further_batch() -> None:
 
 def test_a_full_atomic_batch_is_sent_at_once() -> None:
     calls = Calls()
-    requests = [delete(names=[ATOMIC], budget_ms=1000)] * CALLS_MAX
+    requests = [delete(names=[ATOMIC], budget_ms=1000)] * batching.ATOMIC_CALLS_MAX
     sent = [calls.batcher.add(ticket, request) for ticket, request in enumerate(requests, 1)]
-    assert sent == [False] * (CALLS_MAX - 1) + [True]
+    assert sent == [False] * (len(requests) - 1) + [True]
 
 
 def test_a_cancelled_call_leaves_its_atomic_batch() -> None:
@@ -540,4 +614,4 @@ def test_increments_of_one_counter_are_added_up_and_a_reset_keeps_its_place() ->
     (ticket, joined), (last, _) = calls.begun
     assert (joined.values, last) == ([encode_amount(-4), encode_amount(-2)], 4)
     calls.batcher.reply(ticket, m.PutDone(0, 1, 2, [], False, [], [b"", b""], [0, 2]))
-    assert {at: it.errors for at, it in calls.answers.items()} == {1: [0], 2: [2], 3: [0]}
+    assert {at: it.errors for at, it in calls.answers.items()} == {1: [], 2: [2], 3: []}

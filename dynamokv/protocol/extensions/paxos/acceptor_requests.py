@@ -18,14 +18,22 @@ from operator import lt
 from typing import Final
 
 from dynamokv.errors import StorageError
-from dynamokv.protocol.base.effects import Effect, PromiseStored, Send, Write, refuse
+from dynamokv.protocol.base.effects import Effect, PromiseStored, Send, Write, Written, refuse
 from dynamokv.protocol.base.mechanism import MessageHandler
 from dynamokv.protocol.extensions.paxos.lock_timers import LockTimers, ttl_ms_of
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.membership.request_gate import catch_up_soon
 from dynamokv.protocol.replica import eligibility
-from dynamokv.protocol.replica.requests import DISK_REFUSED, serve_replicate, supersede
-from dynamokv.wire.messages import CALL, DigestMatch, Message, Refused, RefusedReason, Replicate
+from dynamokv.protocol.replica.requests import DISK_REFUSED, direct_times, serve_replicate
+from dynamokv.wire.messages import (
+    CALL,
+    DigestMatch,
+    Message,
+    Refused,
+    RefusedReason,
+    Replicate,
+    Replicated,
+)
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack, Prepare, PrepareAll, Promise
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
@@ -147,9 +155,13 @@ def serve_accept(
     # Only ``_store`` enforces the memory limit, and starts the expiry timer of a lock.
     if state.health.memory_full or is_lock_row(keys[0]):
         return _store(timers, state, peer, message)
-    # ``supersede`` is a shortcut for a record that directly follows the stored one, and so needs no
-    # merge. It returns ``None`` for any other. ``CALL``: an application's write, not a repair.
-    return supersede(state, peer, id, keys, proposed, CALL) or _store(timers, state, peer, message)
+    # A record that directly follows the stored one needs no merge.
+    if not all(direct_times(state, keys, proposed, CALL)):
+        return _store(timers, state, peer, message)
+    # The write may be this member's own request, for which another owner is the proposer.
+    done = Written(id) if peer == state.node_id else Send(peer, Replicated(id))
+    failed = Send(peer, Refused(id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
+    return [Write(state.reader.stage(zip(keys, proposed, strict=True)), done, failed)]
 
 
 def serve_accept_all(

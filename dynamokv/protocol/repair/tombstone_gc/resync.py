@@ -175,7 +175,7 @@ class Resync:
         rows: list[Row] = []
         for key, theirs in zip(self._keys, self._found, strict=False):
             try:
-                row = self._row(key, theirs)
+                row = None if theirs == records.SAME else self._row(key, theirs)
             except ClockDrift:
                 continue
             except ValueError:

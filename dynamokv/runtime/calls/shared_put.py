@@ -1,0 +1,70 @@
+"""One request for the puts of several calls, and each call's share of its reply.
+
+Writes of one key keep their order, in one of three ways:
+
+- Those with a *context*, which names the versions that a put replaces, are all sent. The
+  coordinator applies one after the other.
+- Of those without one, only the last is sent, because it would replace the others at once.
+- Increments of a counter are added up.
+"""
+
+from __future__ import annotations
+
+from dynamokv.wire.messages import PutDone, PutError, PutRequest
+from dynamokv.wire.stored import counters
+from dynamokv.wire.stored.context import NOTHING_SEEN
+
+Call = tuple[int, PutRequest]
+"""The ticket of a call, and its own request."""
+
+
+class SharedPut:
+    """The puts of these calls, which have one key each, and the same options.
+
+    Attributes:
+        request: what is sent for all of them.
+    """
+
+    __slots__ = ("_senders", "_waiting", "request")
+
+    def __init__(self, calls: list[Call]) -> None:
+        names, values, contexts = list[bytes](), list[bytes](), list[bytes]()
+        positions: dict[bytes, int] = {}
+        self._waiting: list[tuple[int, Call]] = []  # each with the position of its write
+        self._senders: dict[int, int] = {}  # by position, the ticket of its last call
+        for call in calls:
+            ticket, put = call
+            [name], [value], [context] = put.names, put.values, put.contexts or (b"",)
+            at = positions.get(name)
+            if at is None or (context and context != counters.INCREMENT):
+                at = positions[name] = len(names)
+                names.append(name)
+                values.append(value)
+                contexts.append(context)
+            else:
+                values[at] = _sum(values[at], value) if context else value
+            self._waiting.append((at, call))
+            self._senders[at] = ticket
+        given = contexts if any(contexts) else []
+        self.request = calls[0][1]._replace(names=names, values=values, contexts=given)
+
+    def split(self, reply: PutDone) -> tuple[list[PutDone], list[Call]]:
+        """The replies of single calls, whose ids are their tickets, and the calls that this reply
+        does not answer."""
+        _, epoch, needed, replicas, sloppy, hinted, contexts, errors = reply
+        waiting, self._waiting, answered, left = self._waiting, [], [], []
+        for at, call in waiting:
+            ticket, error = call[0], errors[at] if errors else 0
+            if error and error == PutError.ELSEWHERE:
+                self._waiting.append((at, call))
+                left.append(call)
+                continue
+            # The caller of a replaced put has not seen the later value, so its context names none.
+            context = contexts[at] if self._senders[at] == ticket else NOTHING_SEEN
+            done = ticket, epoch, needed, replicas, sloppy, hinted, [context], [error] * bool(error)
+            answered.append(tuple.__new__(PutDone, done))  # keywords cost 1 µs a key
+        return answered, left
+
+
+def _sum(*amounts: bytes) -> bytes:
+    return counters.encode_amount(sum(map(counters.decode_amount, amounts)))
