@@ -1,12 +1,14 @@
 """A member or a client that makes the calls on its standard input, and prints their outcomes.
 
-It runs under an earlier release, so it imports nothing of the tests. Each line is JSON. The first
-one names ``join`` or ``connect``, and its outcome is the file of the imported package.
+It runs under an earlier release, so it imports only its neighbor ``hot_load``. Each line is JSON.
+The first one names ``join`` or ``connect``, and its outcome is the file of the imported package.
 """
 
 import gc
 import json
 import sys
+
+from hot_load import HotLoad
 
 import dynamokv
 from dynamokv.protocol.client import ClientNode
@@ -40,9 +42,11 @@ def main():
         return
     with handle as kv:
         tell(result=dynamokv.__file__)
+        load = HotLoad(kv)
         for line in sys.stdin:
             bucket, method, arguments, options = json.loads(line)
             target = kv if bucket is None else kv.atomic(bucket)
+            target = load if method in ("start_load", "load_turns", "stop_load") else target
             call = own_counters if method == "own_counters" else getattr(target, method)
             try:
                 tell(result=call(*arguments, **options))
