@@ -1,6 +1,6 @@
 # The site that `make docs` builds. Its navigation is made from docs/README.md, by docs/hooks.py.
 site_name: dynamokv
-site_description: A leaderless key-value store that lives inside your Python application
+site_description: A replicated key-value store inside your Python processes, with no server to run
 site_dir: build/site
 use_directory_urls: false
 hooks: [docs/hooks.py]

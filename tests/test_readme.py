@@ -51,7 +51,8 @@ def test_the_first_program_runs_as_pasted(options: list[str], tmp_path: Path) ->
         check=False,
     )
     assert (run.returncode, complaints(run.stderr).replace(">>>", "").strip()) == (0, "")
-    assert run.stdout.splitlines() == expected_output(code) == ["3", "{'name': 'Ada'}"]
+    assert run.stdout.splitlines() == expected_output(code)
+    assert expected_output(code) == ["{'city': 'London'}", "['milk', 'tea']", "2"]
 
 
 def test_every_other_block_has_a_test() -> None:

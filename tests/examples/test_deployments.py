@@ -61,7 +61,7 @@ def test_a_site_has_the_url_of_the_readme_but_for_its_seeds_and_its_secret(name:
         [url] = re.findall(r"dynamokv:///[^\s']+", text)
         return re.sub(r"(seeds|secret_file)=[^&]+", r"\1", url)
 
-    assert url_in((FOLDER / name).read_text("utf-8")) == url_in(RECIPE["hosts"])
+    assert url_in((FOLDER / name).read_text("utf-8")) == url_in(RECIPE["replaced hosts"])
 
 
 def text_of(name: str) -> str:

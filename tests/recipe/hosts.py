@@ -47,7 +47,7 @@ class Host:
     def __init__(self, machine, folder):
         self.machine, self._folder = machine, folder
         self.is_up, self.requests = False, set()
-        self.recipe = "hosts"
+        self.recipe = "replaced hosts"
 
     def _shell(self, command):
         script = f"mount --bind {self.machine.disk} /var/lib\n{RECIPE[self.recipe]}exec {command}"

@@ -15,6 +15,9 @@ PAGES = "".join(
     (ROOT / it).read_text("utf-8") for it in ("README.md", "docs/operate/deployment.md")
 )
 RECIPE = dict(re.findall(r"<!-- recipe: (.+?) -->\n```\w+\n(.+?)```", PAGES, re.S))
+# The README gives this recipe in words, as options to append to the URL of fixed hosts.
+_OPTIONS = re.search(r"append\s`(&.+?)`", PAGES)[1]
+RECIPE["replaced hosts"] = RECIPE["hosts"].replace("'\n", f"{_OPTIONS}'\n")
 
 DJANGO_SETTINGS = f"""
 SECRET_KEY, ALLOWED_HOSTS, ROOT_URLCONF = "of a test", ["*"], "app"

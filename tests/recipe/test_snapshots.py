@@ -101,7 +101,7 @@ def test_the_drill_reads_a_key_of_the_backup_and_cleans_up(tmp_path):
 @pytest.mark.parametrize("size", [1, 3])
 def test_a_drill_and_a_staging_site_have_the_keys_and_leave_production_alone(tmp_path, size):
     before = {f"key {number}": "before" for number in range(50)}
-    with LoopbackSite(tmp_path / "production", size, RECIPE["hosts"]) as production:
+    with LoopbackSite(tmp_path / "production", size, RECIPE["replaced hosts"]) as production:
         live = production.start(RECIPE["secret"])
         members = membership(live)
         put_all(live, before)
@@ -117,7 +117,7 @@ def test_a_drill_and_a_staging_site_have_the_keys_and_leave_production_alone(tmp
             put_all(copied, dict.fromkeys(before, "drill"))
             assert production.run(CHECK)
 
-        export = RECIPE["hosts"].replace("?", "?cluster=staging&")
+        export = RECIPE["replaced hosts"].replace("?", "?cluster=staging&")
         with LoopbackSite(tmp_path / "staging", 1, export) as staging:
             staged = staging.start(RECIPE["secret"], cluster="staging")
             assert staging.run(f'STAGING_URL="$RING_URL"\n{RESTORE}')
