@@ -104,7 +104,8 @@ def test_the_manual_stays_short() -> None:
 
 
 def test_counters_that_operators_watch_are_explained() -> None:
-    text = (ROOT / "docs" / "reference" / "metrics.md").read_text("utf-8")
+    pages = (ROOT / "docs" / "reference" / name for name in ("metrics.md", "api/member.md"))
+    text = "".join(page.read_text("utf-8") for page in pages)
     assert not [name for name in WATCHED if f"`{name}`" not in text]
 
 

@@ -350,7 +350,7 @@ class NodeConfig(CommonConfig):
     same value, longer than a reboot takes. Default: never."""
 
     leave_on_exit: bool = False
-    """If true, the member hands over its data and leaves the ring when its application shuts down.
+    """If true, the member moves its data away and leaves the ring when its application shuts down.
 
     It stays if only workers are replaced, or if no other member stays. At its next start, it joins
     as a new member.

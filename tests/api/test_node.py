@@ -54,15 +54,16 @@ PAGE = Path(__file__).parents[2] / "docs" / "reference" / "metrics.md"
 NAME = re.compile(r"`(?:\[?\"?)(\w+)")
 
 
-def documented(heading: str) -> set[str]:
+def documented(heading: str, page: Path = PAGE) -> set[str]:
     """The names in the first column of the table below this heading."""
-    _, _, section = PAGE.read_text("utf-8").partition(f"\n## {heading}\n")
+    _, _, section = page.read_text("utf-8").partition(f"\n## {heading}\n")
     rows = [line for line in section.partition("\n## ")[0].splitlines() if line.startswith("| `")]
     return {name for row in rows for name in NAME.findall(row.split("|")[1])}
 
 
 def test_documented_counters_exist_before_they_count(tmp_path: Path) -> None:
     counters = documented("Counters")
+    counters |= documented("Diagnostic counters", PAGE.parent / "api" / "member.md")
     assert {"promises_recalled", "partitions_mended", "rounds_given_up"} <= counters
     with dynamokv.join("127.0.0.1:0", data_dir=tmp_path) as member:
         metrics, status = member.metrics(), member.status()

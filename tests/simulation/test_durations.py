@@ -125,11 +125,7 @@ def write_after(fault, **settings):
     return seconds
 
 
-@nearly(
-    "local-reads: writes wait once for its lease, up to [0.6 s]",
-    "operations: writes wait up to [0.6 s] for its",
-    each=FAULTS,
-)
+@nearly("local-reads: writes wait once for its lease, up to [0.6 s]", each=FAULTS)
 def a_write_beside_a_lost_holder(fault):
     return write_after(FAULTS[fault])
 
@@ -161,7 +157,7 @@ def a_copy_after_a_write():
     return until(ring.cluster, lambda: ring.read_table(holder))
 
 
-@about("local-reads: It returns them [a minute] after the last read", slow=True)
+@about("local-reads: gives its leases up [a minute] after its last read", slow=True)
 def idle_leases():
     ring, holder, *_ = ring_of()
     ring.make_copy(holder)
