@@ -410,3 +410,27 @@ def test_a_forked_child_leaves_the_table_to_its_parent(tmp_path, shared):
     command = [sys.executable, "-c", FORK, str(tmp_path), str(shared)]
     done = subprocess.run(command, env=small_environment(), capture_output=True, timeout=60)
     assert done.returncode == 0, done.stderr.decode()
+
+
+@pytest.mark.asyncio
+async def test_many_tasks_share_the_local_reads_of_a_round(tmp_path):
+    async def read():
+        for _ in range(2 * HITS_IN_A_ROW):
+            assert await kv.get("key") == 1
+            rounds[-1] += 1
+
+    async with await dynamokv.join_async(data_dir=tmp_path, **TERM) as kv:
+        runtime, rounds, tasks = runtime_of(kv), [0], 16
+        await kv.put("key", 1)
+        lease(runtime)
+        row = runtime.state.ring.locate(scope_of(kv).name("key"))[0]
+        await until_async(lambda: row in runtime.state.leases.copies.settled, "it is settled")
+
+        ticket = runtime.calls.last_ticket
+        readers = asyncio.gather(*(read() for _ in range(tasks)))
+        while not readers.done():
+            rounds.append(0)
+            await asyncio.sleep(0)
+        await readers
+        assert max(rounds) <= 2 * HITS_IN_A_ROW + tasks
+        assert runtime.calls.last_ticket == ticket, "a read beyond the share is no request"
