@@ -171,9 +171,11 @@ class PutOp(QuorumOperation[NodeState]):
         message = m.Replicate(*head, writes.keys, writes.records, purpose)
         sends: list[Effect] = []
         if writes.parts:
-            # Some owners need only some of the keys, so each gets a message of its own.
-            sends = [Send(it, m.Replicate(*head, *writes.part(it), purpose)) for it in peers]
-            peers = []
+            # Some owners need only some of the keys, so each gets a message of its own. The others
+            # share one, which crosses to another region only once.
+            apart = [it for it in peers if it in writes.parts]
+            sends = [Send(it, m.Replicate(*head, *writes.part(it), purpose)) for it in apart]
+            peers = [it for it in peers if it not in apart]
         if fallbacks.unreachable:
             rows += [] if self.stored else fallbacks.local_hints(state, self.quorum, writes)
             sends += fallbacks.send_hints(state.ring, self.quorum, message)

@@ -46,7 +46,10 @@ def put_grows(
     context_key: bytes,
 ) -> bool:
     """Whether a full coordinator refuses this put of these rows. Their heads are enough."""
-    return not request.delete and any(
+    if request.delete:
+        return False
+    # The second write of a name becomes a sibling of the first.
+    return request.repeats_a_name or any(
         _value_grows(key, value, token, held(key), context_key)
         for key, value, token in zip_longest(keys, request.values, request.contexts, fillvalue=b"")
     )

@@ -7,6 +7,7 @@ from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.fast_path.put import FastPut
+from dynamokv.protocol.replica.requests import grows
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, PutError
@@ -16,6 +17,7 @@ from dynamokv.wire.stored.context import NOTHING_SEEN
 from dynamokv.wire.stored.keys import name_of
 from tests.protocol.coordinator.test_put_reissue import ELSEWHERE, shown, siblings
 from tests.protocol.coordinator.test_sloppy_levels import Listed
+from tests.protocol.extensions.leases.leasing import Leasing
 from tests.protocol.single_node import (
     ELSE,
     NAME,
@@ -104,6 +106,29 @@ def test_one_call_has_one_reply_and_no_owner_gets_again_what_it_has_confirmed(ti
     assert reply(shown(lone, again, CONCURRENT)).errors == []
 
 
+def test_owners_that_need_all_keys_share_one_message_which_a_relay_can_pass_on():
+    lone = holding(count=5, n=5)
+    put = lone.put(names=NAMES)
+    lone.receive(lone.peers[1], m.Replicated(request_id(put)))
+    again = sent(m.Replicate, shown(lone, put, b"", ELSEWHERE, b""))
+    assert again[lone.peers[2]] is again[lone.peers[3]]
+
+
+@on_both_paths
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+def test_each_reply_waits_until_the_holder_of_a_lease_has_its_own_round(fast_path, order):
+    lone = Leasing(fast_path=fast_path)
+    other, holder = lone.peers
+    lone.lease_to(holder)
+    first, _ = lone.write(names=[A, HOT], ticket=SHARED)
+    again = lone.receive(other, siblings(first, b"", ELSEWHERE))
+    ids = first, request_id(again)
+    assert no_reply(again + lone.durable() + lone.receive(other, m.Replicated(ids[1])))
+    for at in order:
+        errors = reply(lone.receive(holder, m.Replicated(ids[at]))).errors
+        assert (errors[at], errors[1 - at]) == (0, PutError.ELSEWHERE)
+
+
 # --- Puts with contexts ---------------------------------------------------------------------------
 
 
@@ -124,6 +149,14 @@ def test_a_write_beyond_the_sibling_cap_does_not_undo_those_before_it():
     put = lone.put(names=[NAME] * 3, values=[b"1", b"2", b"3"], contexts=[NOTHING_SEEN] * 3)
     assert confirmed(lone, put).errors == [0, 0, PutError.SIBLINGS]
     assert values(lone) == [b"1", b"2"]
+
+
+def test_a_second_write_of_a_key_needs_room_though_each_alone_would_not():
+    lone = holding(OLD)
+    for count in 1, 2:
+        contexts = [lone.token(OLD, A)] * count
+        put = put_request(names=[A] * count, values=[b"new"] * count, contexts=contexts)
+        assert grows(lone.state, put) == (count > 1)
 
 
 def test_the_fast_path_takes_siblings_and_waits_for_its_own_disk():
