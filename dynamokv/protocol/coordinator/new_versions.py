@@ -77,18 +77,24 @@ def make_all(
     made = map(partial(make, state, request, earlier={}), keys, request.values, request.contexts)
     # The sender of increments does not split them, and a counter has no large value.
     may_split = keys[1:] and request.contexts[0][:1] not in counters.CHANGES
-    return unless_too_large(state, made) if may_split else [*made]
+    return unless_too_large(state, keys, made) if may_split else [*made]
 
 
 def unless_too_large(
-    state: NodeState, made: Iterable[NewVersion | PutError]
+    state: NodeState, keys: list[bytes], made: Iterable[NewVersion | PutError]
 ) -> list[NewVersion | PutError]:
     """All of these versions; or none, as soon as they are more than one request may hold. The
-    largest one does not count, so that a single key always passes."""
+    largest one does not count, so that a single key always passes. Of a repeated key, only the last
+    version keeps its record, which includes the earlier ones."""
     taken: list[NewVersion | PutError] = []
     room, largest = state.load.large_records.bytes_max, 0
-    for it in made:
+    latest: dict[bytes, tuple[int, NewVersion]] = {}  # each with its position
+    for at, (key, it) in enumerate(zip(keys, made, strict=True)):
         if type(it) is NewVersion:
+            if key in latest:
+                before, (record, token) = latest[key]
+                taken[before], room = NewVersion(b"", token), room + len(record)
+            latest[key] = at, it
             room, largest = room - len(it.record), max(largest, len(it.record))
             if room + largest < 0:
                 return []

@@ -122,7 +122,7 @@ class SloppyPut(PutOp):
             if why := self._why_owner_needed(state, key, token):
                 return self._end(FailedCode.NO_COPY, within_region(state.ring, request.level, why))
         made = map(partial(make_as_fallback, state, request), keys, request.values, tokens)
-        self.writes = WriteSet(keys, unless_too_large(state, made), given=None)
+        self.writes = WriteSet(keys, unless_too_large(state, keys, made), given=None)
         count_refusals(state, self.writes.errors)
         return self._spread(state) if self.writes.keys else self._refuse(state)
 

@@ -49,11 +49,13 @@ class WriteSet:
         self.records = [it.record if type(it) is NewVersion else b"" for it in made]
         self.contexts = [it.token if type(it) is NewVersion else b"" for it in made]
         self.errors: list[int] = []
-        if not all(self.records):
+        if PutError in map(type, made):
             self.errors = [it if isinstance(it, PutError) else 0 for it in made]
         if self.errors or not made or (given and given[1:]):
-            # The last record of a key includes its earlier ones.
-            self._keep({keys[at]: at for at, it in enumerate(self.records) if it}.values())
+            # The last record of a key includes its earlier ones. It takes the place of the first,
+            # as in the fast path's message, to which the owners' answers refer.
+            last = {keys[at]: at for at, it in enumerate(made) if type(it) is NewVersion}
+            self._keep(last.values())
         self.missed: dict[int, Context] = {}
         self.parts: dict[NodeId, list[int]] = {}
 
