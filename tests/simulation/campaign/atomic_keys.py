@@ -299,7 +299,7 @@ class Shared:
 
     def __init__(self, world: ProcessManager, user: Process, random: Random) -> None:
         self.user = user
-        self.batcher = Batcher(user.state, self._begin, self._answer, lambda _: None)
+        self.batcher = Batcher(user.state, (), self._begin, self._answer, lambda _: None)
         self._world = world
         self._random = random
         self._waiting: dict[int, Callable[[Message], None]] = {}
