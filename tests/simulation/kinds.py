@@ -166,6 +166,7 @@ KINDS: Final = {
     "clears": of_plans(plan.draw_for_clears),
     "power-cuts": of_plans(lambda seed: plan.draw(seed).with_power_cuts, coverage.STATES),
     "disks": of_plans(plan.draw_for_disks, stalls.RARE_STATES),
+    "hot-keys": of_plans(_on_both_paths(plan.draw_for_hot_keys), coverage.HOT_KEY_STATES),
     "regions": Kind(_regions, _regions_traces),
     "collecting": Kind(_collecting),
     "floors": Kind(_floors),

@@ -11,6 +11,7 @@ from typing import Final
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.membership.request_gate import version_of
 from dynamokv.ring.record import MovePhase, RingRecord
 from dynamokv.testing.simulation.process import Process
@@ -114,6 +115,16 @@ STATES: Final[dict[str, str]] = {
 }
 """What each name means."""
 
+HOT_KEY_STATES: Final = {
+    "reply in parts": "some calls of a batch are answered, while others need a second round",
+    "partial reissue": "an owner that has confirmed a batch gets only its reissued keys",
+    "repeated name": "one request has several writes of a key",
+    "puts coalesced": "a put without a context is replaced by a later one before it is sent",
+    "same record": "an answer to a read leaves out a record whose digest matches",
+    **{it: STATES[it] for it in ("write in a joint move", "held_answers", "lost writes found")},
+}
+"""The same for the runs of hot keys."""
+
 
 class Coverage:
     """A watcher of a cluster that counts.
@@ -198,7 +209,9 @@ class Coverage:
         is_request = hasattr(message, "epoch") or hasattr(message, "budget_ms")
         if is_request and version_of(message) > process.state.ring.epoch > 0:
             self.happened["parked"] += not isinstance(message, BEFORE_THE_RING)
-        if type(message) is m.Refresh:
+        if type(message) is m.Fetched:
+            self.happened["same record"] += records.SAME in message.records
+        elif type(message) is m.Refresh:
             self.happened["restarted"] += 1
         elif type(message) is m.JoinAnswer:
             self.happened["duplicate refused"] += message.reason == m.JoinReason.DUPLICATE
@@ -209,6 +222,11 @@ class Coverage:
             self.happened["hint of a restarted holder"] += gone
         topology = process.state.ring.topology
         if type(write.then) is e.Written and topology is not None:
+            put = process.core.pending.operations.get(write.then.id)
+            if put is not None and type(put.request) is m.PutRequest:
+                self.happened["repeated name"] += bool(put.request.repeats_a_name)
+                is_unsplit = isinstance(put, PutOp) and len(put.owner_sets) == 1
+                self.happened["partial reissue"] += bool(is_unsplit and put.writes.parts)
             for key, _ in write.rows:
                 move = topology.moves[partition_of(key)] if is_data_row(key) else None
                 if move is not None:
@@ -219,6 +237,7 @@ class Coverage:
         message = reply.message
         if type(message) is m.PutDone:
             self.happened["sloppy write"] += message.sloppy
+            self.happened["reply in parts"] += m.PutError.ELSEWHERE in message.errors
         if type(message) is m.GetDone:
             for record in message.records:
                 if record:

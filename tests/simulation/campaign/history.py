@@ -191,13 +191,16 @@ class History:
         *,
         first: Minted | None = None,
         shown: int = 0,
+        position: int | None = None,
     ) -> Minted | None:
         """A coordinator turned ``held`` into ``record`` for one name of a request, at this time of
-        its wall clock. ``first``: what it made of it before; ``shown``: what it has heard of since.
+        its wall clock. ``first``: what it made of it before; ``shown``: what it has heard of since;
+        ``position``: which write of the request it is, if that repeats the name.
         """
         history = self.of(key)
         state = records.decode(record)
-        position = request.names.index(key[ROW_PREFIX_BYTES:])
+        if position is None:
+            position = request.names.index(key[ROW_PREFIX_BYTES:])
         token = request.contexts[position] if request.contexts else b""
         here = records.context_of(held) if held else {}
         told = history.told_by(token) if token else here

@@ -84,6 +84,7 @@ class KeyHistory:
         everywhere: what all replicas had, by the epoch of the answer that said so.
         collected: what a row knew that an owner forgot; ``buried``: but for what was in it.
         handed: contexts that some user was given, as they are.
+        parted: the receipts of writes whose batch has come to have several sets of owners.
         promised: writes that a receipt names a member for, which will be given them.
         values_repeat: different writes may have equal values.
         repeated: the values that a worker has sent again, after it lost its member.
@@ -109,6 +110,7 @@ class KeyHistory:
         self.everywhere: dict[int, int] = {}
         self.collected = self.buried = 0
         self.handed: dict[bytes, None] = {}
+        self.parted: set[bytes] = set()
         self.promised: dict[NodeId, int] = {}
         self.values_repeat = self.touched = False
         self.repeated: set[bytes] = set()

@@ -14,7 +14,7 @@ Rules:
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
@@ -173,12 +173,12 @@ class LeaseReaders:
 
     # --- tables -----------------------------------------------------------------------------------
 
-    def look(self, _: object = None) -> None:
-        """Read all keys from all tables and stores."""
+    def look(self, _: object = None, names: Sequence[bytes] = ALL_NAMES) -> None:
+        """Read these keys from all tables and stores."""
         world = self.world
         for process in (*world.process_manager, *world.clients):
             if process.machine not in world.suspended:
-                for name in ALL_NAMES:
+                for name in names:
                     self._look_for(process, name)
 
     def _look_for(self, process: Process, name: bytes) -> bool:

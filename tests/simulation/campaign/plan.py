@@ -90,6 +90,13 @@ DISK_FAULTS: Final = {
 }
 """The same for the runs of slow and hanging disks that have several faults."""
 
+HOT_KEY_FAULTS: Final = {
+    **dict.fromkeys(("loss", "reordering", "slow links", "slow disk", "late loops"), 0.3),
+    **dict.fromkeys(("power cut everywhere", "partition", "one-way cut", "held messages"), 0.15),
+    **dict.fromkeys(("clean restart", "broken links", "abandoned requests"), 0.15),
+}
+"""The same for the runs of hot keys, besides the power cuts and moves that all of them have."""
+
 STALLS: Final = (
     *[("hanging disk", True), ("hanging disk", False), ("hanging disks", False)] * 3,
     *[("all disks slow", True), ("all disks slow", False)],
@@ -115,6 +122,7 @@ class Plan:
         tree_check_interval: seconds between two partitions that a member compares with its store.
         sessions: users whose requests each go to another process than the last.
         gathers: applications that make many calls at one moment.
+        crowds: processes that have many concurrent callers at the same time.
         atomic_users: users of atomic keys.
         lock_users: users of locks and elections.
         watchers: users of ``watch`` and ``wait``.
@@ -176,6 +184,7 @@ class Plan:
     cold_keys: int = 50
     sessions: int = 0
     gathers: int = 0
+    crowds: int = 0
     atomic_users: int = 0
     lock_users: int = 0
     watchers: int = 0
@@ -530,6 +539,40 @@ def draw_for_disks(seed: int) -> Plan:
         seconds=10.0 if is_single else 9.0,
         families=tuple(families),
         aftermath=random.random() < 0.2,
+    )
+
+
+def draw_for_hot_keys(seed: int) -> Plan:
+    """A short run in which crowds contend for a few keys, under power cuts and moves."""
+    random = Random(f"{seed} plan for hot keys")
+    members = random.choice((3, 3, 3, 4))
+    families = [("power cut", random.choice((1.0, 2.0))), ("join", 2.0)]
+    families += [("leave", 2.0)] * (members > 3)
+    families += [(it, 1.0) for it, share in HOT_KEY_FAULTS.items() if random.random() < share]
+    read_lease = random.choice((0.0, 0.5))
+    return Plan(
+        seed=seed,
+        members=members,
+        newcomers=1,
+        partitions=4,
+        sibling_cap=random.choice((6, 64, 64)),
+        latency_us=random.choice(((100, 1_000), (100, 5_000), (100, 20_000))),
+        notice_us=random.choice((500, 200_000)),
+        disk_us=random.choice((300, 3_000, 20_000)),
+        tombstone_grace=random.choice((1.0, NO_GRACE_SECONDS, NO_GRACE_SECONDS)),
+        hot_keys=random.choice((1, 2, 3)),
+        cold_keys=16,
+        crowds=3,
+        workers=random.choice((0, 1)),
+        read_lease=read_lease,
+        read_loans=bool(read_lease) and random.random() < 0.5,
+        begins_with_leases=bool(read_lease),
+        earlier_releases=int(random.random() < EARLIER_SHARE),
+        earlier_level=7,
+        operations_per_second=10.0,
+        seconds=3.0,
+        families=tuple(families),
+        aftermath=random.random() < 0.25,
     )
 
 

@@ -206,13 +206,13 @@ class _Run:
     def _play_without_fast_path(self) -> None:
         """The same chaos, up to the first slice in which a member did something else.
 
-        Applications are left out of both, and so are locks, whose waiters watch. Any step on the
+        Both leave out all applications but crowds, and locks, whose waiters watch. Any step on the
         general path may also answer or repeat a poll that is due, which would otherwise wait for
         its timer. Atomic writes are forwarded in both: one round trip has other messages than the
         general path, so ``test_submitted.py`` compares its records and answers instead.
         """
         findings = self.history.findings
-        left_out = {it.name: 0 for it in self.world.applications}
+        left_out = {it.name: 0 for it in self.world.applications if it.name != "crowds"}
         plan = replace(self.world.plan, one_round_trip=False, lock_users=0, **left_out)
         marks = _Run(World(plan), checked=False).chaos()
         other = _Run(World(replace(plan, fast_path=not plan.fast_path)), checked=False)
@@ -245,7 +245,7 @@ class _Run:
         if not world.plan.aftermath:
             world.atomic_users.check()
             world.lock_users.check()
-            if world.plan.has_stalls:
+            if world.plan.has_stalls or world.plan.crowds:
                 self._read_everything()  # shows any write that is lost
             return
         for member in world.members():

@@ -167,6 +167,8 @@ class Trace:
         """What it holds."""
         if not record:
             return "nothing"
+        if record == records.SAME:
+            return "the same"
         key_state = records.decode(record)
         shown = [self._version(version) for version in key_state.versions]
         own: Context = {version.dot.actor: version.dot.time for version in key_state.versions}

@@ -313,6 +313,7 @@ def _copies(world: ProcessManager, key: bytes, done: m.PutDone) -> list[tuple[st
     members = [member for member in world.members() if member.machine not in world.lent]
     by_id = {member.state.node_id: member for member in members}
     partition = partition_of(key)
+    may_have_parted = len(done.contexts) > 1 or done.contexts[0] in world.history.of(key).parted
     copies: list[tuple[str, bytes | None]] = []
     for member in members:
         record = member.state.ring.topology
@@ -321,7 +322,7 @@ def _copies(world: ProcessManager, key: bytes, done: m.PutDone) -> list[tuple[st
         if record.versions[partition] > done.epoch:
             continue  # it may be no owner any more
         there = member.state.ring.replicas(partition)
-        if len(done.contexts) > 1 and not done.sloppy and member.state.node_id not in there:
+        if may_have_parted and not done.sloppy and member.state.node_id not in there:
             continue  # it owns others of these names, whose owners have parted meanwhile
         if not done.sloppy or member.state.node_id in there:
             copies.append((member.name, stored(member, key)))

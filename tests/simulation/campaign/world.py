@@ -17,6 +17,7 @@ from tests.simulation.campaign.borrowers import make_eager
 from tests.simulation.campaign.cache_users import CacheUsers
 from tests.simulation.campaign.clear_users import ClearUsers
 from tests.simulation.campaign.copy_readers import CopyReaders
+from tests.simulation.campaign.crowds import Crowds
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.lease_readers import LeaseReaders
@@ -45,6 +46,7 @@ APPLICATIONS: Final[tuple[type[Application], ...]] = (
     SetUsers,
     Workers,
     CacheUsers,
+    Crowds,
 )
 
 FORM_SECONDS: Final = 20.0

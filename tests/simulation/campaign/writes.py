@@ -13,11 +13,12 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from dynamokv.causality.vector_clock import Dot
+from dynamokv.causality.vector_clock import EMPTY, Dot, KeyState, update
 from dynamokv.ports import Row
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.coordinator.operation import FastOperation, PendingOperation
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.relay import RELAYS
 from dynamokv.protocol.extensions.eviction.removal import FreeOp
 from dynamokv.protocol.node import MemberNode
@@ -28,8 +29,10 @@ from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.messages.regions import write_of
 from dynamokv.wire.messages.submissions import SubmittedAccept
 from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import is_atomic_row, is_data_row, partition_of
+from dynamokv.wire.stored.context import own_dot
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_row, is_data_row, partition_of
 from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
+from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import History, Removal
 from tests.simulation.campaign.inspection import Noted, held
 from tests.simulation.campaign.key_history import Minted
@@ -99,9 +102,18 @@ class Writes:
             for key, record in rows:
                 self.history.stored(key, replaced.get(key), record)
         reader.end_step(writes)
-        for effect in effects if self._evicting else ():
+        for effect in effects:
             if type(effect) is e.Reply:
                 self._on_reply(process, effect)
+            elif type(effect) is e.Send and type(effect.message) is m.Replicate:
+                self._note_parted(process.core.pending.operations.get(effect.message.id))
+
+    def _note_parted(self, operation: object) -> None:
+        """Keys whose owners have parted are answered together, so each call of such a batch is told
+        of the replicas of all."""
+        if isinstance(operation, PutOp) and len(operation.owner_sets) > 1:
+            for key in operation.writes.keys:
+                self.history.of(key).parted.update(operation.writes.contexts)
 
     def _removal(self, process: Process, id: int) -> FreeOp | None:
         """The removal with this id. One that starts again may end within that step."""
@@ -160,6 +172,9 @@ class Writes:
                 # A concurrent write covers all, and its record is what the owners are sent.
                 continue
             shown, wall_ms = 0, process.clock.wall_ms()
+            if first is None and put.request.names.count(key[ROW_PREFIX_BYTES:]) > 1:
+                self._made_in_turn(put, key, record, there, wall_ms)
+                continue
             if first is not None:
                 shown = self._shown[process.state.node_id, key, first.version.dot]
             minted = self.history.minted(
@@ -167,6 +182,36 @@ class Writes:
             )
             if minted is not None:
                 put.made[key] = minted
+
+    def _made_in_turn(
+        self, put: Put, key: bytes, last: bytes, there: bytes | None, wall_ms: int
+    ) -> None:
+        """A request has several writes of one key, and only the last record is stored. No writer
+        has seen another, so that has all their versions. The records between are worked out."""
+        history, request, operation = self.history.of(key), put.request, put.operation
+        is_fast = isinstance(operation, FastOperation)
+        receipts = (operation.reply if is_fast else operation.writes).contexts
+        name = key[ROW_PREFIX_BYTES:]
+        positions = [at for at, it in enumerate(request.names) if it == name and receipts[at]]
+        new = [it for it in records.decode(last).versions if it.dot not in history.by_dot]
+        new.sort(key=lambda it: it.dot.time)
+        if [it.value for it in new] != [request.values[at] for at in positions]:
+            self.history.report(Rule.ERASURE, key, f"{len(positions)} writes in turn leave {new}")
+            return
+        for at, version in zip(positions, new, strict=True):
+            if at == positions[-1]:
+                record = last
+            elif own_dot(receipts[at]):
+                kept, known = records.decode(there) if there else EMPTY
+                before = KeyState(tuple(history.by_dot[it.dot].version for it in kept), known)
+                token = request.contexts[at]
+                after = update(before, history.told_by(token), version, own_dot(token))
+                record = records.encode(after)
+            else:  # The receipt says that the write has replaced all.
+                record = records.encode(KeyState((version,), history.told_by(receipts[at])))
+            if minted := self.history.minted(request, key, record, there, wall_ms, position=at):
+                put.made[key] = minted
+            there = record
 
     def _put_of(self, process: Process, event: Event | None, id: int) -> Put:
         core, puts = process.core, self._puts.setdefault(process, [])

@@ -7,6 +7,7 @@ import os
 import sys
 from typing import Final
 
+from tests.simulation.mutants.hot_keys import HOT_KEYS
 from tests.simulation.mutants.hunt import hunt
 from tests.simulation.mutants.key_kinds import KEY_KINDS
 from tests.simulation.mutants.lost_writes import LOST_WRITES
@@ -15,7 +16,7 @@ from tests.simulation.mutants.stale_reads import STALE_READS
 from tests.simulation.mutants.stalled_disks import STALLED_DISKS
 from tests.simulation.pool import prepare_process, results
 
-MUTANTS: Final = (*LOST_WRITES, *STALE_READS, *SPLIT_RINGS, *STALLED_DISKS, *KEY_KINDS)
+MUTANTS: Final = (*LOST_WRITES, *STALE_READS, *SPLIT_RINGS, *STALLED_DISKS, *KEY_KINDS, *HOT_KEYS)
 
 
 def main(arguments: list[str]) -> int:

@@ -27,7 +27,7 @@ class StandInsAreTold(Checker):
         others = len(done.replicas) - len(owners)
         if not done.sloppy:
             # Names whose owners have parted meanwhile are still answered together.
-            if others and len(done.contexts) == 1:
+            if others and len(done.contexts) == 1 and done.contexts[0] not in told.history.parted:
                 self._report(told, f"counts {others} that are no owners, and is not called sloppy")
             return
         away = [node_id for node_id in done.hinted if node_id not in owners]

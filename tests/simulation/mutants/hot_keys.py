@@ -1,0 +1,35 @@
+"""Mutants that mix up the calls or the keys of one batch."""
+
+from tests.simulation.mutants.patch import Edit, Mutant
+
+_SPLIT = "dynamokv.runtime.calls.shared_put:SharedPut.split"
+_COORDINATOR = "dynamokv.protocol.coordinator"
+_REISSUE = f"{_COORDINATOR}.put:PutOp._reissue"
+
+_EDITS = {
+    "a replaced put gets the context of the later one": Edit(
+        _SPLIT, "self._senders[at] == ticket", "True"
+    ),
+    "a repeated name ignores its earlier record": Edit(
+        f"{_COORDINATOR}.new_versions:make", "earlier.get(key) or ", ""
+    ),
+    "the finished part of a put waits for no holder": Edit(
+        _REISSUE,
+        "finished._reply(state)",
+        "state.acknowledge(finished, finished._receipt(), NO_RECORDS)",
+    ),
+    "the finished part of a put answers for all keys": Edit(
+        f"{_COORDINATOR}.write_set:WriteSet.take_finished", "= PutError.ELSEWHERE, 0", "= 0, 0"
+    ),
+    "an owner that has not confirmed gets only the reissued keys": Edit(
+        _REISSUE, "in quorum.yes", "in quorum.owners"
+    ),
+    "one context lets a whole batch keep its siblings": Edit(
+        "dynamokv.protocol.fast_path.put:start", "all(request.contexts)", "any(request.contexts)"
+    ),
+    "a record that differs passes for the same": Edit(
+        "dynamokv.protocol.replica.requests:_differing", "shown[at] = record", "pass"
+    ),
+}
+
+HOT_KEYS = tuple(Mutant(name, edit, "hot-keys") for name, edit in _EDITS.items())
