@@ -88,6 +88,7 @@ class LostPutLookup:
     ) -> None:
         self._state = state
         self._put = put
+        self._names = [*dict.fromkeys(put.names)]  # A put may repeat a name, and a read must not.
         self._began, self._began_ms = began, began_ms
         # A member that does not own the keys forwards the put. Its dot then has the time of another
         # host, whose clock may be behind.
@@ -111,7 +112,7 @@ class LostPutLookup:
         level, budget_ms = self._level, (left_ms + 1) // 2
         if not self._is_barrier_due:
             # sealed=True: the answer includes the seals.
-            return m.GetRequest(0, 0, budget_ms, level, True, self._put.names[self._read_names :])
+            return m.GetRequest(0, 0, budget_ms, level, True, self._names[self._read_names :])
         # sloppy=False, delete=True, ttl_ms=0, one name, its empty value, no contexts.
         return m.PutRequest(0, 0, budget_ms, level, False, True, 0, [self._barrier()], [b""], [])
 
@@ -136,8 +137,10 @@ class LostPutLookup:
         # After a sloppy read, the barrier would wait in vain for a majority of the owners.
         if not read.records or read.sloppy:
             return Next.GIVE_UP
-        shown = zip(read.records, read.seals, strict=True)
-        for at, (record, seal) in enumerate(shown, self._read_names):
+        sealed = zip(read.records, read.seals, strict=True)
+        shown = dict(zip(self._names[self._read_names :], sealed, strict=False))
+        for at, name in enumerate(names):
+            record, seal = shown.get(name, (b"", b""))
             if at in self.found or not record:
                 continue
             if context := self._context_if_applied(at, record, seal):
@@ -147,7 +150,7 @@ class LostPutLookup:
                 self._repaired.update(read.replicas)
             elif self._may_be_applied(at, record):
                 return Next.GIVE_UP
-        self._read_names = (self._read_names + len(read.records)) % len(names)
+        self._read_names = (self._read_names + len(read.records)) % len(self._names)
         if self._read_names:
             return Next.ASK
         if len(self.found) < len(names):

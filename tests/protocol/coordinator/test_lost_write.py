@@ -199,6 +199,18 @@ def test_of_a_batch_only_the_rest_is_repeated_also_after_a_second_loss():
     assert done.errors == [0, 0, 1]
 
 
+def test_a_name_that_a_put_repeats_is_read_once():
+    """The member took the read for malformed."""
+    put = PUT._replace(names=[A, A, B], values=[b"1", b"2", b"3"], contexts=[SEEN] * 3)
+    worker = Takeover(put)
+    assert worker.asked.names == [A, B]
+    both = record((ACTOR, NOW, b"1"), (ACTOR, NOW + 1, b"2"))
+    assert worker.shows(both).asked.names == [B]
+    assert worker.shows(OLD).passes_barrier().shows(both, OLD).asked.values == [b"3"]
+    assert worker.done(b"context").reply.contexts == [SEEN, SEEN, b"context"]
+    assert is_sent_again(Takeover(put).settles(OLD, OLD), put)
+
+
 def test_without_an_owner_a_put_is_found_and_never_repeated():
     worker = Takeover().fails(FailedCode.READ_FAILED)
     assert worker.after_pause().level == Consistency.QUORUM
