@@ -151,7 +151,7 @@ class History:
         findings: all that the checkers reported, the first ``FINDINGS_MAX`` of them.
         now_ns: to be called for the virtual time.
         found: receipts for which a worker has found a lost write, by row, value and context: the
-            writes that a quorum has to have.
+            writes that a quorum has to have. Deletes of one batch may have equal receipts.
         forgot_ns: by the name of a member, when a fault last took writes from its disk.
         unnoticed: by member and record, when it was last shown from an older copy of a directory
             that nobody could notice (``unnoticed.py``).
@@ -164,7 +164,7 @@ class History:
         self.keys: dict[bytes, KeyHistory] = {}
         self.checkers: list[Checker] = []
         self.findings: list[Finding] = []
-        self.found: dict[tuple[bytes, bytes, bytes], int] = {}
+        self.found: dict[tuple[bytes, bytes, bytes], list[int]] = {}
         self.forgot_ns: dict[str, int] = {}
         self.unnoticed: dict[tuple[bytes, bytes], int] = {}
         self.writes = self.reads = 0
@@ -295,8 +295,8 @@ class History:
         nothing to those who read."""
         self.writes += 1
         history, token = self.of(asked.key), done.contexts[position]
-        if (found := self.found.pop((asked.key, asked.value, token), None)) is not None:
-            history.quorum |= found
+        if found := self.found.get((asked.key, asked.value, token)):
+            history.quorum |= found.pop()
             history.quorum_at.append((self.now_ns(), history.quorum))
             return
         minted = history.named_by(token)

@@ -161,7 +161,8 @@ class LostWrites:
                 continue  # its receipt is judged like any other
             self._world.happened["lost writes found"] += 1
             is_promised = put.all_answered and self._spares_repairs
-            self._history.found[row, request.values[at], token] = found if is_promised else 0
+            receipts = self._history.found.setdefault((row, request.values[at], token), [])
+            receipts.append(found if is_promised else 0)
             held = self._held(worker, name, stored).values()
             lacking = sum(not (known | self._history.of(row).collected) & found for known in held)
             if is_promised and 2 * lacking >= self._world.plan.n:
