@@ -27,7 +27,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.causality.hlc import COUNTER_BITS, wall_ms_of
-from dynamokv.causality.vector_clock import FLOOR, Context, KeyState, Version
+from dynamokv.causality.vector_clock import FLOOR, KeyState, Version
 from dynamokv.errors import StorageError
 from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.cleared import as_listed, is_marked
@@ -164,19 +164,13 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
             if times[at]:
                 rows.append((key, incoming))
                 continue
-            # A record often comes twice, by its write and by the repair after a concurrent read.
-            before, merged = store.peek(key, head=True), None  # ``None``: nothing is new
-            if is_news := before != incoming:
-                theirs = store.validate(incoming)
-                outcome = store.merge_valid(key, incoming, theirs, before)
-                if isinstance(outcome, KeptOut):
-                    kept_out.add(outcome)
-                    continue
-                if (merged := outcome) and is_new:
-                    _note_lag(state, before, merged, theirs)
+            before = store.peek(key, head=True)
+            merged = _merge_one(state, key, incoming, before, is_new=is_new)
+            if isinstance(merged, KeptOut):
+                kept_out.add(merged)
+                continue
             # The result is not simply the sender's record, and the sender awaits an answer.
-            must_report = is_news and merged is not incoming and message.id
-            if must_report and (held := merged or before):
+            if message.id and (held := merged or before) and held != incoming:
                 if is_new and _is_below_floor(held, incoming):
                     kept_out.add(KeptOut.OUTDATED)
                 elif context := records.beside(incoming, held):
@@ -216,6 +210,23 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
     done = Send(peer, _answer(state, message, siblings, is_outdated=bool(kept_out)))
     failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
     return [*repairs, Write(state.reader.stage(rows), done, failed)]
+
+
+def _merge_one(
+    state: NodeState, key: bytes, incoming: bytes, head: bytes | None, *, is_new: bool
+) -> bytes | KeptOut | None:
+    """Merge a record into the own one, which has this head. ``None``: nothing is new."""
+    if head == incoming:
+        return None  # It has come by its write, and by the repair after a concurrent read.
+    theirs = state.store.validate(incoming)
+    merged = state.store.merge_valid(key, incoming, theirs, head)
+    # Sample the replication lag: the age of a write that is new here. A write whose expiry is
+    # extended arrives again under the same vector clock, and is not sampled.
+    known = records.context_bytes(head or records.ABSENT)
+    if is_new and type(merged) is bytes and records.context_bytes(merged) != known:
+        wall_ms = state.clock.wall_ms()
+        state.store.lags_ms.append((wall_ms, wall_ms - wall_ms_of(max(theirs.values(), default=0))))
+    return merged
 
 
 def _repair_of(state: NodeState, key: bytes, record: bytes) -> Replicate:
@@ -258,14 +269,6 @@ def _answer(
     if siblings:
         return Siblings(message.id, [siblings.get(at, b"") for at in range(len(message.keys))])
     return Replicated(message.id)
-
-
-def _note_lag(state: NodeState, before: bytes | None, merged: bytes, theirs: Context) -> None:
-    """Sample the replication lag: the age of a write that is new here. A write whose expiry is
-    extended arrives again under the same vector clock, and is not sampled."""
-    if not before or records.context_bytes(before) != records.context_bytes(merged):
-        wall_ms = state.clock.wall_ms()
-        state.store.lags_ms.append((wall_ms, wall_ms - wall_ms_of(max(theirs.values(), default=0))))
 
 
 def _is_below_floor(held: bytes, incoming: bytes) -> bool:
