@@ -22,11 +22,14 @@ from tests.simulation.campaign.findings import Rule
 WAVE_SECONDS: Final = 0.25
 """The mean time between two waves."""
 
-CALLERS: Final = (LOAD_CALLS, LOAD_CALLS + 4, 3 * LOAD_CALLS)
+CALLERS: Final = (LOAD_CALLS, LOAD_CALLS, 2 * LOAD_CALLS)
 """Of one process."""
 
 CALLS: Final = 3
 """Of one caller."""
+
+CLAIMED_READS: Final = 10_000
+"""Reported to each holder of leases in each wave. Among so many writes, it would return them."""
 
 LEVELS: Final = (*[Consistency.QUORUM] * 8, Consistency.ONE, Consistency.ALL)
 HOT_SHARE: Final = 0.6
@@ -42,6 +45,9 @@ class Crowds(Application):
     name = "crowds"
 
     def begin(self) -> None:
+        self._rest()
+
+    def _rest(self) -> None:
         self.world.during_chaos(WAVE_SECONDS * self.random.uniform(0.2, 1.8), self._wave)
 
     def check(self) -> None:
@@ -51,12 +57,15 @@ class Crowds(Application):
                 self.world.history.report(Rule.LIVENESS, b"", text)
 
     def _wave(self) -> None:
+        for member in self.world.members():
+            if holder := member.core.read_leases.holder:
+                member.do(partial(holder.on_borrowed, CLAIMED_READS))
         users = self.world.callers()
         for user in self.random.sample(users, min(self.count, len(users))):
             crowd = _Crowd(self, user)
             for _ in range(self.random.choice(CALLERS)):
                 crowd.call(CALLS)
-        self.begin()
+        self._rest()
 
 
 class _Crowd:

@@ -549,7 +549,7 @@ def draw_for_hot_keys(seed: int) -> Plan:
     families = [("power cut", random.choice((1.0, 2.0))), ("join", 2.0)]
     families += [("leave", 2.0)] * (members > 3)
     families += [(it, 1.0) for it, share in HOT_KEY_FAULTS.items() if random.random() < share]
-    read_lease = random.choice((0.0, 0.5))
+    read_lease = (0.0, 0.25, 0.5)[seed % 3]
     return Plan(
         seed=seed,
         members=members,

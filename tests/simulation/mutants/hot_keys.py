@@ -21,9 +21,6 @@ _EDITS = {
     "the finished part of a put answers for all keys": Edit(
         f"{_COORDINATOR}.write_set:WriteSet.take_finished", "= PutError.ELSEWHERE, 0", "= 0, 0"
     ),
-    "an owner that has not confirmed gets only the reissued keys": Edit(
-        _REISSUE, "in quorum.yes", "in quorum.owners"
-    ),
     "one context lets a whole batch keep its siblings": Edit(
         "dynamokv.protocol.fast_path.put:start", "all(request.contexts)", "any(request.contexts)"
     ),
@@ -32,4 +29,11 @@ _EDITS = {
     ),
 }
 
-HOT_KEYS = tuple(Mutant(name, edit, "hot-keys") for name, edit in _EDITS.items())
+HOT_KEYS = (
+    *(Mutant(name, edit, "hot-keys") for name, edit in _EDITS.items()),
+    Mutant(
+        "an owner that has not confirmed gets only the reissued keys",
+        Edit(_REISSUE, "in quorum.yes", "in quorum.owners"),
+        "protocol/coordinator/test_hot_keys.py",
+    ),
+)
