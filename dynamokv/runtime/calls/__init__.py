@@ -3,6 +3,6 @@
 ``pending``       takes each call, and delivers its reply to a ``reply_future``. Begin here.
 ``write_order``   lets an atomic write wait for the earlier ones of its key.
 ``call_queue``    lets calls wait while too many are in flight, in the order of ``queue_order``.
-``batcher``       joins concurrent calls into one request.
+``batcher``       joins concurrent calls into one request, with ``shared_put`` and ``followers``.
 ``observer``      notes slow calls, and finds hot keys by ``sampling``.
 """

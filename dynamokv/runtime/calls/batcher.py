@@ -16,8 +16,8 @@ Terms:
       calls, until a batch of that lane is answered.
 
 Rules:
-    - Writes of one key keep their order, within a batch (``shared_put.py``) and between batches.
-      Reads of one key share one result.
+    - Writes of one key keep their order, within a batch (``shared_put.py``) and between batches
+      (``followers.py``). Reads of one key share one result.
     - A batch is limited in keys and in bytes, so that no call waits long for the rest of its batch.
     - A batch stays open beyond its round while its lane is busy, or its kind has ``REQUESTS_MAX``
       unanswered requests. Under load, one is enough. It leaves anyway when it is full, or after
@@ -29,12 +29,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sized
 from itertools import chain, repeat
+from math import inf
 from operator import attrgetter
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import common_owners
+from dynamokv.runtime.calls.followers import Followers
 from dynamokv.runtime.calls.shared_put import SharedPut
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message, atomic
@@ -159,6 +161,7 @@ class Batcher:
         self.is_cold: Callable[[bytes, bool], bool]
         self._open: dict[Any, _Batch] = {}  # by kind, the batches that still take calls
         self._written: dict[bytes, _Batch] = {}  # by name, the open batch that writes it
+        self._followers = Followers(state.clock, self.add)
         self._under_way: dict[int, _Batch] = {}  # by ticket, those that were sent
         self._read_bytes = 0.0  # the average of recent reads, as the size of the next one
         self._busy: set[object] = set()  # the lanes that have a batch under way
@@ -200,6 +203,9 @@ class Batcher:
         while (batch := self._open.get(kind)) and batch.bytes + size > BYTES_MAX:
             self._send(batch)
             begun = True
+        if writes and name in self._followers.names:
+            self._followers.defer(ticket, request)
+            return begun
         if batch is None:
             batch = self._open[kind] = _Batch(kind)
             if writes and not (self._state.ring.owns_all or self._state.ring.owns(name)):
@@ -240,7 +246,10 @@ class Batcher:
         for batch in [*self._open.values()]:
             if not (batch.is_atomic and self._wait_seconds(batch) > 0):
                 self._send(batch)  # The call must not overtake a put.
-        self._begin(ticket, request)
+        if type(request) is m.PutRequest and not self._followers.names.isdisjoint(request.names):
+            self._followers.defer(ticket, request)
+        else:
+            self._begin(ticket, request)
         return True
 
     def _wait_seconds(self, batch: _Batch) -> float:
@@ -264,11 +273,16 @@ class Batcher:
 
     def flush(self) -> None:
         """Send the batches that need not wait, at the end of a round."""
+        followers, now = self._followers, self._state.clock.monotonic
+        if followers.names and followers.due <= now():
+            followers.on_due()
         for batch in [*self._open.values()]:
             if not self.kind_of or (seconds := self._wait_seconds(batch)) <= 0:
                 self._send(batch)
             else:
                 self._flush_within(seconds)
+        if followers.due < inf:
+            self._flush_within(followers.due - now())
 
     def request_ended(self, ticket: int) -> bool:
         """A request is answered or dropped. Returns whether calls may have waited for that."""
@@ -281,6 +295,7 @@ class Batcher:
 
     def forget(self, ticket: int) -> None:
         """Drop a cancelled call. A request that was already started continues."""
+        self._followers.forget(ticket)
         self.request_ended(ticket)
         for batch in self._open.values():
             batch.calls = [call for call in batch.calls if call[0] != ticket]
@@ -321,6 +336,8 @@ class Batcher:
         else:
             for caller, _ in batch.calls:
                 self._answer(caller, reply)
+        if self._followers.names:
+            self._followers.on_reply(ticket)
         return True
 
     def _send(self, batch: _Batch) -> None:
@@ -362,6 +379,8 @@ class Batcher:
         self._last_ticket -= 1
         self._under_way[self._last_ticket] = batch
         self.kind_of[self._last_ticket] = batch.kind
+        if len(batch.written) > 1 and joined.contexts and not counters.is_change(joined):
+            self._followers.on_sent(self._last_ticket, joined.names)
         self._begin(self._last_ticket, joined)
 
     def _answer_gets(self, batch: _Batch, reply: m.GetDone) -> None:
