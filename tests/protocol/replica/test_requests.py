@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Any, Final
 
@@ -405,7 +406,12 @@ def test_a_usual_write_is_taken_in_as_any_other(seed: int) -> None:
             "fenced": random.random() < 0.15,
             "id": random.choice((7, 7, 7, 0)),
         }
-        assert outcome(replica.serve_replicate, case) == outcome(replica._merge, case), case
+        merge_all = partial(replica._merge, times=[0] * len(names))
+        usual, merged = outcome(replica.serve_replicate, case), outcome(merge_all, case)
+        if any(type(it) is e.Write for it in merged[0]):
+            assert usual == merged, case
+        else:  # Before a refusal, the hybrid clock may have passed the valid records.
+            assert (usual[0], usual[2:]) == (merged[0], merged[2:]), case
 
 
 def test_the_sender_of_an_outdated_hint_is_not_sent_a_key_that_it_does_not_own() -> None:
