@@ -51,7 +51,7 @@ def test_concurrent_calls_are_batched_and_checked_one_by_one() -> None:
 
     families = (("abandoned requests", 1.0), ("loss", 1.0))
     plan = Plan(
-        seed=2, clients=1, gathers=2, seconds=4.0, operations_per_second=30, families=families
+        seed=2, clients=1, gathers=4, seconds=4.0, operations_per_second=30, families=families
     )
     outcome = play(plan, watch)
     assert outcome.findings == []
