@@ -78,6 +78,13 @@ def test_the_other_calls_are_answered_before_the_reissue(fast_path):
     assert not lone.node.pending.operations
 
 
+@on_both_paths
+def test_a_put_without_a_context_is_reissued_beside_one_that_has_one(fast_path):
+    lone = holding(fast_path=fast_path)
+    put = lone.put(names=[A, HOT], contexts=[NOTHING_SEEN, b""], ticket=SHARED)
+    assert reply(shown(lone, put, ELSEWHERE, ELSEWHERE)).errors == [0, PutError.ELSEWHERE]
+
+
 def test_refused_and_repeated_names_are_answered_once():
     lone, contexts = holding(), [b"forged", NOTHING_SEEN, b"", NOTHING_SEEN]
     put = lone.put(names=[A, C, HOT, C], contexts=contexts, ticket=SHARED)

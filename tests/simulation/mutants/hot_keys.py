@@ -21,9 +21,6 @@ _EDITS = {
     "the finished part of a put answers for all keys": Edit(
         f"{_COORDINATOR}.write_set:WriteSet.take_finished", "= PutError.ELSEWHERE, 0", "= 0, 0"
     ),
-    "one context lets a whole batch keep its siblings": Edit(
-        "dynamokv.protocol.fast_path.put:start", "all(request.contexts)", "any(request.contexts)"
-    ),
     "a record that differs passes for the same": Edit(
         "dynamokv.protocol.replica.requests:_differing", "shown[at] = record", "pass"
     ),
@@ -31,6 +28,11 @@ _EDITS = {
 
 HOT_KEYS = (
     *(Mutant(name, edit, "hot-keys") for name, edit in _EDITS.items()),
+    Mutant(
+        "one context lets a whole batch keep its siblings",
+        Edit("dynamokv.protocol.fast_path.put:start", "made, all(", "made, any("),
+        "protocol/coordinator/test_hot_keys.py",
+    ),
     Mutant(
         "an owner that has not confirmed gets only the reissued keys",
         Edit(_REISSUE, "in quorum.yes", "in quorum.owners"),
