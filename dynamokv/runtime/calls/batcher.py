@@ -79,10 +79,13 @@ _INCREMENT: Final = [counters.INCREMENT]
 """An increment travels as a put, with this in place of its contexts."""
 
 # The fields that must be equal in all calls of a batch.
-_GET_OPTIONS: Final[attrgetter[Any]] = attrgetter("budget_ms", "level", "sealed")
+_GET_OPTIONS: Final[attrgetter[Any]] = attrgetter("budget_ms", "level")
 _PUT_OPTIONS: Final[attrgetter[Any]] = attrgetter(
     "budget_ms", "level", "sloppy", "delete", "ttl_ms", "expires_ms"
 )
+
+_NAMES: Final = attrgetter("names")
+_SEALED: Final = attrgetter("sealed")
 
 _NOT_TOGETHER: Final = (m.FailedCode.REGROUP, m.FailedCode.RATE_LIMITED, m.FailedCode.NO_COPY)
 """Nothing was done, and a single call may succeed."""
@@ -354,13 +357,13 @@ class Batcher:
             self.kind_of[calls[0][0]] = batch.kind
             self._begin(*calls[0])
             return
-        request = calls[0][1]
-        names = [call.names[0] for _, call in calls]
+        request, requests = calls[0][1], dict(calls).values()
+        names = [*chain.from_iterable(map(_NAMES, requests))]
         # A small batch of puts does not occupy its lane, so that a light load never waits.
         if batch.lane and (len(calls) >= LARGE_CALLS or type(request) is m.AtomicRequest):
             self._busy.add(batch.lane)
         if type(request) is m.AtomicRequest:
-            packed = [atomic.encode_call(call) for _, call in calls]
+            packed = [*map(atomic.encode_call, requests)]
             joined: Any = m.AtomicBatch(
                 id=0,
                 version=0,
@@ -373,7 +376,9 @@ class Batcher:
             batch.puts = SharedPut(calls)
             joined = batch.puts.request
         else:
-            joined = request._replace(names=list(dict.fromkeys(names)))
+            # If one caller needs contexts, all get them: that costs less than a second request.
+            sealed = any(map(_SEALED, requests))
+            joined = request._replace(names=[*dict.fromkeys(names)], sealed=sealed)
         batch.names = joined.names
         batch.deadline = self._state.clock.monotonic() + request.budget_ms / 1000
         self._last_ticket -= 1

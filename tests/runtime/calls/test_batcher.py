@@ -104,9 +104,10 @@ def test_calls_that_come_one_by_one_collect_behind_unanswered_requests(end: str)
 
 def test_contexts_come_back_to_who_asked() -> None:
     calls = Calls()
-    calls.get(1, "a", sealed=True)
+    calls.get(1, "a")
     calls.get(2, "b", sealed=True)
     calls.batcher.flush()
+    assert [request.sealed for _, request in calls.begun] == [True]
     calls.batcher.reply(calls.begun[0][0], got([b"A", b"B"], [b"seal a", b"seal b"]))
     assert [calls.answers[ticket].seals for ticket in (1, 2)] == [[b"seal a"], [b"seal b"]]
 
