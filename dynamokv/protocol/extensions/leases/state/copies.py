@@ -163,7 +163,8 @@ class LeasedCopies:
         if self.loans.lent:
             self.loans.recall(dict(rows))
         now = self._clock.monotonic()
-        for key, _ in rows:
+        # Without leases no branch is current, so only atomic keys have a state that lasts.
+        for key in dict(rows) if self.partitions else filter(is_atomic_row, dict(rows)):
             self.settled.unsettled[key] = now
             if self.partitions and self.table.drop(key[ROW_PREFIX_BYTES:]):  # type: ignore[union-attr]
                 self.dropped.add(key)
