@@ -110,7 +110,11 @@ class MemberObserver(CallObserver):
 
     def _tick(self) -> None:
         self._runtime.background.intervals["waits"] = self._waits.sample()
-        for _ in range(min(len(self._unreported), BLAMES_PER_SAMPLE)):
+        # If slow calls fill their queue, most are dropped anyway, and the process has no time.
+        waiting = len(self._unreported)
+        for _ in range(
+            1 if waiting > SLOW_CALLS_MAX - BLAMES_PER_SAMPLE else min(waiting, BLAMES_PER_SAMPLE)
+        ):
             call = self._unreported.popleft()
             self._log(call, self._blame(call))
         if self._askers:
