@@ -61,6 +61,9 @@ HITS_IN_A_ROW: Final = 32
 """After this many reads of the table, a task or a greenlet lets the others run. One of them may
 be the member, which has to renew its leases, and to confirm the writes of others."""
 
+LARGE_COPY_BYTES: Final = 4096
+"""A larger record from the store counts as two reads."""
+
 OPEN_SECONDS: Final = 5.0
 """A worker that is stopped while it boots lets an opening last this long. It may have replaced the
 only other worker, and so be the last one that can hand the member over."""
@@ -414,7 +417,7 @@ class RingConnection(Access):
             # Only a task on the member's own loop may look into its store.
             if self.thread or (copy := runtime.stored_copy(name)) is None:
                 return None
-            self._hits += 1  # That counts twice.
+            self._hits += len(copy) > LARGE_COPY_BYTES
         self._hits += 1
         runtime.latencies.reads.add(monotonic() - began)
         return copy

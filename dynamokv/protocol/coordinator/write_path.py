@@ -60,7 +60,7 @@ def replicate(
     if rows is not None:
         staged = state.reader.stage(rows)  # Later writes see the rows before they are durable.
         failed = WriteFailed(id, reason="")  # The runtime fills in the reason.
-        effects.append(Write(staged, then=Written(id), otherwise=failed))
+        effects.append(Write(staged, Written(id), failed))
     for peer in peers:
         effects.append(Send(peer, message))
     return effects + state.sent_with_write(peers)

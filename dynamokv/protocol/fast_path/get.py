@@ -55,13 +55,7 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     state.requests.read_turn = rotation + 1
     load.hedging.budget.earn()  # hedged requests are limited to a share of all reads
     id = quorums.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
-    fetch = Fetch(
-        id=id,
-        version=get.version,
-        budget_ms=request.budget_ms,
-        keys=keys,
-        digests=digests(found),
-    )
+    fetch = Fetch(id, get.version, request.budget_ms, keys, digests(found))
     get.sent = [Send(peer, fetch)]
     return get.sent
 

@@ -80,9 +80,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     # The reply waits until no holder of a read lease, which serves reads from its own copy, has
     # older records.
     put.written = AcknowledgedRecords(keys, records, confirmed=put.yes, awaited=owners, is_new=True)
-    message = Replicate(
-        id=id, version=state.ring.version, budget_ms=request.budget_ms, keys=keys, records=records
-    )
+    message = Replicate(id, state.ring.version, request.budget_ms, keys, records)
     put.sent = effects = replicate(state, id, zip(keys, records, strict=True), message, others)
 
     # ``make_plain`` may have found a stored record damaged. The sign of that is a new actor id

@@ -103,7 +103,7 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
         return _merge(state, peer, message, times)
     failed = Send(peer, Refused(id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
     rows = state.reader.stage(zip(keys, found, strict=True))
-    return [Write(rows, then=Send(peer, Replicated(id)), otherwise=failed)]
+    return [Write(rows, Send(peer, Replicated(id)), failed)]
 
 
 def grows(state: NodeState, message: Any) -> bool:

@@ -106,7 +106,7 @@ class StoreView:
         """The head of the ``newest`` record."""
         if key in self.staged:
             return self.staged[key]
-        row = self.visible_head(key)
+        row = self._cache.get(key, True) if self._cache else self.visible_head(key)
         self._stored[key] = head_of(row) if row and len(row) > KEPT_ROW_BYTES else row
         return row
 

@@ -215,7 +215,7 @@ async def test_a_task_reads_a_settled_key_from_the_store_without_a_request(tmp_p
         assert (await kv.get("7"), runtime.calls.last_ticket) == (7, ticket)
         assert kv.status()["local_reads"]["hits"] == 1
 
-        assert await kv.batch_get(map(str, range(10, 11 + HITS_IN_A_ROW // 2)))
+        assert await kv.batch_get(map(str, range(10, 11 + HITS_IN_A_ROW)))
         assert runtime.calls.last_ticket > ticket
 
         kv.limit_rate("0.001/s")
