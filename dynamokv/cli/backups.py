@@ -124,7 +124,7 @@ def outcome(done: tuple[int, int, int], destination: str = "the ring") -> str:
     if kept:
         text += f"; left as {destination} has them: {kept:,} (--overwrite replaces them)"
     if expired:
-        text += f"; expired meanwhile: {expired:,}"
+        text += f"; left out because they have expired: {expired:,}"
     return text
 
 
