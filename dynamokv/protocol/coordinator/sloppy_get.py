@@ -86,7 +86,7 @@ class SloppyGet(GetOp):
         level, extra = self.request.level, len(state.peers.full)
         self.quorum = quorum = first_reachable(state, level, owners, self.passed_over, extra)
         if quorum.result is LOST:
-            return self._end(FailedCode.UNAVAILABLE, too_few(quorum))
+            return self._end(FailedCode.UNAVAILABLE, too_few(state, quorum))
         self.reads, self.spare = ReadSet(keys, quorum, is_split=False), []
         self.waiting = [it for it in quorum.owners if it != state.node_id]
         self.turn = self.impatient_at = silent_at(state, self.deadline, self.waiting)

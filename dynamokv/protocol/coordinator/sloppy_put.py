@@ -90,7 +90,7 @@ class SloppyPut(PutOp):
         self.epoch, self.owner_sets = state.ring.epoch, (owners,)
         self.quorum = first_reachable(state, self.request.level, owners, {})
         if self.quorum.result is LOST:
-            return self._end(FailedCode.UNAVAILABLE, too_few(self.quorum))
+            return self._end(FailedCode.UNAVAILABLE, too_few(state, self.quorum))
         if state.node_id not in owners:
             return self._stand_in(state, keys)
         self.writes = self._create_versions(state, keys)

@@ -135,13 +135,14 @@ def first_reachable(
     return quorum
 
 
-def too_few(quorum: Quorum) -> str:
+def too_few(state: NodeState, quorum: Quorum) -> str:
     """Why a request cannot begin with this result of ``first_reachable``."""
-    cure = "bring members back" + (", or use the level ANY" if quorum.owners else "")
+    uncounted = state.peers.up.difference(quorum.owners, quorum.failed)
+    why = " (one without a data directory does not count if all owners have one)"
+    cure = "use the level ANY, or bring members back" if quorum.owners else "bring members back"
     return (
-        f"only {len(quorum.owners)} of the members that count for the level can answer, and "
-        f"{quorum.needed} must, so none was asked: {cure}. A member without a data directory does "
-        "not count if all owners have one"
+        f"the level needs {quorum.needed} of the members, and only {len(quorum.owners)} can answer"
+        f"{why if uncounted else ''}: {cure}"
     )
 
 

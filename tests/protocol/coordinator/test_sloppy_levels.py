@@ -499,3 +499,15 @@ def test_beside_an_earlier_release_the_error_names_the_upgrade(level):
     lone.step(e.PeerDown(lone.listed[6]))
     lone.connect(6)
     assert sent(m.Replicate, lone.put(level=level))
+
+
+@pytest.mark.slow
+def test_a_member_that_is_alone_is_advised_to_use_any():
+    """The error also blamed missing data directories, though no member was left out for that."""
+    with Ring(3, partitions=1, consistency=SLOPPY) as ring:
+        ring.partition([ring[0]])
+        ring.advance(12)
+        for call in (ring[0].get, lambda key: ring[0].put(key, 1)):
+            with pytest.raises(Unavailable, match="ANY") as caught:
+                call("key")
+            assert "data directory" not in str(caught.value)
