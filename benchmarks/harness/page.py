@@ -7,7 +7,6 @@ several runs share a table, each owns its rows.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
 from typing import Final
 from xml.sax.saxutils import escape
 
@@ -32,32 +31,37 @@ STYLE: Final = (
 )
 
 
-def replaced(page: Path, marker: str, *paragraphs: str) -> str:
-    """The text of the page, with the paragraphs in place of the text after ``marker``."""
-    before, _, after = _split(page, marker)
+def replaced(text: str, marker: str, *paragraphs: str) -> str:
+    """The text of a page, with the paragraphs in place of the text after ``marker``."""
+    before, _, after = _split(text, marker)
     return before + "\n\n".join(paragraphs) + "\n" + after
 
 
-def with_rows(page: Path, marker: str, lines: Iterable[Sequence[str]], source: str = "") -> str:
-    """The text of the page, with these lines in the table after ``marker``.
+def with_rows(text: str, marker: str, lines: Iterable[Sequence[str]], source: str = "") -> str:
+    """The text of a page, with these lines in the table after ``marker``.
 
     A line replaces the row with the same first cell, or is appended. ``source`` replaces the text
     below the table, if it is given.
     """
-    old_table, _, old_source = _split(page, marker)[1].strip().partition("\n\n")
+    old_table, _, old_source = _split(text, marker)[1].strip().partition("\n\n")
     head, rule, *rows = old_table.splitlines()
     by_label = {row.split("|")[1].strip(): row for row in rows}
     by_label |= {line[0]: _row(line) for line in lines}
     paragraphs = ("\n".join((head, rule, *by_label.values())), source or old_source)
-    return replaced(page, marker, *filter(None, paragraphs))
+    return replaced(text, marker, *filter(None, paragraphs))
 
 
-def _split(page: Path, marker: str) -> tuple[str, str, str]:
-    """The text of the page up to the marker, between the two markers, and from the second on."""
-    before, start, rest = page.read_text("utf-8").partition(f"<!-- {marker} -->\n")
+def performance() -> str:
+    """The present text of the performance page."""
+    return PERFORMANCE.read_text("utf-8")
+
+
+def _split(text: str, marker: str) -> tuple[str, str, str]:
+    """The text up to the marker, between the two markers, and from the second on."""
+    before, start, rest = text.partition(f"<!-- {marker} -->\n")
     inside, end, after = rest.partition("<!-- end -->")
     if not end:
-        raise ValueError(f"{page} needs the lines <!-- {marker} --> and <!-- end -->")
+        raise ValueError(f"the page needs the lines <!-- {marker} --> and <!-- end -->")
     return before + start, inside, end + after
 
 

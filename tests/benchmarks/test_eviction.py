@@ -40,7 +40,7 @@ def test_only_a_run_with_redis_writes_the_table():
     rows = {name: Row(name, figure, (3.0,)) for name, figure in eviction.FIGURES.items()}
     text = eviction.pages(rows, "its source")[page.PERFORMANCE]
     assert "| on disk, one killed | scans | 3.00 |" in text
-    assert "| on disk | crawler | 3.00 | 3.00 |" in text
+    assert "| on disk | many small ones | 3.00 | 3.00 |" in text
     assert not eviction.pages({name: rows[name] for name in rows if "redis" not in name}, "")
 
 

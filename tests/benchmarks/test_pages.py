@@ -22,9 +22,10 @@ def words(svg):
 @pytest.mark.parametrize(
     ("name", "line"),
     [
-        ("ycsb", "| 1 ms: A, half writes | 3.00 | 3.00 |"),
-        ("services", "| idle instances | 3.00 ms (3.00) | 3.00 (3.00) |"),
-        ("storage", "| scan, rows/s | 3.00 | 3.00 | 3.00 |"),
+        ("ycsb", "| A, half writes | 3.00 | 3.00 | 3.00 | 3.00 |"),
+        ("ycsb", "| Merkle trees | 3.00 | 3.00 |"),
+        ("services", "| idle instances | 3.00 | 3.00 | 3.00 | 3.00 |"),
+        ("storage", "| scan | 3.00 | 3.00 |"),
     ],
 )
 def test_a_workload_replaces_its_table_and_names_its_source(name, line):
@@ -52,7 +53,7 @@ def test_stores_that_were_not_measured_are_left_out():
     rows = rows_of({f"ycsb.peers.C.{store}": None for store in ("dynamokv", "etcd")})
     text = ycsb.pages(rows, "")[page.PERFORMANCE]
     added = set(text.splitlines()) - set(page.PERFORMANCE.read_text("utf-8").splitlines())
-    assert added == {"| loopback: C, only reads | 3.00 |  | 3.00 |  |  |  |"}
+    assert added == {"| C, only reads | 3.00 |  | 3.00 |  |"}
 
 
 def test_the_chart_is_drawn_only_if_every_store_was_measured():
@@ -64,7 +65,7 @@ def test_the_chart_is_drawn_only_if_every_store_was_measured():
 
 def test_a_page_without_the_marker_is_refused():
     with pytest.raises(ValueError, match="needs the lines <!-- unknown -->"):
-        page.replaced(page.PERFORMANCE, "unknown", "text")
+        page.replaced(page.performance(), "unknown", "text")
 
 
 def test_text_in_a_chart_stays_text():

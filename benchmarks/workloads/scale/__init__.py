@@ -303,7 +303,9 @@ def pages(rows: Rows, source: str) -> dict[Path, str]:
     rest = chart("Bytes per second that an idle member sends", "", ("gossip", "copies"))
     join = chart("KB that all members send for one join, without rows", "join.", JOIN_KINDS)
     return {
-        PAGE: page.replaced(PAGE, "scale", page.table(("", *rings), map(line, TABLE)), source),
+        PAGE: page.replaced(
+            page.performance(), "scale", page.table(("", *rings), map(line, TABLE)), source
+        ),
         PAGE.with_name("scaling-rest.svg"): rest,
         PAGE.with_name("scaling-join.svg"): join,
     }

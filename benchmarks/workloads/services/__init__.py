@@ -235,18 +235,11 @@ def pages(rows: Rows, source: str) -> dict[Path, str]:
         row = rows.get(f"services.{shape}.{store}.{part}")
         return shown(row.median) if row else ""
 
-    def cell(shape: str, store: str) -> str:
-        mean = median(shape, store, "mean" if store == "redis" else "mean.ratio")
-        unit = " ms" if store == "redis" else ""
-        return mean and f"{mean}{unit} ({median(shape, store, 'p99')})"
-
-    measured = [shape for shape in SHAPES if median(shape, "redis", "mean")]
-    lines = [
-        (SHAPES[shape].title + suffix, *(cell(shape, store) for store in STORES))
-        for shape in measured
-    ]
-    return {
-        page.PERFORMANCE: page.with_rows(
-            page.PERFORMANCE, "services", lines, "" if suffix else source
-        ),
-    }
+    text, measured = page.performance(), [it for it in SHAPES if median(it, "redis", "mean")]
+    for part, below in ("mean", ""), ("p99", "" if suffix else source):
+        lines = [
+            (SHAPES[shape].title + suffix, *(median(shape, it, part) for it in ("redis", *OURS)))
+            for shape in measured
+        ]
+        text = page.with_rows(text, f"services-{part}", lines, below)
+    return {page.PERFORMANCE: text}

@@ -224,16 +224,16 @@ def pages(rows: Rows, source: str) -> dict[Path, str]:
     if rows.keys().isdisjoint(FIGURES):
         return {}
     labels = {
-        "put": "put, rows/s",
-        "synced": "put of 64 rows, synced, rows/s",
-        "random": "get of random rows, rows/s",
-        "hot": "get of 100 hot rows, rows/s",
-        "scan": "scan, rows/s",
+        "put": "put",
+        "synced": "put of 64 rows, synced",
+        "random": "get of random rows",
+        "hot": "get of 100 hot rows",
+        "scan": "scan",
     }
-    columns = ("lsm.rate", "rocksdict.rate", "over_rocksdict")
+    columns = ("lsm.rate", "rocksdict.rate")
     lines = (
         (label, *(shown(rows[f"storage.1KB.{step}.{column}"].median) for column in columns))
         for step, label in labels.items()
     )
-    table = page.table(("", "lsm", "rocksdb", "times as fast"), lines)
-    return {page.PERFORMANCE: page.replaced(page.PERFORMANCE, "storage", table, source)}
+    table = page.table(("", "lsm", "rocksdb"), lines)
+    return {page.PERFORMANCE: page.replaced(page.performance(), "storage", table, source)}

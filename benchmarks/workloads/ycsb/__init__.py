@@ -289,14 +289,22 @@ def _report(group: str, rates: Rates, results: Results) -> None:
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """The measured rows of the table on the performance page, and the README's chart."""
-    medians = {name: shown(row.median) for name, row in rows.items()}
-    lines = [
-        (title, *(medians.get(f"{group}.{store}", "") for store in (OURS, *FULL.stores)))
-        for group, title in GROUPS.items()
-        if f"{group}.{OURS}" in rows
-    ]
-    texts = {page.PERFORMANCE: page.with_rows(page.PERFORMANCE, "ycsb", lines, source)}
+    """The measured rows of each part's table on the performance page, and the README's chart."""
+    medians, text = {name: shown(row.median) for name, row in rows.items()}, page.performance()
+    for name, part in PARTS.items():
+        figures = {
+            CASES[case]: [f"ycsb.{name}.{case}.{store}" for store in (OURS, *part.others)]
+            for case in part.cases
+        }
+        if name == "layers":
+            figures = {
+                label: [f"ycsb.layers.{case}.layer.{layer}" for case in part.cases]
+                for layer, label in layers.LABELS.items()
+            }
+        lines = [[label, *(medians.get(it, "") for it in own)] for label, own in figures.items()]
+        if measured := [line for line in lines if line[1]]:
+            text = page.with_rows(text, f"ycsb-{name}", measured, source * (name == "peers"))
+    texts = {page.PERFORMANCE: text}
     with suppress(KeyError):  # The chart needs all of its workloads and stores.
         rates = {
             CASES[case]: {

@@ -375,7 +375,8 @@ def _bytes_in(folder: Path) -> int:
     return total
 
 
-COLUMNS: Final = {"hits": "hits, %", "lru": "exact LRU", "redis.hits": "Redis"}
+COLUMNS: Final = {"hits": "dynamokv", "lru": "exact LRU", "redis.hits": "Redis"}
+SIZE_LABELS: Final = "50 B to 2 MB", "many small ones", "changing midway"
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
@@ -387,22 +388,19 @@ def pages(rows: Rows, source: str) -> dict[Path, str]:
     def cell(*name: str) -> str:
         return report.shown(rows[".".join(("eviction", *name))].median)
 
-    lines = [
-        (
-            f"{where}, {how}",
-            trace,
-            *(cell(place, state, trace, figure) for figure in COLUMNS),
-            cell(place, state, "set.ratio"),
-        )
+    hits = [
+        (f"{where}, {how}", trace, *(cell(place, state, trace, figure) for figure in COLUMNS))
         for place, where in places.items()
         for state, how in STATES.items()
         for trace in TRACES
     ]
-    table = page.table(("ring", "trace", *COLUMNS.values(), "`set`, full over empty"), lines, 2)
     of_sizes = [
-        (where, part, cell(place, "sizes", part, "hits"), cell(place, "sizes", part, "redis.hits"))
+        (where, label, *(cell(place, "sizes", part, it) for it in ("hits", "redis.hits")))
         for place, where in places.items()
-        for part in SIZES
+        for part, label in zip(SIZES, SIZE_LABELS, strict=True)
     ]
-    table += "\n\n" + page.table(("ring", "sizes", "hits, %", "Redis, as much room"), of_sizes, 2)
-    return {page.PERFORMANCE: page.replaced(page.PERFORMANCE, "eviction", table, source)}
+    tables = (
+        page.table(("ring", "requests", *COLUMNS.values()), hits, 2),
+        page.table(("ring", "sizes", "dynamokv", "Redis"), of_sizes, 2),
+    )
+    return {page.PERFORMANCE: page.replaced(page.performance(), "eviction", *tables, source)}
