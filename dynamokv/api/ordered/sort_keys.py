@@ -10,14 +10,18 @@ from __future__ import annotations
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from numbers import Integral
-from typing import Final, TypeAlias
-from uuid import UUID
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from dynamokv.errors import InvalidKey
 
-SortKeyPart: TypeAlias = (
-    str | bytes | int | float | Decimal | date | timedelta | UUID | tuple["SortKeyPart", ...]
-)
+if TYPE_CHECKING:
+    from uuid import UUID
+
+    SortKeyPart: TypeAlias = (
+        str | bytes | int | float | Decimal | date | timedelta | UUID | tuple["SortKeyPart", ...]
+    )
+else:
+    SortKeyPart = object
 
 EXPONENT_MAX: Final = 499
 """Of a number, in both directions, so that it has three digits. Floats need 324."""
@@ -65,8 +69,11 @@ def _encoded(part: object) -> str:
             return "t" + date.isoformat(part)
         case timedelta():
             return "d" + _number(Decimal(timedelta.__floordiv__(part, timedelta.resolution)))
-        case UUID():
-            return f"u{part}"
+    # Only now: a member that has dropped its privileges may be unable to load further modules.
+    from uuid import UUID
+
+    if isinstance(part, UUID):
+        return f"u{part}"
     raise InvalidKey(
         f"sort_key() cannot order a {type(part).__name__}: pass text, bytes, a number, a datetime, "
         "a date, a timedelta, a UUID, or a tuple of these"
