@@ -23,7 +23,7 @@ KEY_KINDS: Final = (
             "if reverse else min(",
             "if not reverse else min(",
         ),
-        "ordered",
+        "protocol/coordinator/test_range_listing.py::test_the_union_ends_where_the_shortest_answer_ends",
     ),
     Mutant(
         "a page of dead rows ends the range",
