@@ -73,6 +73,10 @@ class HybridClock:
         self.last = time
         return True
 
+    def take_back(self, time: int) -> None:
+        """Return to an earlier ``last``. All ticks since then were for refused versions."""
+        self.last = time
+
     def pass_by(self, time: int) -> None:
         """Advance past a time that all members have agreed upon, however far ahead it is."""
         self.last = max(self.last, time)

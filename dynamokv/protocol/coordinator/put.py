@@ -17,7 +17,7 @@ up for a moment (``_pause``).
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from copy import copy
 from enum import Enum
 
@@ -77,7 +77,11 @@ class PutOp(QuorumOperation[NodeState]):
 
     @classmethod
     def take_over(
-        cls, state: NodeState, fast: FastOperation, quorum: Quorum, versions: list[NewVersion]
+        cls,
+        state: NodeState,
+        fast: FastOperation,
+        quorum: Quorum,
+        versions: Sequence[NewVersion | m.PutError],
     ) -> PutOp:
         """Continue a put that began on the fast path, the cheaper code for a healthy ring. It has
         already sent these versions to all owners."""

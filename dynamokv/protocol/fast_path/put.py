@@ -10,15 +10,22 @@ fails, is late or reports a write that the put has missed, the general ``PutOp``
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from operator import attrgetter
-from typing import Any, cast
+from typing import cast
 
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin
-from dynamokv.protocol.coordinator.new_versions import NewVersion, make_all, make_plain
+from dynamokv.protocol.coordinator.new_versions import (
+    NewVersion,
+    count_refusals,
+    make_all,
+    make_plain,
+)
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.sloppy_quorum import silent_at
 from dynamokv.protocol.coordinator.write_path import replicate
+from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastWrite
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
@@ -51,16 +58,20 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     # Each key's stored record is read. Its version is the record that replaces it, with the
     # causal context for the caller.
     if request.contexts:
-        made: Any = make_all(state, request, keys)
-        if not made or PutError in map(type, made):
-            return None  # a key or the batch is refused, which the general path reports
-        put.versions, put.keeps_siblings = made, all(request.contexts)
+        time = state.hybrid.last
+        put.versions, put.keeps_siblings = make_all(state, request, keys), all(request.contexts)
+        if NewVersion not in map(type, put.versions):
+            state.hybrid.take_back(time)
+            return None  # each key or the batch is refused, which the general path reports
     else:
         put.versions = make_plain(state, request, keys, request.values)
-    records, contexts = [*map(_RECORD, put.versions)], [*map(_CONTEXT, put.versions)]
-    if request.contexts[1:]:
-        latest = dict(zip(keys, records, strict=True))  # It includes the earlier ones of its key.
-        keys, records = [*latest], [*latest.values()]
+    errors: list[int] = []
+    if request.contexts[1:]:  # Some keys may be refused, or repeated.
+        writes = WriteSet(keys, put.versions, request.contexts)
+        keys, records, contexts = writes.keys, writes.records, writes.contexts
+        count_refusals(state, errors := writes.errors)
+    else:
+        records, contexts = [*map(_RECORD, put.versions)], [*map(_CONTEXT, put.versions)]
     sent_bytes = sum(map(len, keys + records), MESSAGE_BYTES)
     id = pending.enter(put, others, sent_bytes)
     if sent_bytes - size > LARGE_RECORDS_BYTES:
@@ -75,7 +86,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         sloppy=False,
         hinted=[],
         contexts=contexts,
-        errors=[],
+        errors=errors,
     )
     # The reply waits until no holder of a read lease, which serves reads from its own copy, has
     # older records.
@@ -95,7 +106,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
 class FastPut(FastWrite):
     """A put that waits for the owners to store its new ``versions``, one for each key."""
 
-    versions: list[NewVersion]
+    versions: Sequence[NewVersion | PutError]
     awaits_own_disk = True
 
     def full(self, state: ExtendedState) -> PutOp:

@@ -271,3 +271,20 @@ def test_a_reader_without_a_copy_does_not_count_a_confirmation():
     member = Listed(3, up=(0, 1))
     member.get()
     assert failed(member.shows(0, OLD) + member.shows(1, SAME)) == FailedCode.READ_FAILED
+
+
+@pytest.mark.parametrize("keys", [1, 2])
+def test_a_refused_key_has_the_same_effects_on_both_paths(keys):
+    def outcome(fast_path):
+        lone = SingleNode(sibling_cap=1, fast_path=fast_path)
+        names = [name_of(b"", b"%d" % at) for at in range(keys)]
+        lone.hold(record((ELSE, NOW, b"unseen")), names[0])
+        put = put_request(names=names, values=[b"new"] * keys, contexts=[NOTHING_SEEN] * keys)
+        effects = lone.step(e.Request(1, put))
+        if keys > 1:
+            effects += lone.receive(lone.peers[0], m.Replicated(request_id(effects)))
+            effects += lone.durable()
+        assert reply(effects).errors == [m.PutError.SIBLINGS, 0][:keys]
+        return effects, lone.state.hybrid.last, lone.state.counters["sibling_cap_refused"]
+
+    assert outcome(fast_path=True) == outcome(fast_path=False)
