@@ -4,6 +4,7 @@ free values while a member is away, and not to compare trees."""
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partialmethod
 from typing import Any
 
 import pytest
@@ -21,17 +22,18 @@ SETTINGS = {"partitions": 4, "tombstone_grace": 1.0, "tree_check_interval": 10_0
 @pytest.fixture
 def read(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """The records that any engine has returned. The index has room for a third of the documents."""
-    found, get, scan = list[bytes](), LSMEngine.get, LSMEngine.scan
+    found = list[bytes]()
 
-    def counted_get(engine: LSMEngine, key: bytes) -> bytes | None:
+    def counted_get(engine: LSMEngine, get: Any, key: bytes) -> bytes | None:
         found.append((record := get(engine, key)) or b"")
         return record
 
-    def counted_scan(engine: LSMEngine, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return (found.append(row[1]) or row for row in scan(engine, start, end))
+    def counted_scan(engine: LSMEngine, scan: Any, *bounds: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return (found.append(row[1]) or row for row in scan(engine, *bounds))
 
-    monkeypatch.setattr(LSMEngine, "get", counted_get)
-    monkeypatch.setattr(LSMEngine, "scan", counted_scan)
+    for name in "get", "head", "scan", "scan_heads":
+        counting = counted_scan if name.startswith("scan") else counted_get
+        monkeypatch.setattr(LSMEngine, name, partialmethod(counting, getattr(LSMEngine, name)))
     monkeypatch.setattr(trees, "MEMBER_BYTES", 10_000)
     return found
 
@@ -103,7 +105,9 @@ def test_nor_after_a_restart(read: list[bytes], is_clean: bool) -> None:
         trickle(ring, "expiries")
         ring.advance(4)
         assert counted(ring, "collected", 1) == TRICKLE + 1
-        assert sum(DOCUMENT in record for record in read) == (0 if is_clean else 2 * DOCUMENTS)
+        scanned = 0 if is_clean else 2 * DOCUMENTS
+        # One more row tells the start that the store is not empty.
+        assert sum(DOCUMENT in record for record in read) == scanned + 1
 
 
 @pytest.mark.slow

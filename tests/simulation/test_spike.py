@@ -79,6 +79,7 @@ def test_new_calls_are_quick_in_a_spike_and_each_key_ends_with_its_last_put(shap
     caller, random, last = Caller(shape), Random(0), dict[bytes, bytes]()
     cluster = caller.cluster
     cluster.network.latency.set(15 * MILLISECOND, 15 * MILLISECOND)
+    cluster.run(20)  # Members measure that distance, and then let no call wait for an earlier one.
     peak = AT_ONCE / (0.06 if shape == "client" else 0.03)
 
     def offer(rate: float, seconds: float) -> list[int]:

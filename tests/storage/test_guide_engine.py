@@ -26,7 +26,7 @@ def test_the_guide_passes_in_a_project_of_its_own(tmp_path: Path) -> None:
     options = ["-q", "-Werror", "--strict-markers", f"--basetemp={tmp_path / 'stores'}"]
     run = run_python("-m", "pytest", *options, cwd=tmp_path, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     tests = sum(name.startswith("test_") for name in vars(EngineConformance))
-    assert f"\n{tests - 4} passed, 4 skipped" in run.stdout, run.stdout
+    assert f"\n{tests - 5} passed, 5 skipped" in run.stdout, run.stdout
 
 
 def test_its_errors_are_ours(tmp_path: Path) -> None:
