@@ -5,7 +5,7 @@ settings, or a client of another store. The stores take short turns, and each ra
 turns of one round. A store that is not installed is named and skipped.
 
   peers      A to F on loopback, against Redis, etcd and MongoDB. A1 and A128 are A with so many
-             callers in each instance.
+             callers in each instance; A128 needs --cases or --against.
   latency    the highest rate of A with a p99 of 10 ms for reads and 50 ms for writes, against
              Redis. With --mostly-reads, that of B.
   sustained  one long turn of A, over flushes and compactions, against Redis.
@@ -195,6 +195,8 @@ async def _throughput(part: str, stores: Stores, counts: Counts, results: Result
         return {it: await stores[it].peak(workload, counts.seconds, callers) for it in order}
 
     for case in (case for case in PARTS[part].cases if case in counts.cases):
+        if case == "A128" and counts.cases == FULL.cases and not counts.revision:
+            continue  # Beside the peers it takes many minutes, so it has to be named.
         progress(GROUPS[group := f"ycsb.{part}.{case}"])
         if case == "E":
             if counts.revision and not await stores["revision"].has_ordered_buckets():

@@ -63,13 +63,14 @@ def _start(_: object) -> None:
             frame = frame.f_back
         before, last = last, time.thread_time()
         _seconds[_layer_of(frame.f_code.co_filename) if frame else "asyncio"] += last - before
+        signal.setitimer(signal.ITIMER_REAL, SAMPLE_SECONDS)  # only now, so that samples never nest
 
     signal.signal(signal.SIGALRM, sample)
-    signal.setitimer(signal.ITIMER_REAL, SAMPLE_SECONDS, SAMPLE_SECONDS)
+    signal.setitimer(signal.ITIMER_REAL, SAMPLE_SECONDS)
 
 
 def _stop(_: object) -> dict[str, float]:
-    signal.setitimer(signal.ITIMER_REAL, 0)
+    signal.signal(signal.SIGALRM, lambda *_: None)
     whole = _seconds.pop("all") + time.process_time()
     return {**_seconds, "threads": whole - sum(_seconds.values()), "all": whole}
 
