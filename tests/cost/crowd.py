@@ -109,7 +109,7 @@ class Crowd:
             finish()
 
     def play(self, calls, callers):
-        """Let so many callers share these calls, which are functions of a store."""
+        """Run the calls, each a function of a store, in ``callers`` concurrent tasks."""
         left = iter(calls)
 
         async def caller(store):

@@ -57,8 +57,8 @@ CROWD_MAX = {
     "48": {"calls": 59, "look_ups": 2.2, "frames": 0.45},
     "384": {"calls": 44, "look_ups": 2.2, "frames": 0.07},
 }
-"""Of one call among so many concurrent ones. Each owner has to look a written key up once, and two
-owners one that is read. That makes 2.5 look-ups, less those of hot keys."""
+"""Bounds for one call, by the number of concurrent callers. A write needs three engine look-ups,
+and a read two. That averages 2.5, but hot keys are found in the working set."""
 
 
 def _costs(module: str):

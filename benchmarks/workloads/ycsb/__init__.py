@@ -4,7 +4,7 @@ Three asyncio instances make the calls of `dynamokv bench`. Each is a member wit
 settings, or a client of another store. The stores take short turns, and each ratio compares two
 turns of one round. A store that is not installed is named and skipped.
 
-  peers      A to F on loopback, against Redis, etcd and MongoDB. A1 and A128 are A with so many
+  peers      A to F on loopback, against Redis, etcd and MongoDB. A1 and A128 are A with 1 and 128
              callers in each instance; A128 needs --cases or --against.
   latency    the highest rate of A with a p99 of 10 ms for reads and 50 ms for writes, against
              Redis. With --mostly-reads, that of B.

@@ -7,8 +7,8 @@ end of the round. ``reply`` then gives each caller the reply that its own reques
 Terms:
     - A *ticket* is the number by which a reply finds its call or its batch.
     - A *name* is a key with its bucket, and its *owners* are the members that store it.
-    - Calls are of one *kind* if they differ only in name and value, and have the same owners. Only
-      these can share a batch.
+    - Calls are of one *kind* if they differ only in name, value and context, and have the same
+      owners. Only these can share a batch.
     - A write of an *atomic* key is decided by consensus, which its first owner leads.
     - A *lane* is the way to a coordinator. The puts of one kind have one if this process does not
       own their keys. Atomic calls have one for each first owner, except reads of keys owned here.

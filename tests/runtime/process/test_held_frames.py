@@ -28,7 +28,7 @@ def with_calls(runtime, count):
 
 
 def frames_of_a_round(runtime, seconds=0.0):
-    """A socket and the disk each cause an answer, and then the application runs for so long.
+    """A socket and the disk each cause an answer, and then the application runs for ``seconds``.
     Returns the frames that have left before it, and after it."""
     executor, end = runtime.executor, runtime.loop.time() + seconds
     executor.frames_sent = 0

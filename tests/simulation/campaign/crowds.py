@@ -29,7 +29,7 @@ CALLS: Final = 3
 """Of one caller."""
 
 CLAIMED_READS: Final = 10_000
-"""Reported to each holder of leases in each wave. Among so many writes, it would return them."""
+"""Extra reads that each lease holder counts in a wave, so that it keeps its leases under writes."""
 
 LEVELS: Final = (*[Consistency.QUORUM] * 8, Consistency.ONE, Consistency.ALL)
 HOT_SHARE: Final = 0.6
@@ -79,7 +79,7 @@ class _Crowd:
         self._delete_share = random.choice(DELETE_SHARES)
 
     def call(self, left: int) -> None:
-        """Make the next of so many calls of one caller."""
+        """Make the next call of a caller that has ``left`` calls to go."""
         workload, user, random = self._world.workload, self._user, self._random
         if not (left and user in self._world.callers()):
             return
