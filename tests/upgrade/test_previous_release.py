@@ -1,4 +1,4 @@
-"""A ring of 0.5.0 or 0.4.0 is upgraded one member at a time, while old and new clients use it."""
+"""A ring of 0.4.0 or later is upgraded one member at a time, while old and new clients use it."""
 
 import pytest
 
@@ -7,13 +7,13 @@ from tests.upgrade.test_regions import stages
 from tests.upgrade.test_under_load import Ring, assert_client_understood_all
 from tests.waiting import SECONDS, until
 
-RELEASE_0_5, RELEASE_0_4 = "2b447205", "a8c0bafc"
+RELEASE_0_6, RELEASE_0_5, RELEASE_0_4 = "54eef91f", "2b447205", "a8c0bafc"
 
 SMALL = {"partitions": 8, "durability": "os"}
 
 
 @pytest.mark.chaos
-@pytest.mark.parametrize("old_source", [RELEASE_0_5, RELEASE_0_4], indirect=True)
+@pytest.mark.parametrize("old_source", [RELEASE_0_6, RELEASE_0_5, RELEASE_0_4], indirect=True)
 @pytest.mark.parametrize(
     ("size", "settings"),
     [(3, {}), (3, {"leave_on_exit": True}), (2, {})],
@@ -52,7 +52,8 @@ def test_the_sloppy_levels_name_the_upgrade(old_release):
 @pytest.mark.parametrize(
     "old_source",
     [
-        pytest.param(RELEASE_0_5, marks=pytest.mark.program),
+        pytest.param(RELEASE_0_6, marks=pytest.mark.program),
+        pytest.param(RELEASE_0_5, marks=pytest.mark.chaos),
         pytest.param(RELEASE_0_4, marks=pytest.mark.chaos),
     ],
     indirect=True,

@@ -68,7 +68,8 @@ def check(addresses, capsys):
     [
         pytest.param("eddd5240", "0.3.0", marks=pytest.mark.chaos),
         pytest.param("a8c0bafc", "0.4.0", marks=pytest.mark.chaos),
-        pytest.param("2b447205", "0.5.0", marks=pytest.mark.program),
+        pytest.param("2b447205", "0.5.0", marks=pytest.mark.chaos),
+        pytest.param("54eef91f", "0.6.0", marks=pytest.mark.program),
     ],
     indirect=["old_source"],
 )

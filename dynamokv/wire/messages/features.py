@@ -33,12 +33,13 @@ class Feature(IntEnum):
     RING_LEVELS = 13
     SLOPPY_LEVELS = KEY_RANGES = 14
     CUSTODY = KEY_KINDS = HOT_KEYS = 15
+    RELEASE_0_7 = 16
 
 
 FEATURE_LEVEL: Final = max(Feature).value
 """The level of this release."""
 
-RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13, "0.5.0": 14, VERSION: 15}
+RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13, "0.5.0": 14, "0.6.0": 15, VERSION: 16}
 """The level of each release, the oldest first."""
 
 ASKS_FEATURES: Final = 1 << 63

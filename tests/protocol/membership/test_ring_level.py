@@ -60,7 +60,7 @@ def test_the_level_rises_only_when_a_member_needs_that(asker):
     assert record_of(member).versions == (before.epoch + 1,) * 2
     assert member.state.ring.may_use(Feature.FLOORS)
     assert not member.state.ring.wants_level
-    assert rollback_text(rollback(member.state)) == "rollback to 0.5.0: possible"
+    assert rollback_text(rollback(member.state)) == "rollback to 0.6.0: possible"
     ring.check()
 
 
@@ -85,7 +85,7 @@ def test_this_release_is_listed_with_its_level():
 @pytest.mark.parametrize(
     ("own", "of_peer", "level", "text"),
     [
-        ("", VERSION, 0, "0.5.0: possible"),
+        ("", VERSION, 0, "0.6.0: possible"),
         ("0.5.0", VERSION, RAISED_LEVEL, "0.5.0: possible, and kept so"),
         ("", "0.4.0", RAISED_LEVEL, "0.4.0: possible, and kept so"),
         ("0.4.0", VERSION, RAISED_LEVEL, "0.4.0: possible, and kept so"),
