@@ -152,6 +152,11 @@ def is_known(fields: object, record: RingRecord) -> bool:
     return fields[1] == record.cluster_id and type(epoch) is int and epoch <= record.epoch
 
 
+def has_secret(fields: list[Any]) -> bool:
+    """Whether a record that ``is_known`` has its context key, which only members are sent."""
+    return bool(fields[7])
+
+
 def _encode_member(it: RingMember, number: int) -> list[Any]:
     fields = [it.node_id, it.address, it.zone, it.weight, int(it.state), it.durable]
     return [*fields, it.region] if number >= FORMAT_WITH_REGIONS else fields

@@ -17,7 +17,7 @@ from dynamokv import limits
 from dynamokv.ring.legacy.conversion import ConversionError, convert, read_stored
 from dynamokv.ring.legacy.placement import place
 from dynamokv.ring.record import MemberState, MovePhase, PartitionMove, RingMember, RingRecord
-from dynamokv.ring.record_codec import decode, encode, is_known
+from dynamokv.ring.record_codec import decode, encode, has_secret, is_known
 from dynamokv.types import ClusterId, NodeId
 from dynamokv.wire import codec
 from tests.ring.records import ids, newcomer, random_step, settled_record
@@ -183,6 +183,11 @@ def test_a_known_record_is_recognised_without_decoding_it() -> None:
     assert is_known(tuple(fields), record.with_voters(record.voters))
     for unknown in (newer, other, fields[:-1], None, [*fields[:3], "1", *fields[4:]]):
         assert not is_known(unknown, record)
+
+
+def test_the_secret_is_found_without_decoding() -> None:
+    assert has_secret(encode(EXAMPLE))
+    assert not has_secret(encode(replace(EXAMPLE, context_key=b"")))
 
 
 def test_a_truncated_record_is_refused() -> None:

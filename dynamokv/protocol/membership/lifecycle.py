@@ -20,6 +20,8 @@ Rules:
       partitions that it gets as a newcomer have moved.
     - A member that was replaced or removed while it was unreachable stops serving as soon as it
       learns of that, and says why. It lacks the writes acknowledged since.
+    - A member that restarts coordinates nothing, also for clients, until it has asked its seeds and
+      its peers. A copy of its directory may have taken its place (``record_check.py``).
     - A member that returns at another address waits for its ring (``address_change.py``).
     - A member that gives way to another history notes that in its store, which is then set aside
       and kept. It may hold acknowledged writes that the other history lacks.
@@ -57,6 +59,7 @@ from dynamokv.protocol.membership.joining.address_change import AddressChange
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.joining.meetings import Meetings
 from dynamokv.protocol.membership.joining.profile import Profile
+from dynamokv.protocol.membership.joining.record_check import RecordCheck, is_own_address
 from dynamokv.protocol.membership.joining.remembered import RememberedAddresses, words_in
 from dynamokv.protocol.membership.joining.seeker import Seeker, on_seed_resolved
 from dynamokv.protocol.membership.joining.verdicts import same_name
@@ -70,8 +73,8 @@ from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
 from dynamokv.protocol.repair.recovery.survivors import doubt_after_loss
 from dynamokv.protocol.replica.identity import Identity
-from dynamokv.ring.record import MemberState, RingRecord, addresses_of, withheld
-from dynamokv.ring.record_codec import decode, encode, is_known
+from dynamokv.ring.record import MemberState, RingRecord, addresses_of
+from dynamokv.ring.record_codec import decode, encode, has_secret, is_known
 from dynamokv.ring.record_plan import has_share, newcomers, stepped_aside
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
@@ -197,8 +200,9 @@ class Lifecycle(Mechanism):
         self.profile = Profile(state, stored_topology)
         self.remembered = RememberedAddresses(state)
         self.gossip = TopologyGossip(state, greet, self.remembered.for_strangers)
+        self.check = RecordCheck(reach, self.remembered)
         self.meetings = Meetings(
-            self.profile, self.remembered, self.gossip.topology_for, self._give_way
+            self.profile, self.remembered, self.check, self.gossip.topology_for, self._give_way
         )
         self.move = AddressChange(self.join_server, self.meetings)
         self.identity = IdentityRows(state)
@@ -338,6 +342,7 @@ class Lifecycle(Mechanism):
         return [effect for part in self._working for effect in part.tick(now)]
 
     def on_peer_down(self, peer: NodeId) -> None:
+        self.check.on_peer_down(peer)
         self.meetings.on_peer_down(peer)
         self.changes.on_peer_down(peer)
 
@@ -370,7 +375,8 @@ class Lifecycle(Mechanism):
         """Whether it is ready, or would be without ``wait``. It then coordinates for the others,
         which already send it the keys of the partitions that it has got."""
         has_place = self.identity.is_durable and self.state.ring.topology is not None
-        return has_place and not self.state.health.refusal and not self.move.holds_back
+        is_in_question = self.phase is Phase.CHECKING or self.state.health.refusal
+        return has_place and not is_in_question and not self.move.holds_back
 
     @property
     def rejoins(self) -> bool:
@@ -424,7 +430,8 @@ class Lifecycle(Mechanism):
     def adopt(self, fields: list[Any], peer: bytes) -> list[Effect]:
         """Adopt a topology from a peer, if it is newer and of this ring."""
         state, ring = self.state, self.state.ring
-        if self.phase in ENDED or (ring.topology is not None and is_known(fields, ring.topology)):
+        is_repeat = ring.topology and is_known(fields, ring.topology) and has_secret(fields)
+        if self.phase in ENDED or is_repeat:
             return []
         try:
             topology = decode(fields)
@@ -434,15 +441,19 @@ class Lifecycle(Mechanism):
             if not _names(topology, state.node_id):
                 return self.seeker.on_topology(state, topology, peer) if self.seeker else []
         elif topology.cluster_id != ring.topology.cluster_id or topology.epoch <= ring.epoch:
-            return []
+            return self._look_for_copy(topology)
         elif not _names(topology, state.node_id) or _is_of_a_copy(state, topology):
             return self._lost_place(topology)
         if not topology.context_key:
-            return []
+            return self._look_for_copy(topology)
         complete = {p for p, copy in self.transfers.moving.items() if copy.joint and copy.done}
         doubt_after_loss(state.ring, state.health, topology, complete)
         self.remembered.before_adopting(topology)
         return [self._store(topology, fields), *self._enter(topology)]
+
+    def _look_for_copy(self, topology: RingRecord) -> list[Effect]:
+        """A record that is not adopted may still show where a copy of this member runs."""
+        return self._meet(self.state.clock.monotonic()) if self.check.on_record(topology) else []
 
     def _store(
         self, topology: RingRecord, encoded: list[Any] | None = None, also: Sequence[Row] = ()
@@ -645,7 +656,10 @@ class Lifecycle(Mechanism):
             return self.on_introduction(peer, it)
         self.changes.removals.on_greeted(NodeId(peer), is_stranger=message.node_id != peer)
         self.changes.departures.on_identified(peer, message)
-        return self.join_server.checks.on_identified(peer, message)
+        effects = self.join_server.checks.on_identified(peer, message)
+        if self.phase in ENDED:
+            return effects
+        return self._after_meeting(effects + self.check.on_identified(NodeId(peer), message))
 
     def on_other_ring(self, peer: bytes, message: m.WrongCluster) -> list[Effect]:
         """A process of another ring answers at the address of a member or a seed."""
@@ -662,9 +676,8 @@ class Lifecycle(Mechanism):
 def _is_of_a_copy(state: NodeState, newer: RingRecord) -> bool:
     """Whether another process has run as this member. An only member chooses each record itself,
     so it knows all addresses that it has had."""
-    known = state.settings.address, state.ring.address_of(state.node_id)
     recorded = addresses_of(newer)[state.node_id]
-    return len(state.ring.member_ids) == 1 and recorded not in (*known, *map(withheld, known))
+    return len(state.ring.member_ids) == 1 and not is_own_address(state, recorded)
 
 
 def _may_lack(newer: RingRecord, mine: RingRecord) -> bool:

@@ -19,7 +19,7 @@ class Phase(Enum):
     SEEKING = auto()
     """It looks for a ring, or founds one."""
     CHECKING = auto()
-    """It has restarted, and asks its seeds whether its record is still the site's."""
+    """It has restarted, and asks its seeds and peers whether its record is still the site's."""
     JOINING = auto()
     """It has a place, and gets its first partitions."""
     RETURNING = auto()

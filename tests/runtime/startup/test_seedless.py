@@ -41,3 +41,21 @@ def test_it_takes_an_address_and_no_seeds_and_a_copy_needs_an_original_like_that
         copy = shutil.copytree(home, tmp_path / f"copy {len(seeds)}")
         assert seedless.may_move(config(home))
         assert seedless.may_move(config(copy)) == (not seeds)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shared", [False, True])
+def test_the_old_machine_of_a_founder_that_has_moved_is_refused(tmp_path, shared):
+    """It had stopped last, so it served alone beside the ring, and gave numbers a second time."""
+    old, second, new = free_addresses(3)
+
+    def join(address, name, **settings):
+        return dynamokv.join(address, data_dir=tmp_path / name, partitions=4, **settings)
+
+    with join(old, "a") as a, join(second, "b", seeds=[old]):
+        assert a.atomic("invoices").incr("number") == 1
+    shutil.copytree(tmp_path / "a", tmp_path / "moved")
+    with join(new, "moved"), join(second, "b", seeds=[new]) as b:
+        with pytest.raises(dynamokv.JoinRefused, match=new):
+            join(old, "a", shared=shared)
+        assert b.atomic("invoices").incr("number") == 2

@@ -24,7 +24,7 @@ def _waits_for(life: Lifecycle) -> str:
     if life.seeker is not None:
         return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"
     if health.refusal or life.phase is Phase.CHECKING:
-        asking = "this member is asking its seeds whether its ring is still theirs"
+        asking = "this member is asking its seeds and peers whether its ring is still theirs"
         return health.refusal or life.meetings.why_behind() or asking
     topology = state.ring.record
     mine = topology.member(state.node_id)

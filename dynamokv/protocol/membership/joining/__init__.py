@@ -3,6 +3,7 @@
 - ``verdicts`` is the table that all others ask when two processes meet. ``profile`` has the facts
   that it needs, and ``meetings`` asks on behalf of a member, for as long as that runs.
 - ``remembered`` keeps a copied directory from using the addresses of the original ring.
+- ``record_check`` keeps an outdated directory from serving after its member has moved.
 - ``seeker`` looks for a ring at the ``seeds``, or creates one (``founding``).
 - ``join_server`` grants places, after an ``address_check``. ``address_change`` asks for a new one.
 """

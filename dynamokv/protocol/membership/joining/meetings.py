@@ -1,8 +1,9 @@
 """Meetings: a member keeps asking who runs where its ring should be, and acts on the verdicts of
 ``verdicts.py``. So no second history goes unnoticed.
 
-It asks at its seeds, at the address of a member where another process answers, and at its own old
-address. The process that is asked reads the table too, so it is enough if one side knows the other.
+It asks at its seeds, at the address of a member where another process answers, at its own old
+address, and where a peer's record has it (``record_check.py``). The process that is asked reads the
+table too, so it is enough if one side knows the other.
 
 Rules:
     - A member that restarts asks before it serves. It waits for slow addresses (``seeds.py``).
@@ -34,6 +35,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.membership.joining.profile import Profile
+from dynamokv.protocol.membership.joining.record_check import RecordCheck
 from dynamokv.protocol.membership.joining.remembered import RememberedAddresses
 from dynamokv.protocol.membership.joining.verdicts import (
     FOLLOW,
@@ -83,12 +85,13 @@ class Meetings:
         self,
         profile: Profile,
         remembered: RememberedAddresses,
+        check: RecordCheck,
         topology_for: Callable[[bytes], list[Any]],
         give_way: Callable[[list[str], str], list[Effect]],
     ) -> None:
         self.split = ""
         self._state, self._profile, self._remembered = profile.state, profile, remembered
-        self._topology_for, self._give_way = topology_for, give_way
+        self._check, self._topology_for, self._give_way = check, topology_for, give_way
         self.asked: dict[bytes, str] = {}
         # By the links that are up: the last answer, or None before the first.
         self._answers: dict[bytes, wire.Introduction | None] = {}
@@ -111,20 +114,21 @@ class Meetings:
         # A fellow that serves has been asking all the time.
         if any(is_fellow(me, it) and it.reach == wire.Reach.SERVING for it in known.values()):
             return bool(self._old_address) and self._expects({_link(self._old_address)} - {*known})
-        return self._expects(self.asked.keys() - known.keys())
+        return self._check.expects_answers or self._expects(self.asked.keys() - known.keys())
 
     def why_behind(self) -> str:
-        """Why a member without seeds waits for a newer record; empty if it does not. That record
-        may name the address to which the original has moved."""
-        for address in sorted(self._remembered.stand_ins):
-            if (it := self._answers.get(_link(address))) and meet(
-                self._profile.sketch(), it
-            ) is LEARN:
-                return (
-                    f"the member at {address} has a newer record of the ring, but does not send it "
-                    "here: if this directory is a copy, its original runs, so stop one of them"
-                )
-        return ""
+        """Why this member waits for a newer record; empty if it does not. That record may name the
+        address to which the original has moved."""
+        me, answers = self._profile.sketch(), self._answers.items()
+        ahead = [self.asked[link] for link, it in answers if it and meet(me, it) is LEARN]
+        ahead += map(self._state.ring.address_of, self._check.ahead())
+        if not (ahead := self._remembered.usable(ahead)):
+            return ""
+        return (
+            f"the member at {min(ahead)} has a newer record of the ring, but does not send it "
+            "here: if this directory is a copy, its original runs, so stop one of them; if that "
+            "member has left, start the others, or stop it"
+        )
 
     @property
     def may_be_copy(self) -> bool:
@@ -186,7 +190,7 @@ class Meetings:
         wanted -= set() if is_starting else {*members.values()}
         wanted |= self._remembered.stand_ins if is_starting else set()
         wanted |= {old_address, *(members[peer] for peer in state.peers.displaced & members.keys())}
-        wanted |= self._remembered.unconfirmed
+        wanted |= {*self._remembered.unconfirmed, self._address_of_copy()}
         wanted -= {"", state.settings.address}
         before, self.asked = self.asked, {_link(at): at for at in sorted(wanted)}
         self._answers = {link: it for link, it in self._answers.items() if link in self.asked}
@@ -194,8 +198,16 @@ class Meetings:
         return [
             *(e.Disconnect(link) for link in before if link not in self.asked),
             *(e.Connect(link, at) for link, at in self.asked.items() if link not in before),
+            *self._check.tick(now, is_starting=is_starting),
             *self._judge(repeats=True),
         ]
+
+    def _address_of_copy(self) -> str:
+        """Two copies that have met stay in touch, also without the peer that led one there."""
+        address = self._check.address_of_copy()
+        if (it := self._answers.get(_link(address))) and it.member == self._state.node_id:
+            self._check.keep_searching()
+        return address
 
     def close(self) -> list[Effect]:
         """This process is no member any more."""
@@ -278,8 +290,10 @@ class Meetings:
         stronger = verdicts.get(FOLLOW) or verdicts.get(STOP)
         rival, before = stronger or verdicts.get(TELL), self.split
         sighted = _not_led_to(min(self._remembered.sightings)) if self._remembered.sightings else ""
-        self.split = described(me, rival, is_stronger=bool(stronger)) if rival else sighted
-        state.health.on_refusal(self.split if stronger else "")
+        split = described(me, rival, is_stronger=bool(stronger)) if rival else sighted
+        refusal = split if stronger else self._check.why_superseded()
+        self.split = refusal or split
+        state.health.on_refusal(refusal)
         self._outranked_at = min(self._outranked_at, now) if stronger else inf
         seconds = now - self._outranked_at
         if stronger and FOLLOW in verdicts and seconds >= OBJECTION_SECONDS:

@@ -1,0 +1,142 @@
+"""Fencing by epoch: a member checks its ring record against those of the peers that it remembers,
+so that it does not serve beside a copy of its directory that has taken its place.
+
+A peer sends all that is meant for a member to the address in its own record. So a process at an
+earlier address gets neither answers nor gossip. But two questions are answered on the connection by
+which they came, by every release: the greeting of a new link, whose answer names the peer's epoch,
+and an anonymous request for the record.
+
+Rules:
+    - A member that restarts waits for each peer's epoch, unless the connection has failed. Once one
+      has answered, the others get only a moment, so that a frozen host does not delay each restart.
+    - If a peer has a newer record, that member serves nothing until it has the record too.
+    - A member that serves already is not stopped by an epoch: it is briefly behind at every change.
+      It asks anonymously if a peer greets with another epoch, or is connected and stays silent.
+    - If that record has this member at another address, ``meetings.py`` asks who runs there. Unless
+      the record is older than its own, the member is *superseded*, and serves nothing.
+    - That lasts until it gets the record under its own id, which shows that the peer reaches no
+      other process of that id. It may then move back (``address_change.py``).
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import AskAnonymously, Effect, Send
+from dynamokv.protocol.membership.failure_detector.reachability import Reachability
+from dynamokv.protocol.membership.joining import seeds
+from dynamokv.protocol.membership.joining.remembered import RememberedAddresses
+from dynamokv.protocol.membership.replies import AS_NEW
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import RingRecord, addresses_of, is_withheld, withheld
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import Identified, Identify
+
+SILENCE_SECONDS: Final = 2.0
+"""How long a connected peer is silent before it is asked for its record, and the pause until the
+next one is asked. Most such peers are only busy."""
+
+SEARCH_SECONDS: Final = 10.0
+"""How long a copy is looked for at an address that only an older record names."""
+
+
+class RecordCheck:
+    """What the peers of one member have said about their records."""
+
+    def __init__(self, reach: Reachability, remembered: RememberedAddresses) -> None:
+        self._state, self._reach, self._remembered = reach.state, reach, remembered
+        self._began = self._asked_at = self._state.clock.monotonic()
+        # By the links that are up: the epoch that the peer has named. The next to ask comes first.
+        self._epochs: dict[NodeId, int] = {}
+        # Where a peer's record has this member, and the epoch of that record.
+        self._elsewhere, self._elsewhere_epoch = "", 0
+        self._search_ends = -inf
+
+    @property
+    def expects_answers(self) -> bool:
+        """Whether a member that restarts still waits for the epoch of a peer."""
+        state = self._state
+        seconds = limits.FOUND_GRACE_SECONDS if any(self._epochs.values()) else seeds.SLOW_SECONDS
+        ends = self._began + min(seconds, state.settings.join_timeout / 2)
+        return state.clock.monotonic() < ends and bool(seeds.in_progress(state, self._unheard()))
+
+    def _unheard(self) -> set[NodeId]:
+        state, unconfirmed = self._state, self._remembered.unconfirmed
+        peers = {
+            it for it, at in addresses_of(state.ring.topology).items() if at not in unconfirmed
+        }
+        return peers - {state.node_id, *self._epochs, *state.peers.displaced}
+
+    def ahead(self) -> list[NodeId]:
+        """The peers that have named a newer record."""
+        ring = self._state.ring
+        return [it for it, epoch in self._epochs.items() if epoch > ring.epoch]
+
+    def why_superseded(self) -> str:
+        """Why the ring counts on another process as this member; empty if it does not."""
+        state = self._state
+        if self._elsewhere_epoch < state.ring.epoch or is_own_address(state, self._elsewhere):
+            return ""
+        where = "another address" if is_withheld(self._elsewhere) else self._elsewhere
+        return (
+            f"member {state.node_id.hex()[:8]} has moved to {where}, so this data directory is an "
+            f"outdated copy, which cannot serve while its original runs: stop this process, or "
+            f"{AS_NEW}"
+        )
+
+    def address_of_copy(self) -> str:
+        """Where another process may run as this member; empty if there is no address to ask."""
+        if self._remembered.unconfirmed or is_withheld(self._elsewhere):
+            return ""
+        is_searching = self._state.clock.monotonic() < self._search_ends
+        return self._elsewhere if is_searching or self.why_superseded() else ""
+
+    def keep_searching(self) -> None:
+        self._search_ends = self._state.clock.monotonic() + SEARCH_SECONDS
+
+    def on_identified(self, peer: NodeId, message: Identified) -> list[Effect]:
+        """A process has answered the greeting. With the epoch 0, it has no record."""
+        if message.node_id != peer or peer in self._epochs:
+            return []
+        self._epochs[peer] = message.epoch
+        return [] if message.epoch in (0, self._state.ring.epoch) else [self._ask(peer)]
+
+    def on_record(self, record: RingRecord) -> bool:
+        """Note a record as strangers get it. Returns whether it has news of a copy."""
+        state, mine = self._state, self._state.ring.topology
+        if mine is None or mine.cluster_id != record.cluster_id:
+            return False
+        address = addresses_of(record).get(state.node_id)
+        if address is None or is_own_address(state, address):
+            return False
+        if self.why_superseded() and record.epoch <= self._elsewhere_epoch:
+            return False
+        self._elsewhere, self._elsewhere_epoch = address, record.epoch
+        self.keep_searching()
+        return True
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        self._epochs.pop(peer, None)
+
+    def tick(self, now: float, *, is_starting: bool) -> list[Effect]:
+        """Repeat the open questions, and ask the peers that are silent or ahead, in turn."""
+        state, ahead, since = self._state, self.ahead(), now - SILENCE_SECONDS
+        unheard = sorted(self._unheard() & state.peers.linked) if is_starting else []
+        effects: list[Effect] = [Send(peer, Identify(0)) for peer in unheard]
+        effects += [Send(peer, state.features.topology_request) for peer in ahead[:1]]
+        missing = self._reach.missing_since
+        due = [peer for peer in self._epochs if peer in ahead or missing.get(peer, now) <= since]
+        return effects + ([self._ask(due[0])] if due and self._asked_at <= since else [])
+
+    def _ask(self, peer: NodeId) -> Effect:
+        self._asked_at = self._state.clock.monotonic()
+        self._epochs[peer] = self._epochs.pop(peer)
+        return AskAnonymously(peer, self._state.features.topology_request)
+
+
+def is_own_address(state: NodeState, address: str) -> bool:
+    """Whether this process has this address, or its own record has it there."""
+    known = state.settings.address, state.ring.address_of(state.node_id)
+    return address in (*known, *map(withheld, known))
