@@ -148,6 +148,16 @@ SPLIT_RINGS = (
         "test_hosts_that_a_recovery_has_removed_never_serve_again",
     ),
     Mutant(
+        "a member serves before it has asked its peers",
+        Edit(
+            "dynamokv.protocol.membership.joining.record_check:RecordCheck._unheard",
+            "return peers -",
+            "return set() -",
+        ),
+        "protocol/membership/joining/test_record_check.py::"
+        "test_the_old_machine_is_refused_and_never_serves",
+    ),
+    Mutant(
         "a clone takes the record of the original's ring",
         Edit(
             "dynamokv.protocol.membership.lifecycle:_is_of_a_copy",
