@@ -14,7 +14,7 @@ PROGRAM = Path(__file__).with_name("serve_calls.py")
 
 
 class RemoteCalls:
-    """The methods of a handle or an atomic bucket in another process. Arguments and results must
+    """The methods of a handle or of a bucket in another process. Arguments and results must
     be fit for JSON, and an error fails the test."""
 
     def __init__(self, process, bucket=None):
@@ -30,7 +30,10 @@ class RemoteCalls:
 
 class RemoteHandle(RemoteCalls):
     def atomic(self, bucket):
-        return RemoteCalls(self._process, bucket)
+        return RemoteCalls(self._process, ("atomic", bucket))
+
+    def counters(self, bucket):
+        return RemoteCalls(self._process, ("counters", bucket))
 
     def close(self):
         self._process.stdin.close()

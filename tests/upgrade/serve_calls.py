@@ -45,7 +45,7 @@ def main():
         load = HotLoad(kv)
         for line in sys.stdin:
             bucket, method, arguments, options = json.loads(line)
-            target = kv if bucket is None else kv.atomic(bucket)
+            target = kv if bucket is None else getattr(kv, bucket[0])(bucket[1])
             target = load if method in ("start_load", "load_turns", "stop_load") else target
             call = own_counters if method == "own_counters" else getattr(target, method)
             try:

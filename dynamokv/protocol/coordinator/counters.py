@@ -12,7 +12,13 @@ Rules:
     - Nothing is folded until the horizon has passed every cut, or the new base would not count.
     - An offset stays until its share has closed before the horizon. A reset expires no earlier, so
       that it is not collected while the old total can still return.
-    - An increment joins the counter's present expiry.
+    - An increment joins the counter's present expiry. The coordinator's copy may lack a creation or
+      a delete, so the merge with its quorum's copies decides. If that gives another expiry, the
+      share is *reissued* before the reply: with a new dot and the same total, so it counts once.
+    - A share with earlier increments is not reissued. They were promised the expiry that they have.
+
+Readers could not decide the expiry instead: a share does not tell which ``ttl`` came first after a
+delete, and listings, tombstone collection and clients of 0.6 go by the stored expiries.
 """
 
 from __future__ import annotations
@@ -23,6 +29,7 @@ from typing import Final
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, KeyState, Version, known_until, pruned
 from dynamokv.types import Actor
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.stored.counters import (
     CounterParts,
     FoldedShares,
@@ -38,6 +45,37 @@ REST_MIN_MS: Final = 10_000
 REST_MAX_MS: Final = 3_600_000
 """Each further share may rest twice as long as the last one did, up to this. So rare increments add
 few shares while a member is down, when nothing is folded."""
+
+
+class SentIncrement(NamedTuple):
+    """An increment that is being replicated: the ``parts`` that its coordinator has made, its
+    amount, and the expiry of a counter that it would create."""
+
+    parts: CounterParts
+    amount: int
+    expires_ms: int
+
+    def corrected(self, merged: KeyState, actor: Actor, wall_ms: int) -> Version | None:
+        """Its share in ``merged``, with the expiry that follows from the other parts there.
+        ``None`` if the share stays as it is."""
+        parts = CounterParts(merged.versions)
+        sent, held = self.parts.latest_share(actor), parts.latest_share(actor)
+        if not (sent and held):
+            return None
+        opened, _, total = self.parts.shares[sent]
+        if (parts.shares[held].opened, held.expires_ms) != (opened, sent.expires_ms):
+            return None  # A later increment has opened another share, or has corrected this one.
+        is_new, offset = opened == sent.dot.time, parts.offsets.get(actor)
+        was_reset = offset and offset != self.parts.offsets.get(actor) and opened <= offset.time
+        if not (is_new or (was_reset and parts.offset_of(held) == total - self.amount)):
+            return None
+        if others := CounterParts({*merged.versions} - {held}).count(wall_ms):
+            expires_ms = others.expires_ms
+        elif is_new and not self.parts.sums(self.parts.shares.keys() - {sent}):
+            return None  # It has created the counter, and rightly so.
+        else:
+            expires_ms = self.expires_ms
+        return held._replace(expires_ms=expires_ms) if expires_ms != held.expires_ms else None
 
 
 class CounterWrite:
@@ -72,6 +110,12 @@ class CounterWrite:
                 rest_ms = max(2 * wall_ms_of(time - last.dot.time), parts.shares[last].rest_ms)
                 share = Share(time, min(rest_ms, REST_MAX_MS), 0)
         self._add(time, share._replace(total=share.total + amount).encode(), expires_ms)
+
+    def reissue(self, share: Version) -> None:
+        """Replace the share of the same dot, unless it has closed, and so may be folded."""
+        if (time := self._next_time()) < CounterParts([share]).closes(share):
+            self._drop([it for it in self.state.versions if it.dot == share.dot])
+            self._add(time, share.value, share.expires_ms)
 
     def reset(self, read: bytes, count: int | None, expires_ms: int) -> None:
         """Replace all parts with this count, or with none. ``read`` is a reset with the offsets of

@@ -34,7 +34,7 @@ from dynamokv.causality.vector_clock import (
     update,
 )
 from dynamokv.errors import StorageError
-from dynamokv.protocol.coordinator.counters import CounterWrite
+from dynamokv.protocol.coordinator.counters import CounterWrite, SentIncrement
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.identity import new_fallback_actor
 from dynamokv.types import Actor
@@ -325,6 +325,27 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     # zeros are a placeholder for the checksum, which ``token_after`` computes.
     token = token_of(records.encode(KeyState(versions=(), context=seen)), bytes(SEAL_BYTES))
     return NewVersion(after, token_after(token, version.dot, key, _context_key(state)))
+
+
+def sent_increment(state: NodeState, request: PutRequest, at: int, record: bytes) -> SentIncrement:
+    """The increment at this position of a request, which has made this record."""
+    amount = counters.decode_amount(request.values[at])
+    expires_ms = _expires_ms(request, state.clock.wall_ms())
+    return SentIncrement(counters.CounterParts.of(record), amount, expires_ms)
+
+
+def make_increment_again(state: NodeState, key: bytes, sent: SentIncrement, shown: bytes) -> bytes:
+    """Merge the record that other owners have ``shown``, and correct the increment's expiry."""
+    wall_ms, context = state.clock.wall_ms(), records.context_of(shown)
+    state.hybrid.observe(max(context.values()), wall_ms)
+    merged = state.store.merge_valid(key, shown, context)
+    held = merged if isinstance(merged, bytes) else state.store.read_for_write(key) or shown
+    actor = state.dots.actor  # after the merge, which changes it if this node has lost writes
+    horizon = state.horizons.collected.get(partition_of(key), 0)
+    write = CounterWrite(records.decode(held), actor, partial(state.hybrid.tick, wall_ms), horizon)
+    if share := sent.corrected(write.state, actor, wall_ms):
+        write.reissue(share)
+    return records.encode(write.state)
 
 
 def _expires_ms(request: PutRequest, wall_ms: int) -> int:

@@ -273,6 +273,8 @@ class PutOp(QuorumOperation[NodeState]):
         # Without the local write, a crash could make this node forget a version that it issued.
         if result is not WON or not self.stored:
             return []
+        if self.writes.counters:
+            self.writes.note_wrong_expiries(state, self.request)
         # A put without a context must replace all writes that were acknowledged before it. Strict
         # quorums overlap, so by now the owners have reported each one that this node had missed.
         if self.writes.missed and not quorum.sloppy:
@@ -349,7 +351,7 @@ class PutOp(QuorumOperation[NodeState]):
                 parts = {it: [*writes.missed] for it in quorum.yes if it not in quorum.fallbacks}
         if why_not := writes.why_not_reissue(state):
             return effects + self._give_up(why_not)
-        return effects + self._restart(state, writes.reissue(state), parts.items())
+        return effects + self._restart(state, writes.reissue(state, self.request), parts.items())
 
     def _invalidate(self, state: NodeState) -> list[Effect]:
         """Ask the owners that have acknowledged to wait for the holders of read leases, whom a

@@ -5,24 +5,32 @@ by a *dot*: its coordinator's id and logical time.
 
 A put without a context must replace all that was acknowledged before it began. Its coordinator may
 have missed such a write. An owner that has it then reports it as a sibling, and the put is
-*reissued*: its value gets a later dot, with a context that covers the missed write.
+*reissued*: its value gets a later dot, with a context that covers the missed write. Likewise, an
+increment is reissued if the writes that it has missed give it another expiry (``counters.py``).
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from copy import copy
 
 from dynamokv.causality.vector_clock import Context, join_contexts
 from dynamokv.ports import Row
 from dynamokv.protocol.base.ring_map import RingMap
-from dynamokv.protocol.coordinator.new_versions import NewVersion, make_again
+from dynamokv.protocol.coordinator.new_versions import (
+    NewVersion,
+    make_again,
+    make_increment_again,
+    sent_increment,
+)
 from dynamokv.protocol.coordinator.quorum import is_replica
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import PutError
+from dynamokv.wire.messages import PutError, PutRequest
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.counters import INCREMENT
 from dynamokv.wire.stored.keys import partition_of
 
 
@@ -38,6 +46,7 @@ class WriteSet:
         contexts, errors: for the reply, the new context and the error code of each requested key.
             ``errors`` is empty if no key was refused.
         missed: by position in ``records``, the context of the writes that it has yet to replace.
+        counters: by key, the merge of an increment's record with those that owners have reported.
         parts: the positions of the records for each owner that does not get all.
     """
 
@@ -57,6 +66,7 @@ class WriteSet:
             last = {keys[at]: at for at, it in enumerate(made) if type(it) is NewVersion}
             self._keep(last.values())
         self.missed: dict[int, Context] = {}
+        self.counters: dict[bytes, bytes] = {}
         self.parts: dict[NodeId, list[int]] = {}
 
     def _keep(self, kept: Collection[int]) -> None:
@@ -101,7 +111,9 @@ class WriteSet:
             if abstained:
                 # Repair may have restored lost writes since. Note them as missed, just as if
                 # another owner had reported them as siblings.
-                self._note(at, records.beside(record, merged or state.store.peek(key) or record))
+                held = merged or state.store.peek(key) or record
+                is_increment = self._token(at) == INCREMENT
+                self._note(at, held if is_increment else records.beside(record, held))
         return rows
 
     # --- When a put without a context has missed earlier writes -----------------------------------
@@ -114,11 +126,27 @@ class WriteSet:
             self._note(at, context)
 
     def _note(self, at: int, siblings: bytes) -> None:
-        # A writer that gave a context replaces only what it has seen.
-        given = self._given
-        if not siblings or given is None or (given and given[self._positions[at]]):
+        if not siblings or self._given is None:
             return
-        self.missed[at] = join_contexts(self.missed.get(at, {}), records.decode_context(siblings))
+        if (token := self._token(at)) == INCREMENT:
+            known = self.counters.get(key := self.keys[at], self.records[at])
+            with suppress(ValueError):  # An owner of release 0.6 reports only a context.
+                self.counters[key] = records.join_records(known, siblings)
+        elif not token:  # A writer that gave a context replaces only what it has seen.
+            context = records.decode_context(siblings)
+            self.missed[at] = join_contexts(self.missed.get(at, {}), context)
+
+    def _token(self, at: int) -> bytes:
+        return self._given[self._positions[at]] if self._given else b""
+
+    def note_wrong_expiries(self, state: NodeState, request: PutRequest) -> None:
+        """Note as ``missed`` the increments to which the owners' reports give another expiry."""
+        for at, key in enumerate(self.keys):
+            if key in self.counters:
+                merged = records.decode(self.counters[key])
+                sent = sent_increment(state, request, self._positions[at], self.records[at])
+                if sent.corrected(merged, state.dots.actor, state.clock.wall_ms()):
+                    self.missed[at] = merged.context
 
     def take_finished(self) -> WriteSet:
         """Move the keys that have missed nothing to a write set with a reply of its own."""
@@ -145,16 +173,20 @@ class WriteSet:
             return "the key moved to other owners while it was being written concurrently"
         return None
 
-    def reissue(self, state: NodeState) -> list[Row]:
+    def reissue(self, state: NodeState, request: PutRequest) -> list[Row]:
         """Make the versions that replace the missed writes. Returns the rows to write locally."""
         rows: list[Row] = []
         self.records = [*self.records]  # Messages under way share the old list.
         for at, missed in self.missed.items():
             key, position = self.keys[at], self._positions[at]
             first = NewVersion(self.records[at], self.contexts[position])
-            self.records[at], self.contexts[position] = make_again(state, key, first, missed)
+            if key in self.counters:
+                sent = sent_increment(state, request, position, first.record)
+                self.records[at] = make_increment_again(state, key, sent, self.counters[key])
+            else:
+                self.records[at], self.contexts[position] = make_again(state, key, first, missed)
             rows.append((key, self.records[at]))
         state.counters["puts_made_again"] += len(rows)
         # Once is enough: from here on, only concurrent writes can be siblings.
-        self.missed, self._given = {}, None
+        self.missed, self.counters, self._given = {}, {}, None
         return rows

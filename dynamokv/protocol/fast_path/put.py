@@ -34,6 +34,7 @@ from dynamokv.types import SLOPPY
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import PutDone, PutError, PutRequest, Replicate
 from dynamokv.wire.schema import needs_no_owner
+from dynamokv.wire.stored.counters import INCREMENT
 from dynamokv.wire.stored.keys import partition_of
 
 _RECORD, _CONTEXT = attrgetter("record"), attrgetter("token")
@@ -60,6 +61,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     if request.contexts:
         clock = state.hybrid.last, state.hybrid.needs_ceiling
         put.versions, put.keeps_siblings = make_all(state, request, keys), all(request.contexts)
+        put.keeps_siblings &= request.contexts[0] != INCREMENT  # They decide its expiry.
         if NewVersion not in map(type, put.versions):
             state.hybrid.take_back(clock)
             return None  # each key or the batch is refused, which the general path reports

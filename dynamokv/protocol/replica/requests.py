@@ -67,6 +67,7 @@ from dynamokv.wire.messages import (
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.counters import is_counter_row, may_change_expiry
 from dynamokv.wire.stored.keys import is_atomic_row, partition_of, partition_range, prefix_range
 from dynamokv.wire.stored.record import is_passing, last_expiry_ms, time_over
 from dynamokv.wire.stored.registers import EMPTIED_BYTES_MAX, is_emptied
@@ -173,6 +174,8 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
             if message.id and (held := merged or before) and held != incoming:
                 if is_new and _is_below_floor(held, incoming):
                     kept_out.add(KeptOut.OUTDATED)
+                elif is_new and is_counter_row(key) and may_change_expiry(incoming, held):
+                    siblings[at] = merged or store.read_for_write(key) or b""
                 elif context := records.beside(incoming, held):
                     # Versions that the coordinator did not know of. A put without a context has
                     # to replace them as well, so the acknowledgement names them.

@@ -57,7 +57,8 @@ class Replicated(NamedTuple):
 class Siblings(NamedTuple):
     """The records are durable, but some have siblings that they do not cover. For these,
     ``contexts`` has the context of all that the replica holds of the key; ``b""`` for the
-    others."""
+    others. For an increment that may have the wrong expiry, it has the counter's whole record,
+    which coordinators of 0.6 ignore."""
 
     id: int
     contexts: list[bytes]

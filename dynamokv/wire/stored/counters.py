@@ -158,6 +158,10 @@ class CounterParts:
             self.offsets[actor] = max(offset, self.offsets.get(actor, offset))
         return True
 
+    def latest_share(self, actor: Actor) -> Version | None:
+        """The only share that this actor may still replace."""
+        return max((it for it in self.shares if it.dot.actor == actor), default=None)
+
     def closes(self, share: Version) -> int:
         """The hybrid time from which its actor no longer replaces a share."""
         return share.dot.time + time_at(self.shares[share].rest_ms)
@@ -207,6 +211,20 @@ def count_of(record: bytes, wall_ms: int) -> Count | None:
 def is_long(record: bytes) -> bool:
     """Whether a counter has so many parts or actors that a later horizon is worth a round."""
     return max(record[records.VERSION_COUNT], record[records.ENTRY_COUNT]) > records.SHORT
+
+
+def may_change_expiry(sent: bytes, merged: bytes) -> bool:
+    """Whether ``sent`` has a share whose coordinator might have chosen another expiry, had it known
+    ``merged``. Shares that have only grown do not matter, so a hot counter is rarely reported."""
+    return _outline(sent) != _outline(merged) and bool(CounterParts.of(sent).shares)
+
+
+def _outline(record: bytes) -> list[tuple[Actor, int, int]]:
+    """The actor, expiry and time of each part, but without the times of shares."""
+    return [
+        (actor, expires_ms, 0 if length == _SHARE.size else time)
+        for actor, time, _, expires_ms, length in records.version_heads(record)[1]
+    ]
 
 
 def with_raised_share(held: bytes, actor: Actor, time: int, amount: bytes, wall_ms: int) -> bytes:

@@ -80,6 +80,11 @@ KEY_KINDS: Final = (
         "ordered",
     ),
     Mutant(
+        "an increment keeps the expiry of a stale copy",
+        Edit("dynamokv.protocol.coordinator.put:PutOp._advance", "self.writes.counters", "False"),
+        "protocol/coordinator/test_counter_expiry.py",
+    ),
+    Mutant(
         "a base from before a reset counts",
         Edit("dynamokv.wire.stored.counters:CounterParts.sums", " if base.cut >= self.cut", ""),
         "protocol/coordinator/test_counters.py::test_a_concurrent_fold_does_not_undo_a_reset",

@@ -157,11 +157,15 @@ class IncrementLog:
                 return False
         return bool(read.follows(it) if it in self._kept else read.sees(it))
 
+    def _expiry_decided(self, it):
+        """It may have joined a concurrent increment, whose quorum then corrects both expiries."""
+        return max(first.ended for first in _applied(self.increments) if first.began <= it.ended)
+
     def _must_not_count(self, it, read):
         """The reason, if there is one."""
         if it.ending is Ending.REFUSED:
             return "refused"
-        if read.began > it.ended + it.ttl + self._skew:
+        if it.ttl < inf and read.began > self._expiry_decided(it) + it.ttl + self._skew:
             return "expired"
         if any(read.sees(reset) and reset.follows(it) for reset in self.resets):
             return "reset"

@@ -45,6 +45,15 @@ def test_a_part_of_another_length_or_tag_is_an_error():
                 count_of(record(part._replace(value=value)), 0)
 
 
+def test_an_owner_reports_other_parts_and_expiries_but_no_share_that_has_grown():
+    grown, expiring = SHARE._replace(dot=Dot(A, 10)), SHARE._replace(expires_ms=5)
+    later_reset = RESET._replace(dot=Dot(B, 8))
+    assert not counters.may_change_expiry(record(SHARE, RESET), record(grown, RESET))
+    for merged in WHOLE, record(expiring, RESET), record(SHARE, later_reset):
+        assert counters.may_change_expiry(record(SHARE, RESET), merged)
+        assert not counters.may_change_expiry(record(RESET), merged)
+
+
 def test_only_an_open_and_live_share_is_raised_in_place():
     assert count_of(counters.with_raised_share(WHOLE, A, 10, ONE, 0), 0) == (4, 0)
     assert not counters.with_raised_share(WHOLE, B, 10, ONE, 0)
