@@ -20,6 +20,7 @@ from tests.simulation.platform.disasters import plan as disaster_plan
 from tests.simulation.platform.disasters import run as disasters
 from tests.simulation.regions import plan as regions_plan
 from tests.simulation.regions import run as regions
+from tests.simulation.sequential import SequentialRun
 from tests.simulation.sloppy import run as sloppy
 from tests.simulation.watchdog import TooLongError, limited
 from tests.simulation.year import run as year
@@ -117,6 +118,16 @@ def _floors(seed: int) -> Result:
     return Result(wrong, seen)
 
 
+def _sequential(seed: int) -> Result:
+    run = SequentialRun(seed)
+    return Result(run.play(), run.seen)
+
+
+def _sequential_traces(seed: int) -> Iterator[str]:
+    run = SequentialRun(seed)
+    yield "\n".join([*run.play(), "", *run.story, ""])
+
+
 def _of_trials(trial_of: type[sloppy.SloppyTrial], rare_states: Collection[str]) -> Kind:
     def run(seed: int) -> Result:
         trial = trial_of(seed)
@@ -172,6 +183,7 @@ KINDS: Final = {
     "floors": Kind(_floors),
     "sloppy": _of_trials(sloppy.SloppyTrial, sloppy.RARE_STATES),
     "ordered": _of_trials(ordered.OrderedTrial, ordered.RARE_STATES),
+    "sequential": Kind(_sequential, _sequential_traces),
     "platform": Kind(_platform, _platform_traces, seconds_max=600.0),
     "year": Kind(_year, seconds_max=3600.0, is_long=True),
 }
