@@ -259,8 +259,8 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         session, scope = self._session, self._scope
         options = calls.writing(scope, ttl, consistency, sloppy, timeout)
         request = calls.put_request(options, key, value, context)
-        if not session.opened or scope.kind is ITEM:
-            await self._open()
+        if not session.opened or session.turnstile or scope.kind is ITEM:
+            await self._open_in_turn()
         started = scope.clock.monotonic()
         try:
             [reply] = await session.requests([request])
@@ -733,9 +733,10 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
                 yield one
 
     async def _run(self, call: Call[T]) -> T:
-        if not self._session.opened or self._scope.kind is ITEM:
-            await self._open()
-        return await waiting.run_async(self._session, call)
+        session = self._session
+        if not session.opened or session.turnstile or self._scope.kind is ITEM:
+            await self._open_in_turn()
+        return await waiting.run_async(session, call, has_turn=True)
 
 
 class AsyncView(AsyncStore[V]):
@@ -955,11 +956,17 @@ class AsyncOrderedBucket(AsyncBucket[V]):
         return await self._run(RangePages(self._scope, prefix).clear(self._session))
 
     async def _open(self) -> None:
-        """Each call comes here first."""
+        """Each call comes here or to ``_open_in_turn`` first."""
         if not self._session.opened:
             await super()._open()
         if not has_key_kinds(self._session):
             await waiting.run_async(self._session, require_key_kinds(self._session, self._scope))
+
+    async def _open_in_turn(self) -> None:
+        session = self._session
+        if not session.opened or session.turnstile or not has_key_kinds(session):
+            # Other keys must not wait behind items until the ring's level is raised.
+            await session.turnstile.wait(self._open, lane=ITEM)
 
     def _describe(self) -> str:
         return f"{shown(split_item(self._scope.prefix)[0])!r} in {super()._describe()}"

@@ -49,6 +49,10 @@ class BaseStore(Handle):
         """Called by the first awaited call of a store that is not open."""
         await self._session.connect()
 
+    async def _open_in_turn(self) -> None:
+        """``_open`` for a call that may write, and so must not overtake earlier ones."""
+        await self._session.turnstile.wait(None if self._session.opened else self._open)
+
 
 class Closing(Handle, ABC):
     """A handle that ``with`` closes at the end of its block."""

@@ -64,10 +64,11 @@ def pause(seconds: float) -> Call[None]:
     yield seconds
 
 
-async def run_async(session: Access, call: Call[T]) -> T:
-    """The result of a call, in this task. The session is opened first, with its own timeout."""
-    if not session.opened:
-        await session.connect()
+async def run_async(session: Access, call: Call[T], *, has_turn: bool = False) -> T:
+    """The result of a call, in this task. The session is opened first, with its own timeout,
+    unless the caller has passed its turnstile already (``has_turn``)."""
+    if not has_turn and (not session.opened or session.turnstile):
+        await session.turnstile.wait(None if session.opened else session.connect)
     try:
         step = next(call)
         while True:

@@ -29,6 +29,7 @@ from dynamokv.api.replies import error_without_answer
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.application_loop import ON_THE_LOOP, running_loop
 from dynamokv.api.sessions.scheduler import Action, Scheduler, Task
+from dynamokv.api.sessions.turnstile import Turnstile
 from dynamokv.api.sessions.waiters import ANSWER_GRACE_SECONDS
 from dynamokv.api.tracing import traced_call
 from dynamokv.api.waiting import Future
@@ -224,6 +225,7 @@ class SimulatedSession(Access):
         self.process = process
         self._scheduler = SimulatedScheduler(run, process)
         self.config: Any = None
+        self.turnstile = Turnstile()
 
     @property
     def opened(self) -> bool:

@@ -4,6 +4,7 @@ event loop on which its requests run.
 - ``access``: the interface of all sessions.
 - ``connection``: one running member or client. Every call of a real handle ends up here.
 - ``lifecycle``: the states of a connection, and the attempts to open it.
+- ``turnstile``: keeps the order of the tasks that wait for a connection to open.
 - ``waiters``: submit a connection's requests, and block a thread or suspend a task meanwhile.
 - ``lazy``: the session of a handle that opens at its first call. Its ``policy`` says which
   connection a call uses. Other handles hold their one connection themselves.

@@ -20,6 +20,7 @@ from typing import Any, Protocol, TypeVar
 
 from dynamokv.api.sessions.lifecycle import ConnectionState
 from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.api.sessions.turnstile import Turnstile
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.reports.owners import RunningProcess
@@ -40,9 +41,11 @@ class Access(abc.ABC):
     Attributes:
         must_yield: this round of the event loop has had its share of local reads. So a task lets
             the others run before its next one.
+        turnstile: the tasks that wait for it to open, which no write may overtake.
     """
 
     must_yield = False
+    turnstile: Turnstile
 
     @property
     @abc.abstractmethod

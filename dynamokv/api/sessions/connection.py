@@ -32,6 +32,7 @@ from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
 from dynamokv.api.sessions.lifecycle import SETUP_ERRORS, ConnectionState, Life
 from dynamokv.api.sessions.scheduler import LoopScheduler, Scheduler
+from dynamokv.api.sessions.turnstile import Turnstile
 from dynamokv.api.sessions.waiters import (
     STUCK,
     VIEW_SECONDS,
@@ -106,6 +107,7 @@ class RingConnection(Access):
         self._hands_over = hands_over
         self.thread: LoopThread | None = None
         self.lifecycle = ConnectionState()
+        self.turnstile = Turnstile()
         self._switch_interval = switch_interval
         self.loop: ApplicationLoop | None = None
         self.opens_at_first_call = False

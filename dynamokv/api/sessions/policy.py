@@ -22,9 +22,11 @@ import threading
 import time
 from collections.abc import Callable, Hashable
 from typing import Final
+from weakref import WeakValueDictionary
 
 from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lifecycle import ConnectionState, Life
+from dynamokv.api.sessions.turnstile import Turnstile
 from dynamokv.errors import ClosedError, DynamoKVError
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.servers import uwsgi
@@ -39,6 +41,7 @@ only waits for peers, and holds no lock that the child would inherit."""
 
 
 _connections: dict[Hashable, RingConnection] = {}
+_turnstiles: WeakValueDictionary[Hashable, Turnstile] = WeakValueDictionary()
 _lock = threading.RLock()
 
 
@@ -71,6 +74,7 @@ class SharingPolicy:
 
     Attributes:
         current: the connection that it has last used or begun to open.
+        turnstile: that of all handles which share its connection.
         interim: a policy whose connection answers local reads while there is no ``current``. Only
             the subclass in ``api/host.py`` sets it, for a process that uses its host's shared
             member, but has not offered to run it.
@@ -87,6 +91,7 @@ class SharingPolicy:
         self._make = make
         self._key = object() if key is None else key
         self._thread_name = thread_name
+        self.turnstile = _turnstiles.setdefault(self._key, Turnstile())
         self.current: RingConnection | None = None
         self.is_closed = self._persists = False
         self.interim: SharingPolicy | None = None

@@ -53,6 +53,7 @@ class ViewSession(Access):
     def __init__(self, session: Access, *, blocks: bool) -> None:
         self.made_from, self._blocks = session, blocks
         self.target: Access = session.target if isinstance(session, ViewSession) else session
+        self.turnstile = session.turnstile
 
     @property
     def opened(self) -> bool:

@@ -1,0 +1,49 @@
+"""A FIFO turnstile: tasks that wait for their handle to open go on in the order of their arrival.
+
+Otherwise the first writes of a key would change their order. An opening wakes its tasks in any
+order, and a new task may find the handle open before they have run.
+
+Rules:
+    - While any task is in the turnstile, a new call enters it too, even if the handle is open.
+    - Each task awaits the opening itself, so it keeps its own timeout and error.
+    - Each event loop has its own line, because a loop may stop at any time.
+    - All tasks that may go on are woken at once. With one in each round of the loop, the line of a
+      busy server would only grow.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Hashable
+from itertools import takewhile
+from typing import TypeAlias
+
+_Line: TypeAlias = OrderedDict[asyncio.Future[None], bool]
+"""For each task, the future of its turn, and whether it waits for nothing else."""
+
+
+class Turnstile(dict[Hashable, _Line]):
+    """The lines of one connection. It is a ``dict``, so that a call tests it at no cost."""
+
+    async def wait(
+        self, opening: Callable[[], Awaitable[object]] | None, lane: Hashable = None
+    ) -> None:
+        """Await the opening, if there is one, and then the earlier tasks of this lane."""
+        loop = asyncio.get_running_loop()
+        line, turn = self.setdefault((loop, lane), OrderedDict()), loop.create_future()
+        line[turn] = False
+        try:
+            if opening is not None:
+                await opening()
+            if next(iter(line)) is not turn:
+                line[turn] = True
+                await turn
+        finally:
+            del line[turn]
+            if not line:
+                del self[loop, lane]
+            elif not (next(iter(line)).done() or loop.is_closed()):
+                for following in takewhile(line.__getitem__, line):
+                    if not following.done():
+                        following.set_result(None)
