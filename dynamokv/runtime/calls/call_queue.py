@@ -26,6 +26,8 @@ Rules:
     - First in, first out. But in a spike new calls go first, because they can still be quick. The
       older ones get the room that is left.
     - No call overtakes a write of its key, except a read that needs fewer answers.
+    - A put goes on while any put that it has replaced waits, even if its own caller is cancelled.
+      It replaces none that has more time left, because its timeout would fail that one too.
     - Only this process's own calls count. Load from others slows them down, but never blocks them
       here. The limit on the total load is a separate one, called *admission control*.
 """
@@ -214,7 +216,7 @@ class CallQueue:
             self._start(ticket, lane, request, weight, {}, now)
             return
         is_blind = type(request) is m.PutRequest and len(names) == 1 and not request.contexts
-        if is_blind and ahead and self._may_replace(ahead[0], lane):
+        if is_blind and ahead and self._may_replace(ahead[0], lane, now + budget):
             # Write coalescing. Otherwise a spike would leave every key with a backlog of writes,
             # which no new call may overtake.
             place = ahead[0]
@@ -250,8 +252,22 @@ class CallQueue:
             self._leave(found)
         return True
 
+    def is_shared(self, ticket: int) -> bool:
+        """Whether replaced puts wait for the answer of this call in flight."""
+        return ticket in self._started and bool(self._started[ticket][1])
+
+    def take_replaced(self, ticket: int) -> list[tuple[int, Any]]:
+        """Remove the puts that this call has replaced. Returns their tickets and requests."""
+        replaced = [*self._started[ticket][1].items()] if ticket in self._started else []
+        now, taken = self._state.clock.monotonic(), []
+        for other, (put, _, until) in replaced:
+            self.remove(other)
+            taken.append((other, put._replace(budget_ms=coarse_ms(until - now))))
+        return taken
+
     def call_ended(self, ticket: int, reply: Any = None) -> None:
-        """A call in flight has got this reply, or was cancelled, while the queue is in use."""
+        """A call in flight has got this reply, or was dropped, while the queue is in use. One that
+        ``is_shared`` may not be dropped."""
         self._ended += 1
         self._just_answered += 1
         if not self._scheduled:
@@ -268,10 +284,7 @@ class CallQueue:
             # replaced puts have not seen the later value, so theirs names none.
             reply = reply._replace(contexts=[NOTHING_SEEN])
         for other in [*replaced]:
-            if reply is None:
-                text = "the put was not sent: a later put of its key replaced it, and was cancelled"
-                self._refuse(other, Refusal("overloaded_waiting", text))
-            elif self.remove(other):
+            if self.remove(other):
                 self._just_answered += 1
                 self._answer(other, reply)
 
@@ -439,9 +452,11 @@ class CallQueue:
         found = dict.fromkeys([queued[name][-1] for name in names if name in queued])
         return [it for it in found if writes or it.lane.needed <= needed]
 
-    def _may_replace(self, last: _Place, lane: _CallLane) -> bool:
+    def _may_replace(self, last: _Place, lane: _CallLane, until: float) -> bool:
         """Whether a put without a context takes the place of this write of its key. A member of an
         earlier release would refuse the context that the replaced put gets."""
+        if last.calls and until < next(reversed(last.calls.values()))[2]:
+            return False
         is_alike = last.is_blind and last.lane is lane
         return is_alike and self._state.features.all_had(Feature.COALESCING)
 

@@ -424,8 +424,17 @@ def test_a_replaced_put_is_refused_if_the_later_one_is_not_answered_in_its_time(
     process.end(*window)
     process.later(0.11)
     assert [*process.refused] == [hasty]
-    process.end(last)
-    assert "was cancelled" in process.refused[patient]
+    process.end(last, reply=DONE)
+    assert [*process.replies] == [patient]
+
+
+def test_a_put_does_not_replace_one_that_has_more_time() -> None:
+    """The timeout of the later put failed both."""
+    process = Process()
+    window = process.fill()
+    puts = [process.call(put_of(b"k", blind=True, budget_ms=it)) for it in (5000, 100)]
+    process.end(*window)
+    assert [*process.begun] == [*window, *puts]
 
 
 @pytest.mark.parametrize("seed", range(5))
