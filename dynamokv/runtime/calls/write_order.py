@@ -14,7 +14,9 @@ Rules:
       come back behind the later writes. If it may have been applied, it is marked ``again``. The
       owners recognise it by its unique token, and do not apply it twice.
     - A cancelled write that was sent may still be applied, so the next one waits for its answer.
-    - Waiting uses up the call's timeout (``budget_ms``), and is bounded in calls and in bytes.
+    - Waiting uses up the call's timeout (``budget_ms``), and is bounded in calls and in bytes. But
+      the rest of the event loop's round in which it was made does not: no answer could be read
+      meanwhile. Otherwise gathered tasks that compute before they write would fail each other.
     - Locks and elections take no part. Their writes name the version that they replace, and a
       renewal must not wait for an attempt to acquire.
 """
@@ -42,6 +44,9 @@ WRITES_MAX: Final = REQUESTS_KEPT
 
 CANCELLED_SECONDS: Final = 1.0
 """A cancelled write holds up its key for this long at most: a few round trips between regions."""
+
+LONG_ROUND_SECONDS: Final = 0.05
+"""A shorter round of the event loop is not worth new timers."""
 
 _SEND_AGAIN: Final = (m.FailedCode.REGROUP, m.FailedCode.REPEAT)
 """The failures that ask the sender for another attempt."""
@@ -130,6 +135,7 @@ class WriteOrder:
         self._lines: dict[bytes, _KeyLine] = {}
         self._writes: dict[int, _OrderedWrite] = {}
         self._waiting_bytes = 0
+        self._arrivals: list[tuple[_OrderedWrite, float]] = []  # in lines since this round
 
     def add(self, ticket: int, request: m.AtomicRequest, waiter: ReplyFuture) -> None:
         """Send a write, or let it wait for the earlier ones of its key."""
@@ -147,6 +153,9 @@ class WriteOrder:
         else:
             self._begin_wait(write)
             self._lines[name].append(write)
+            if not self._arrivals:
+                self._loop.call_soon(self._end_round)
+            self._arrivals.append((write, now))
 
     def forget(self, ticket: int) -> bool:
         """Drop a cancelled call. Returns False if it is none of these."""
@@ -170,6 +179,15 @@ class WriteOrder:
                 self._send(writes)
 
     # --- waiting ----------------------------------------------------------------------------------
+
+    def _end_round(self) -> None:
+        """Give the new writes the time back for which the loop has been busy since."""
+        arrivals, self._arrivals, now = self._arrivals, [], self._now()
+        for write, since in arrivals:
+            if write.timer is not None and now - since > LONG_ROUND_SECONDS:
+                self._end_wait(write)
+                write.deadline += now - since
+                self._begin_wait(write)
 
     def _begin_wait(self, write: _OrderedWrite) -> None:
         due = self._loop.time() + max(0.0, write.deadline - self._now())

@@ -42,8 +42,8 @@ class Sender:
     def run(self, seconds=0):
         self.lone.after(seconds)
         while due := [it for it in self.timers if it[0] <= self.time()]:
-            self.timers.remove(due[0])
-            due[0][1].fire()
+            self.timers.remove(first := min(due, key=lambda it: it[0]))
+            first[1].fire()
         self.calls.end_round()
 
     def write(self, number, key=b"key", budget_ms=5000, like=None):
@@ -125,9 +125,20 @@ def test_a_cancelled_write_is_awaited_if_it_was_sent_and_otherwise_dropped(is_an
     assert sender.in_flight() == [[3]]
 
 
+def test_a_long_round_of_the_loop_does_not_use_up_the_timeouts_of_its_writes(sender):
+    """Gathered tasks that computed before their increments raised ``Overloaded``."""
+    for number in range(4):
+        sender.lone.after(3)
+        sender.write(number)
+    sender.run()
+    sender.answer()
+    assert sender.in_flight() == [[1, 2, 3]]
+
+
 def test_the_wait_ends_at_the_timeout_at_the_bound_and_at_the_close(sender, monkeypatch):
     monkeypatch.setattr(limits, "CALLS_WAITING_MAX", 3)
     sent, late, waiting, extra = (sender.write(0, budget_ms=it) for it in (900, 100, 900, 900))
+    sender.run()
     sender.run(0.2)
     assert late.result(0).code == extra.result(0).code == m.FailedCode.OVERLOADED
     sender.calls.close()
