@@ -204,7 +204,7 @@ class CallQueue:
         if self.room:  # the queue comes into use
             self.room, self._counted_from, self._order = 0, now, QueueOrder(now)
         self._order.arrived += 1
-        names = (request.name,) if type(request) is m.Touch else getattr(request, "names", ())
+        names = names_of(request)
         weight = message_bytes(request)
         if len(names) > 1:
             weight += len(names) * limits.BACKGROUND_ROW_BYTES  # the processing cost of its keys
@@ -517,6 +517,11 @@ class CallQueue:
     def _refuse(self, ticket: int, refusal: Refusal) -> None:
         if self.remove(ticket):
             self._answer(ticket, m.Failed.because(ticket, *self._state.overloaded(refusal)))
+
+
+def names_of(request: Any) -> Sequence[bytes]:
+    """The names that a request reads or writes; none for a scan, or a message to a channel."""
+    return (request.name,) if type(request) is m.Touch else getattr(request, "names", ())
 
 
 def coarse_ms(seconds: float) -> int:

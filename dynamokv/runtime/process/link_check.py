@@ -4,17 +4,22 @@ Members close the connections of a frozen or suspended process, which learns of 
 after it resumes. A put that is sent on such a connection fails, because nothing shows whether it
 was applied.
 
-The runtime of a member or a client calls ``beat`` twice a second. After a pause, the check holds
-new calls back, and sends a probe on each *link*, the connection to a member. Until it ends, it is
-the transport's listener, so that it sees the answers, and it passes everything on to the runtime.
+The runtime of a member or a client calls ``beat`` twice a second. After a pause, the check sends a
+probe on each *link* (the connection to a member) that may have broken. That member is *silent*
+until it answers. Until the check ends, it is the transport's listener, so that it sees the answers,
+and it passes everything on to the runtime.
 
 Rules:
     - A pause shows as a gap between two beats of a timer. A call may come before the late beat, so
       it looks too. It reads the wall clock, because the monotonic one stops in a suspend.
-    - Each member is sent a probe with a new id, because older answers may still be queued.
+    - If only the event loop has paused, libzmq has kept watch. The links that have stayed up need
+      no probe, so a busy loop delays no call.
+    - A probe has a new id after each freeze, because older answers may still be queued.
       No working link is closed, so a false alarm costs one round trip.
-    - Calls go on when each member has answered or cannot be reached. A call that has used half of
-      its timeout ends the wait as well.
+    - A call waits only for the links that it needs: that to its coordinator, or those to a quorum
+      if this member coordinates it.
+    - The check ends when each member has answered or cannot be reached, or when a call has waited
+      for half of its timeout.
     - If none can be reached within ``CHECK_SECONDS``, the outage counts from the start of the
       pause. So calls do not also wait for a restart of a ring that is long gone.
 """
@@ -23,29 +28,36 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import filterfalse
 from math import inf
 from time import time
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from dynamokv.protocol.base.effects import Send
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.coordinator.routing import ATOMIC, route
+from dynamokv.runtime.calls.call_queue import names_of
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.threads.timers import DeadlineTimer
+from dynamokv.runtime.threads.watchdog import BEAT_SECONDS, Watchdog
 from dynamokv.transport.links import TransportListener
 from dynamokv.transport.sockets import HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS
 from dynamokv.transport.zeromq import ZeroMQTransport
-from dynamokv.types import NodeId
+from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.frame import FrameReader
-
-BEAT_SECONDS: Final = 0.5
+from dynamokv.wire.schema import is_write, needs_no_owner
 
 PAUSE_SECONDS: Final = BEAT_SECONDS + HEARTBEAT_TIMEOUT_MS / 1000
 """A longer gap between two beats may have cost a link."""
 
 CHECK_SECONDS: Final = (2 * HEARTBEAT_MS + HEARTBEAT_TIMEOUT_MS) / 1000
 """By then, heartbeats have closed each dead link."""
+
+RETURN_SECONDS: Final = 0.25
+"""Links that a freeze has broken are expected back within this time of the first one. Writes wait
+for that, because they could change their order if they went to another coordinator meanwhile."""
 
 POLL_SECONDS: Final = 0.02
 
@@ -71,45 +83,101 @@ class LinkCheck:
         self._ends = self._hurries = inf
         self._probe = m.Identify(0)
         self._silent: set[NodeId] = set()  # the members that have not answered the probe
-        self._has_answer = self._had_links = False
-        # A call that comes after the wall time ``awake_until`` first asks ``must_wait``.
-        self._calls.must_wait, self._calls.awake_until = self._must_wait, time() + PAUSE_SECONDS
+        self._were_up: set[NodeId] = set()  # those whose links worked before the pause
+        # The members that can be used, and the silent ones that a call may not pass over.
+        self._usable, self._awaited = set[NodeId](), set[NodeId]()
+        self._answered_at = inf  # since when any link is known to work
+        self._wall_at, self.watchdog = time(), Watchdog(PAUSE_SECONDS)
+        self._calls.beat, self._calls.must_wait = self.beat, self._must_wait
+        self._calls.awake_until = self._wall_at + PAUSE_SECONDS
 
     def beat(self) -> None:
-        """Begin a check if the process has paused since the last beat."""
+        """Begin a check if the process or its loop has paused since the last beat."""
         before, self._beat_at = self._beat_at, self._state.clock.monotonic()
-        is_checking = self._ends < inf
-        has_jumped = not is_checking and time() > self._calls.awake_until
-        if has_jumped or self._beat_at - before > PAUSE_SECONDS:
-            self._begin(before)
-        elif not is_checking:
-            self._calls.awake_until = time() + PAUSE_SECONDS
+        wall_before, self._wall_at = self._wall_at, time()
+        gap = self._beat_at - before
+        was_suspended = self._wall_at - wall_before - gap > HEARTBEAT_TIMEOUT_MS / 1000
+        was_frozen = self.watchdog.was_frozen() or was_suspended
+        if was_frozen or gap > PAUSE_SECONDS:
+            self._begin(before, was_frozen=was_frozen)
+        elif self._ends == inf:
+            self._calls.awake_until = self._wall_at + PAUSE_SECONDS
 
-    def _must_wait(self, budget_ms: int) -> bool:
-        """Whether a call with this timeout has to wait for the end of a check."""
-        self.beat()
-        if self._ends == inf:
+    # --- which calls wait -------------------------------------------------------------------------
+
+    def _must_wait(self, request: Any, is_behind_write: bool) -> bool:
+        if not self._silent or (not is_behind_write and self._has_links_for(request)):
             return False
-        self._hurries = min(self._hurries, self._beat_at + budget_ms / 2000)
+        self._hurries = min(self._hurries, self._beat_at + request.budget_ms / 2000)
         return True
 
-    def _begin(self, paused_at: float) -> None:
+    def _has_links_for(self, request: Any) -> bool:
+        state, usable, awaited = self._state, self._usable, self._awaited
+        if not (names := names_of(request)):  # it may go to any member
+            return bool(usable) and not awaited
+        owners = state.ring.locate(names[0])[1]  # the same for all its names
+        if self._silent.isdisjoint(owners):
+            return True
+        coordinator = self._coordinator(request, owners)
+        if coordinator is None:
+            return needs_no_owner(request) and bool(usable) and not awaited
+        if coordinator != state.node_id:
+            return coordinator in usable
+        may_fall_back = getattr(request, "sloppy", False) or needs_no_owner(request)
+        spare = len(usable.difference(owners)) if may_fall_back and not awaited else 0
+        needs = state.needs(getattr(request, "level", Consistency.QUORUM), owners)
+        return all(len(usable.intersection(group)) + spare >= needed for group, needed in needs)
+
+    def _coordinator(self, request: Any, owners: tuple[NodeId, ...]) -> NodeId | None:
+        """The member that a request depends on; None if all its owners are down."""
+        state, is_atomic = self._state, type(request) in ATOMIC
+        is_read = not (is_atomic or is_write(request))
+        if state.node_id and (is_read or (state.node_id in owners and not is_atomic)):
+            return state.node_id
+        order, _ = route(state, request, owners, 0, self._beat_at)
+        # A read goes on to the next owner if its link turns out to be broken.
+        candidates = self._usable if is_read else self._usable | self._awaited
+        return next(filter(candidates.__contains__, order), None)
+
+    def _review(self) -> None:
+        """Note what is known of the links now, and start the calls that have theirs."""
+        state, silent = self._state, self._silent
+        usable, awaited = state.peers.up - silent, state.peers.up & silent
+        if state.node_id:
+            usable.add(state.node_id)
+        if self._beat_at < self._answered_at + RETURN_SECONDS:
+            awaited.update(filterfalse(self._runtime.transport.has_failed, self._were_up & silent))
+        if (usable, awaited) != (self._usable, self._awaited):
+            self._usable, self._awaited = usable, awaited
+            self._calls.resume()
+
+    # --- the probes -------------------------------------------------------------------------------
+
+    def _begin(self, paused_at: float, *, was_frozen: bool) -> None:
         runtime, state = self._runtime, self._state
-        self._silent = set(state.ring.member_ids) - {state.node_id}
+        peers = set(state.ring.member_ids) - {state.node_id}
+        if was_frozen or not self._silent:
+            self._probe = m.Identify(state.new_id())
+        self._silent = {
+            it
+            for it in peers
+            if was_frozen or it in self._silent or not runtime.transport.has_stayed_up(it)
+        }
         if not self._silent:
             self._end()
             return
         self._paused_at, self._ends = paused_at, self._beat_at + CHECK_SECONDS
-        self._has_answer, self._probe = False, m.Identify(state.new_id())
-        # Whether any link worked before the pause: it still seems to, or has broken since.
+        self._answered_at = inf if self._silent == peers else paused_at
+        # A link that worked before the pause still seems to, or has broken since.
         changed_at = state.peers.changed_at
-        self._had_links = any(
-            it in state.peers.up or changed_at.get(it, -inf) > paused_at for it in self._silent
-        )
+        self._were_up = {
+            it for it in peers if it in state.peers.up or changed_at.get(it, -inf) > paused_at
+        }
         self._calls.awake_until, runtime.transport.listener = -inf, self
         runtime.transport.reconnect()
         self._send_probes(filter(runtime.transport.is_up, self._silent))
         self._timer.within(POLL_SECONDS)
+        self._review()
 
     def _send_probes(self, peers: Iterable[bytes]) -> None:
         self._runtime.executor.perform([Send(peer, self._probe) for peer in peers])
@@ -133,8 +201,10 @@ class LinkCheck:
             for message in FrameReader().messages(frame):
                 if type(message) is m.Identified and message.id == self._probe.id:
                     self._silent.discard(NodeId(source))
-                    self._has_answer = True
-        if not self._silent:
+                    self._answered_at = min(self._answered_at, self._state.clock.monotonic())
+        if self._silent:
+            self._review()
+        else:
             self._end()
 
     def _poll(self) -> None:
@@ -142,13 +212,15 @@ class LinkCheck:
         if self._runtime.closed or self._ends == inf:
             return
         self.beat()
+        self._review()
+        has_answer = self._answered_at < inf
         now, have_failed = self._beat_at, all(map(self._runtime.transport.has_failed, self._silent))
         # If all links are gone, the network itself may need a moment after a suspend.
-        is_settled = have_failed and (self._has_answer or not self._had_links)
+        is_settled = have_failed and (has_answer or not self._were_up)
         if not is_settled and now < min(self._ends, self._hurries):
             self._timer.within(POLL_SECONDS)
             return
-        if have_failed and not self._has_answer:
+        if have_failed and not has_answer:
             # The whole ring is gone. Date that back, so that calls do not wait for its restart.
             changed_at = self._state.peers.changed_at
             for peer in self._silent & changed_at.keys():
@@ -156,7 +228,8 @@ class LinkCheck:
         self._end()
 
     def _end(self) -> None:
+        in_vain = bool(self._silent)
         self._silent, self._ends, self._hurries = set(), inf, inf
         self._runtime.transport.listener = self._runtime
         self._calls.awake_until = time() + PAUSE_SECONDS
-        self._calls.resume()
+        self._calls.resume(in_vain=in_vain)

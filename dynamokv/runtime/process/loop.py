@@ -31,11 +31,12 @@ from dynamokv.runtime.calls.observer import CallObserver
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.process.key_files import ProcessKeys
-from dynamokv.runtime.process.link_check import BEAT_SECONDS, LinkCheck
+from dynamokv.runtime.process.link_check import LinkCheck
 from dynamokv.runtime.process.readiness import Starting, Startup, on_start
 from dynamokv.runtime.process.seeds import SeedLookUps
 from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.runtime.threads.timers import Background, DeadlineTimer
+from dynamokv.runtime.threads.watchdog import BEAT_SECONDS
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
@@ -114,6 +115,7 @@ class Runtime:
         self._held_since: float | None = None
         self._holds_from = -math.inf
         self.before_close: BeforeClose | None = None
+        self._link_check: LinkCheck | None = None
         self.background = Background(loop)
         self.timer = DeadlineTimer(loop, self._tick)
         self.startup = Startup(loop, core, transport, member=self.peers_link_back)
@@ -243,6 +245,8 @@ class Runtime:
 
     def _end_threads(self) -> None:
         """It may block, so it runs on a thread of its own."""
+        if self._link_check is not None:
+            self._link_check.watchdog.stop()
         self.transport.end()
 
     # --- what the executor and the transport report -----------------------------------------------
@@ -250,7 +254,8 @@ class Runtime:
     def on_ready(self) -> None:
         """The core can serve. It may say so more than once."""
         if self.checks_links and not (self.startup.done or self.closed):
-            self.background.every("link_check", BEAT_SECONDS, LinkCheck(self).beat)
+            self._link_check = self._link_check or LinkCheck(self)
+            self.background.every("link_check", BEAT_SECONDS, self._link_check.beat)
         self.startup.succeed()
 
     def on_new_ring(self) -> None:

@@ -5,17 +5,18 @@ import signal
 import subprocess
 import sys
 import time
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 
 import pytest
 import time_machine
 
 import dynamokv
+from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.runtime.process import link_check
 from dynamokv.transport.sockets import SILENT_MS
 from tests.support.handles import runtime_of
 from tests.support.small_rings import small_environment
-from tests.waiting import pass_time
+from tests.waiting import SECONDS, pass_time, until_async
 
 pytestmark = pytest.mark.slow
 
@@ -88,6 +89,46 @@ async def test_calls_after_a_suspend_wait_for_the_probe_and_keep_their_order(
                 cancelled.cancel()
                 await asyncio.gather(*puts)
                 assert await kv.get("key") == 10
+
+
+@pytest.mark.asyncio
+async def test_a_call_after_a_blocking_step_is_sent_at_once():
+    """The busy loop was taken for a freeze, and the wait for the probe used up the timeout."""
+    async with await dynamokv.join_async() as member, dynamokv.AsyncClient([member.address]) as kv:
+        await kv.put("key", 1)
+        put = asyncio.create_task(kv.put("key", 2))
+        pass_time(link_check.PAUSE_SECONDS + 0.1)
+        await asyncio.sleep(0)
+        assert runtime_of(kv).state.requests.operations
+        await put
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("is_member", [False, True])
+async def test_a_call_waits_only_for_the_links_that_it_needs(monkeypatch, is_member):
+    """One frozen member delayed every call after a pause by two seconds."""
+    monkeypatch.setattr(link_check, "POLL_SECONDS", 3600)
+    async with AsyncExitStack() as stack:
+        kv = await stack.enter_async_context(await dynamokv.join_async())
+        seeds = [kv.address]
+        for _ in range(2):
+            last = await dynamokv.join_async("127.0.0.1:0", seeds=seeds)
+            await stack.enter_async_context(last)
+        if not is_member:
+            kv = await stack.enter_async_context(dynamokv.AsyncClient(seeds))
+        runtime, silent = runtime_of(kv), runtime_of(last).node_id
+        await until_async(lambda: silent in runtime.state.peers.up, "it is linked")
+        keys = {first_owner(runtime.state, b"\0%d" % it) == silent: str(it) for it in range(100)}
+        send = runtime._link_check._send_probes
+        runtime._link_check._send_probes = lambda peers: send({*peers} - {silent})
+        with time_machine.travel(time.time() + 5):
+            needs_it = asyncio.create_task(kv.put(keys[True], 1, consistency="all"))
+            behind = asyncio.create_task(kv.put(keys[True], 2))
+            await asyncio.wait_for(kv.put(keys[False], 1), SECONDS)
+            assert len(runtime.calls._paused) == 2
+            send([silent])
+            await asyncio.gather(needs_it, behind)
+            assert await kv.get(keys[True]) == 2
 
 
 def test_a_call_does_not_wait_for_a_ring_that_ended_during_the_pause(monkeypatch):
