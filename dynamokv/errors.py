@@ -136,7 +136,7 @@ class QuorumError(DynamoKVError):
         return f"needed {self.needed}, got {self.got}"
 
     def __str__(self) -> str:
-        text = f"{self.summary}: {self._counts()}"
+        text = f"{self.summary}: {self._counts()}".removesuffix(": ")
         if self.failed:
             text += f"; failed: {', '.join(self.failed)}"
         return one_line(f"{text}; {self.detail}" if self.detail else text)
@@ -149,7 +149,7 @@ class Unavailable(QuorumError):
 
     def _counts(self) -> str:
         # Nobody was asked, so ``got`` would read as if not even this member were there.
-        return f"needed {self.needed}"
+        return f"needed {self.needed}" if self.needed else ""
 
 
 class Indeterminate(QuorumError, TimeoutError):

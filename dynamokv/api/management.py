@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Any, cast
 
 from dynamokv import limits
-from dynamokv.api import calls, reports
+from dynamokv.api import calls, reports, ring_level
 from dynamokv.api.asynchronous import AsyncStore, AsyncView
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.copies.metrics import with_own_metrics
@@ -88,6 +88,22 @@ class AsyncManagement(AsyncStore):
             ChangeTimeout: the timeout passed. Call it again, unless ``status()`` shows the change.
         """
         await self._manage(Management.DROP_REGION, [name], timeout, accept_loss=accept_loss)
+
+    async def finish_upgrade(self, *, timeout: Duration | None = None) -> None:
+        """Enable all features of this release, once every member runs it. Afterwards the ring
+        refuses members of earlier releases, so it cannot go back. Earlier clients keep working.
+        In a new ring, or after a finished upgrade, this changes nothing.
+
+        Args:
+            timeout: seconds to wait; None means the timeout of other calls.
+
+        Raises:
+            UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
+            Unavailable: most voters are down, or a member whose release is unknown. If the timeout
+                has passed, the members may still agree. It is safe to repeat the call.
+        """
+        scope = self._scope._replace(budget_ms=self._scope.budget_of(timeout))
+        await self._run(ring_level.finish_upgrade(self._session, scope))
 
     async def plan(self, leaving: Sequence[str] = (), joining: int = 0) -> dict[str, Any]:
         """Compute how much data a membership change would move, without making the change.
@@ -198,6 +214,22 @@ class BlockingManagement(BlockingStore):
             ChangeTimeout: the timeout passed. Call it again, unless ``status()`` shows the change.
         """
         self._manage(Management.DROP_REGION, [name], timeout, accept_loss=accept_loss)
+
+    def finish_upgrade(self, *, timeout: Duration | None = None) -> None:
+        """Enable all features of this release, once every member runs it. Afterwards the ring
+        refuses members of earlier releases, so it cannot go back. Earlier clients keep working.
+        In a new ring, or after a finished upgrade, this changes nothing.
+
+        Args:
+            timeout: seconds to wait; None means the timeout of other calls.
+
+        Raises:
+            UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
+            Unavailable: most voters are down, or a member whose release is unknown. If the timeout
+                has passed, the members may still agree. It is safe to repeat the call.
+        """
+        scope = self._scope._replace(budget_ms=self._scope.budget_of(timeout))
+        self._run(ring_level.finish_upgrade(self._session, scope))
 
     def plan(self, leaving: Sequence[str] = (), joining: int = 0) -> dict[str, Any]:
         """Compute how much data a membership change would move, without making the change.

@@ -112,6 +112,8 @@ COMMANDS: Final = (
             "unblock a ring that has permanently lost a majority of its voting members"),
     Command("drop-region", members.drop_region_arguments, members.drop_region,
             "remove a region with all its members, or give up one that is permanently lost"),
+    Command("finish-upgrade", members.finish_upgrade_arguments, members.finish_upgrade,
+            "enable all features of this release in an upgraded ring, which then cannot go back"),
     Command("backup", backups.create_arguments, backups.create,
             "make an incremental backup of a running ring"),
     Command("backups", backups.find_arguments, backups.find,

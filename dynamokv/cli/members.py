@@ -1,5 +1,5 @@
-"""Commands that change the membership: ``plan``, ``leave``, ``remove``, ``recover`` and
-``drop-region``.
+"""Commands that change the membership: ``plan``, ``leave``, ``remove``, ``recover``,
+``drop-region`` and ``finish-upgrade``.
 
 A command connects as a client, and any member serves it. The change continues if the command is
 interrupted.
@@ -170,6 +170,25 @@ def drop_region(arguments: argparse.Namespace) -> int:
         arguments,
         lambda store: store.drop_region(name, accept_loss=accept_loss, timeout=arguments.timeout),
         f"the region {name!r} is dropped: {rest}",
+    )
+
+
+def finish_upgrade_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("address", metavar="ADDRESS", help=connection.RING)
+    connection.add_arguments(parser)
+    parser.add_argument(
+        "--timeout",
+        type=connection.seconds,
+        metavar="TIME",
+        help="how long to wait for the members to agree (default: the timeout of other calls)",
+    )
+
+
+def finish_upgrade(arguments: argparse.Namespace) -> int:
+    return _change(
+        arguments,
+        lambda store: store.finish_upgrade(timeout=arguments.timeout),
+        f"the ring has all features of {dynamokv.__version__}, and refuses earlier members",
     )
 
 

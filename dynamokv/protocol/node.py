@@ -233,6 +233,7 @@ class MemberNode:
         state.acceptor.load(state.dots.unused_counter(), is_intact=state.health.was_clean)
         state.health.on_start(partitions)
         effects = state.horizons.before(self.life.start())
+        self.ring_level.releases.load()
         self.stale_disk.start()
         self.read_leases.start()
         self.eviction.check_bound()

@@ -15,6 +15,7 @@ from dynamokv.backup import counters, ring_writes, writer
 from dynamokv.backup.exchange.entries import row_of
 from dynamokv.testing import Ring
 from dynamokv.wire.stored.key_kinds import item_key
+from tests.support.upgraded import founded_earlier
 
 GOLDEN = (Path(__file__).parents[1] / "golden" / "export-v3.jsonl").read_bytes()
 ITEM = {"partition_key": "p", "sort_key": "s", "value": 1}
@@ -92,11 +93,12 @@ def test_the_manifest_has_version_3_only_while_such_keys_exist(ring, kv, tmp_pat
 
 @slow
 @pytest.mark.parametrize("entry", [ITEM, COUNTER])
-def test_a_ring_that_may_go_back_gets_no_such_key(kv, tmp_path, entry):
-    load(kv, *({"key": str(it), "value": it} for it in range(200)))
-    assert not Internals(kv).has_key_kinds()
-    load(kv, entry)
-    backup.create(kv, tmp_path, share=1)
+def test_a_ring_that_may_go_back_gets_no_such_key(tmp_path, entry):
+    with founded_earlier(), dynamokv.join(partitions=4) as kv:
+        load(kv, *({"key": str(it), "value": it} for it in range(200)))
+        assert not Internals(kv).has_key_kinds()
+        load(kv, entry)
+        backup.create(kv, tmp_path, share=1)
     with dynamokv.join(rollback_to="0.5.0", partitions=4) as old:
         with pytest.raises(dynamokv.UpgradeRequired):
             backup.restore(old, tmp_path)

@@ -15,6 +15,7 @@ from dynamokv.cli import inspection
 from dynamokv.cli.commands import main
 from tests.cli.commands import start
 from tests.support import needs
+from tests.support.upgraded import founded_earlier
 from tests.waiting import until
 
 pytestmark = [pytest.mark.usefixtures("without_settings"), pytest.mark.slow]
@@ -24,7 +25,7 @@ LOBBY, VIEWS = "--bucket=chat --ordered='the lobby'", "--bucket=views --counters
 
 @pytest.fixture
 def kv():
-    with dynamokv.join("127.0.0.1:0", partitions=8) as kv:
+    with founded_earlier(), dynamokv.join("127.0.0.1:0", partitions=8) as kv:
         yield kv
 
 

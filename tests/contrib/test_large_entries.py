@@ -10,6 +10,7 @@ from dynamokv.api.large import heads, upgrades
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache, sessions
 from dynamokv.testing import Ring
+from tests.support.upgraded import founded_earlier
 
 LARGE = random.Random(0).randbytes(1_100_000)
 TOO_LARGE = bytes(2 << 20)
@@ -99,6 +100,7 @@ def test_django_splits_once_it_knows_that_all_members_are_upgraded(role):
 
 
 @pytest.mark.slow
+@founded_earlier()
 def test_django_stops_splitting_when_a_member_of_an_earlier_release_is_back(monkeypatch):
     with Ring(3) as ring:
         assert is_cached(ring[0])

@@ -22,7 +22,7 @@ def test_three_members_are_upgraded_under_load(old_release, tmp_path):
 def test_an_old_member_joins_a_new_ring_and_refuses_no_move(old_release, tmp_path):
     first, second, moved = free_addresses(3)
     folder = tmp_path / "new"
-    with dynamokv.join(first, seeds=[first], data_dir=folder) as new:
+    with dynamokv.join(first, seeds=[first], data_dir=folder, rollback_to="0.3.0") as new:
         new.put("key", 1)
         old = old_release.join(second, seeds=[first], data_dir=str(tmp_path / "old"))
     with dynamokv.join(moved, seeds=[second], data_dir=folder) as new:

@@ -16,6 +16,7 @@ from dynamokv.protocol.replica import saved_trees
 from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.support.handles import runtime_of
 from tests.support.ports import free_addresses
+from tests.support.upgraded import founded_earlier
 from tests.upgrade.test_under_load import Ring
 from tests.waiting import SECONDS, until
 
@@ -69,7 +70,7 @@ def check(addresses, capsys):
         pytest.param("eddd5240", "0.3.0", marks=pytest.mark.chaos),
         pytest.param("a8c0bafc", "0.4.0", marks=pytest.mark.chaos),
         pytest.param("2b447205", "0.5.0", marks=pytest.mark.chaos),
-        pytest.param("54eef91f", "0.6.0", marks=pytest.mark.program),
+        pytest.param("54eef91f", "0.6.0", marks=pytest.mark.chaos),
     ],
     indirect=["old_source"],
 )
@@ -157,6 +158,7 @@ def test_two_releases_take_turns_on_one_directory(
 
 @pytest.mark.program
 @pytest.mark.parametrize("old_source", ["a8c0bafc"], indirect=True)
+@founded_earlier()
 def test_the_previous_release_delivers_a_write_that_no_owner_has(old_release, tmp_path):
     """The ring never had ``rollback_to``, and a hint with a fallback's dot is the only copy."""
     addresses = free_addresses(3)
@@ -206,6 +208,7 @@ def raise_the_level(ring):
     ],
     indirect=["old_source"],
 )
+@founded_earlier()
 def test_a_release_that_the_ring_has_outgrown_is_refused(
     old_release, needed, tmp_path, capsys, monkeypatch
 ):

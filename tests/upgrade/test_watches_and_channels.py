@@ -6,6 +6,7 @@ import pytest
 
 import dynamokv
 from tests.support.ports import free_addresses
+from tests.support.upgraded import founded_earlier
 from tests.upgrade.test_rolling_upgrade import Workload, wait_until_all_are_up
 from tests.waiting import SECONDS, until
 
@@ -24,6 +25,7 @@ def all_work(handles):
         return [call(kv, "name") for kv in handles for call in NEW_CALLS]
 
 
+@founded_earlier()
 def test_new_calls_raise_until_the_last_member_is_upgraded(old_release, tmp_path):
     addresses, workload = free_addresses(3), Workload()
     shared = {"seeds": addresses[:1], "data_dir": str(tmp_path / "shared"), "shared": True}

@@ -44,6 +44,7 @@ from dynamokv.errors import InvalidKey, SerializationError, UsageError, ValueToo
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.key_kinds import KeyKind, kind_of
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_name
 
 ADAPTERS: Final = tuple(sorted(LAYOUTS))
@@ -198,12 +199,20 @@ def export_for(
                         written, kept = written + taken, kept + len(strings) - taken
                     used.add(layout)
                 progress(Progress((finished + rows.done) / len(layouts), written + kept, 0))
-    if Internals(store).has_key_kinds():
+    if _has_items_or_counters(store, pace):
         _log.warning(
             "ordered items and counters are not copied to Redis, because they belong to no "
             "adapter: export them to a file"
         )
     return Moved(written, kept, server.gone, server.report("ring"), _names(used))
+
+
+def _has_items_or_counters(store: BlockingStore, pace: Pacer) -> bool:
+    return Internals(store).has_key_kinds() and any(
+        kind_of(key[ROW_PREFIX_BYTES:]) is not KeyKind.ORDINARY
+        for page in RingRows(store, pace).pages()
+        for key, _ in page
+    )
 
 
 def _layout(store: BlockingStore, adapter: str, key_prefix: Key | None, bucket: Key) -> Layout:

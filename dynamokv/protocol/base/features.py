@@ -29,11 +29,11 @@ from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.features import (
     ASKS_FEATURES,
     NAMES_LEVEL,
-    NO_KEY_KINDS,
-    RELEASES,
+    NOT_UPGRADED,
     Feature,
     Features,
     RaiseLevel,
+    release_with,
 )
 
 EARLIER_RELEASE: Final = "a member may run an earlier release"
@@ -42,7 +42,7 @@ LATER_REQUESTS: Final[dict[type[object], tuple[Feature, str]]] = {
     ReadPage: (Feature.PAGES, EARLIER_RELEASE),
     ClearRequest: (Feature.CLEARS, EARLIER_RELEASE),
     Inspect: (Feature.INSPECTION, EARLIER_RELEASE),
-    RaiseLevel: (Feature.KEY_KINDS, f"a member {NO_KEY_KINDS}"),
+    RaiseLevel: (Feature.KEY_KINDS, f"a member {NOT_UPGRADED}"),
 }
 """Requests that a member of an earlier release does not know, each with the feature that it needs,
 and the text of its failure."""
@@ -58,6 +58,7 @@ class PeerFeatures:
         earlier: the connected members that may run a release from before multi-region rings.
         strict: the members whose last known release has no sloppy consistency levels.
         refused: the connected members that are too old for the ring, and why. They count as down.
+        waives_rollback: a ring has refused this newcomer the level of its ``rollback_to``.
         question: the message that asks for a level.
         topology_request: the message that asks for the topology, and names this process's level.
     """
@@ -69,6 +70,7 @@ class PeerFeatures:
         self.earlier: set[bytes] = set()
         self.strict: set[bytes] = set()
         self.refused: dict[bytes, str] = {}
+        self.waives_rollback = False
         self.question = TopologyRequest(ASKS_FEATURES, cluster)
         self.topology_request = TopologyRequest(NAMES_LEVEL, cluster)
 
@@ -124,12 +126,10 @@ def needed_level(record: RingRecord | None) -> tuple[int, str]:
     ``record`` is the ring's topology."""
     if record is None:
         return 0, ""
-    if record.level >= Feature.KEY_KINDS:
-        return record.level, "ordered buckets or counters"
-    # ``record.level`` is a minimum that the ring has agreed on for good. The other two count only
-    # while the ring uses the feature, and are 0 otherwise.
+    # The agreed level is permanent, and above the other two, which count only while they are used.
+    if record.level:
+        return record.level, f"enabled the features of {release_with(record.level)}"
     return max(
-        (record.level, "floors in vector clocks, or long read leases"),
         (Feature.REGIONS * bool(record.regions), "regions"),
         (Feature.CLEARS * bool(record.clears), "a cleared cache that is still being swept"),
     )
@@ -140,10 +140,10 @@ def why_too_old(record: RingRecord | None, level: int) -> str:
     needed, cause = needed_level(record)
     if level >= needed:
         return ""
-    release = next((name for name, its in RELEASES.items() if its >= needed), "a later release")
     return (
-        f"the ring has {cause}, so its members need dynamokv {release}: upgrade this one, keep its "
-        "data directory, and start it without the setting rollback_to"
+        f"the ring has {cause}, so its members need dynamokv {release_with(needed)}: upgrade this "
+        "one, keep its data directory, and start it without the setting rollback_to. A new ring "
+        "admits earlier releases only if its founders have that setting"
     )
 
 

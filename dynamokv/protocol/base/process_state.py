@@ -172,9 +172,9 @@ class ProcessState:
         """The feature level (protocol version) that this member announces. ``rollback_to`` lowers
         it, but not below what the ring needs."""
         release = self.settings.rollback_to
-        if not release:
+        if not release or self.features.waives_rollback:
             return FEATURE_LEVEL
-        return max(RELEASES[release], needed_level(self.ring.topology)[0])
+        return min(max(RELEASES[release], needed_level(self.ring.topology)[0]), FEATURE_LEVEL)
 
     def new_id(self) -> int:
         """A request id that this process has not used."""

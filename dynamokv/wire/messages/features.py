@@ -50,18 +50,24 @@ NAMES_LEVEL: Final = ASKS_FEATURES + FEATURE_LEVEL
 """The id of any other ``TopologyRequest``. It names the sender's level, so that the answer is a
 record that the sender reads. Releases before 0.4.0 send 0."""
 
-NO_KEY_KINDS: Final = (
-    "runs a release without ordered buckets and counters, or has the setting rollback_to: upgrade "
-    "all members to 0.6, and start them without that setting"
+NOT_UPGRADED: Final = (
+    "runs an earlier release, or has the setting rollback_to: upgrade all members, and start them "
+    "without that setting"
 )
-FIRST_USE: Final = (
-    "a ring's first use of an ordered bucket or a counter needs most voters, and the release of "
-    "each member. Start or remove those that are down, and make one such call at start-up"
+UNFINISHED: Final = (
+    "the ring's upgrade is not finished, which needs most voters, and the release of each member. "
+    "Start or remove those that are down, and run `python -m dynamokv finish-upgrade`"
 )
+
+
+def release_with(level: int) -> str:
+    """The first release that has this level, for error texts."""
+    return next((name for name, its in RELEASES.items() if its >= level), "a later release")
 
 
 def level_named_by(request_id: int) -> int:
-    """The level that the sender of a ``TopologyRequest`` has at least."""
+    """The level that the sender of a ``TopologyRequest`` has at least. From 0.7 on, a newcomer's
+    join request names its level in the same way."""
     return max(0, request_id - ASKS_FEATURES)
 
 

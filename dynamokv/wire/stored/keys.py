@@ -69,6 +69,7 @@ UNCONFIRMED_ROW: Final = b"\xff\xff\x00unconfirmed"
 FORMER_SEEDS_ROW: Final = b"\xff\xff\x00former seeds"
 LAST_ADDRESS_ROW: Final = b"\xff\xff\x00last address"
 HANDED_OVER_ROW: Final = b"\xff\xff\x00handed over"
+RELEASES_ROW: Final = b"\xff\xff\x00releases"
 
 END_OF_DATA: Final = b"\x80\x00\x00"
 """All data rows, of every possible partition, are below this key."""

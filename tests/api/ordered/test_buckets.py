@@ -12,6 +12,7 @@ from dynamokv.api import listing
 from dynamokv.testing import Ring
 from dynamokv.wire.stored.key_kinds import COUNTERS, SEPARATOR, item_key
 from tests.api.shared_workers import sharing
+from tests.support.upgraded import founded_earlier
 
 
 @dataclass
@@ -236,14 +237,15 @@ def test_no_call_goes_before_the_level(max_stale):
 
 
 @pytest.mark.slow
+@founded_earlier()
 def test_the_first_use_needs_most_members_and_later_ones_do_not():
     with Ring(3, partitions=8) as ring:
         ring.partition([2])
         ring.advance(30)
-        with pytest.raises(dynamokv.Unavailable, match="first use"):
+        with pytest.raises(dynamokv.Unavailable, match="finish-upgrade"):
             ring[2].ordered("p").put("a", 1, consistency="ANY")
         ring[1].ordered("p").put("b", 1)
-        assert ring[1].status()["rollback"]["closed_by"] == "ordered buckets or counters"
+        assert ring[1].status()["rollback"]["open"]
         ring.heal()
         ring.partition([2])
         ring[2].ordered("p").put("c", 1, consistency="ANY")
@@ -255,6 +257,7 @@ def test_the_first_use_needs_most_members_and_later_ones_do_not():
 @pytest.mark.parametrize(
     "engine", ["memory", "lsm", "rocksdb", "examples.sqlite_engine:SQLiteEngine"]
 )
+@founded_earlier()
 def test_real_clients_page_on_each_engine(tmp_path, engine):
     if engine == "rocksdb":
         pytest.importorskip("rocksdict")
@@ -277,6 +280,7 @@ def test_real_clients_page_on_each_engine(tmp_path, engine):
 
 @pytest.mark.slow
 def test_a_worker_makes_the_first_use(tmp_path):
+    dynamokv.join(data_dir=tmp_path, rollback_to="0.5.0").close()
     with sharing(2, data_dir=str(tmp_path)) as workers:
         worker = next(it for it in workers if not it.ask("runs()"))
         assert worker.ask("len(kv.ordered('p').batch_put({'b': 2, 'a': 1}))") == 2

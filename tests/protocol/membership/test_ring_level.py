@@ -7,6 +7,7 @@ from dynamokv.protocol.base.features import needed_level, why_too_old
 from dynamokv.protocol.membership.agreeing.ring_level import RAISED_LEVEL
 from dynamokv.ring.record_codec import decode
 from dynamokv.runtime.reports.rollback import rollback, rollback_text
+from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.version import VERSION
 from dynamokv.wire import messages as m
@@ -23,6 +24,7 @@ from dynamokv.wire.messages.features import (
 from tests.protocol.membership.changing_ring import ChangingRing, in_order, record_of
 from tests.protocol.single_client import MEMBERS, RING, Asking, shown
 from tests.protocol.single_node import CLIENT, SingleNode, only, reply, sent
+from tests.support.upgraded import founded_earlier
 
 KEEP = {"rollback_to": "0.3.0"}
 
@@ -53,6 +55,7 @@ def connect(lone, peer, level):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("asker", [0, 1])
+@founded_earlier()
 def test_the_level_rises_only_when_a_member_needs_that(asker):
     ring = ChangingRing(partitions=2)
     member, before = in_order(ring)[asker], record_of(ring.members[0])
@@ -65,6 +68,7 @@ def test_the_level_rises_only_when_a_member_needs_that(asker):
 
 
 @pytest.mark.slow
+@founded_earlier()
 def test_one_member_with_rollback_to_keeps_the_level_down():
     ring = ChangingRing(partitions=2)
     leader, asker, keeper = in_order(ring)
@@ -111,6 +115,7 @@ def test_a_way_back_to_a_release_with_the_sloppy_levels_keeps_them():
 
 
 @pytest.mark.slow
+@founded_earlier()
 def test_the_level_stays_down_while_a_member_is_away():
     """It may be on its way back to the previous release."""
     ring = ChangingRing(partitions=2)
@@ -120,27 +125,38 @@ def test_the_level_stays_down_while_a_member_is_away():
 
 
 @pytest.mark.slow
-def test_rollback_to_comes_too_late_for_a_member_and_keeps_a_newcomer_out():
-    ring, refusals = ChangingRing(partitions=2), []
-    levels_after_a_wish(ring, ring.members[0])
-    back = restart(ring, ring.members[0], **KEEP)
-    assert all(back.state.node_id in it.state.peers.up for it in ring.members)
+def test_a_member_or_a_newcomer_whose_rollback_to_comes_too_late_is_warned():
+    ring, reports = ChangingRing(partitions=2), []
     ring.cluster.watchers.append(
-        lambda _, __, effects: refusals.extend(it for it in effects if type(it) is e.JoinFailed)
+        lambda _, __, effects: reports.extend(it for it in effects if type(it) is e.Report)
     )
-    ring.start("earlier", **KEEP)
-    ring.cluster.run(1.5)
-    assert "0.4.0" in refusals[0].text
-    assert len(record_of(back).members) == 3
-    ring.start("current")
-    ring.cluster.run_until(lambda: len(record_of(back).members) == 4)
+    back = restart(ring, ring.members[0], **KEEP)
+    ring.start("newcomer", **KEEP)
+    ring.cluster.run_until(lambda: len(back.state.member_ids_up()) == 4)
+    ring.cluster.run(2.5)
+    assert all(len(it.state.member_ids_up()) == 4 for it in ring.members)
+    assert sum("cannot go back to 0.3.0" in it.text for it in reports) == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("keeper", [0, 1])
+@pytest.mark.parametrize(
+    ("release", "level"), [("", FEATURE_LEVEL), ("0.6.0", 15), ("0.4.0", 13), ("0.3.0", 0)]
+)
+def test_a_ring_is_founded_with_what_all_its_founders_allow(keeper, release, level):
+    cluster, settings = Cluster(0, memory=True), {"seeds": ("n1:1", "n2:1"), "partitions": 2}
+    founders = [
+        cluster.member(name, rollback_to=release * (at == keeper), **settings)
+        for at, name in enumerate(("n1", "n2"))
+    ]
+    cluster.run_until(lambda: all(it.state.ring.topology for it in founders))
+    assert {(record_of(it).epoch, record_of(it).level) for it in founders} == {(1, level)}
 
 
 @pytest.mark.slow
 def test_a_newcomer_without_any_level_is_refused():
     ring, answers = ChangingRing(partitions=2), []
     leader = in_order(ring)[0]
-    levels_after_a_wish(ring, leader)
     request = m.JoinRequest(0, "dynamokv", bytes(range(16)), "old:1", "", 1, 2, 3)
     leader.core.receive(CLIENT, request)
     for link in (b"another link", b"new old:1"):
@@ -266,7 +282,7 @@ def test_a_client_learns_of_the_level_in_a_format_that_it_reads():
     assert only(m.Refresh, lone.receive(CLIENT, RAISE)).epoch == lone.state.ring.epoch
     formats = [lone.node.life.gossip.topology_for(CLIENT, level)[0] for level in (13, 14, 15)]
     assert formats == [4, 4, 5]
-    assert "ordered buckets" in why_too_old(lone.state.ring.record, 14)
+    assert "0.6.0" in why_too_old(lone.state.ring.record, 14)
 
 
 def test_a_client_tells_old_members_from_absent_ones():

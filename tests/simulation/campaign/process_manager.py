@@ -96,6 +96,8 @@ class ProcessManager(Machines):
             if isinstance(error, CorruptionError):
                 self._damaged(machine, error)
             return None
+        if self.plan.earlier_releases and (seeker := process.core.life.seeker):
+            seeker.lowest_level = 0  # as if an earlier release had founded the ring
         if level < FEATURE_LEVEL:
             make_earlier(process, partial(self.history.report, Rule.LIVENESS, b""), level)
         make_eager(process, self.wanted, lambda: self.chaos)

@@ -31,6 +31,7 @@ from tests.simulation.campaign.earlier_releases import make_earlier
 from tests.simulation.campaign.faults_leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM, LeasedRing, WrongAnswer
 from tests.simulation.local_socket import LocalSocket
+from tests.support.upgraded import founded_earlier
 
 LONG_TERM: Final = 10.0
 """Longer than a change of the ring takes."""
@@ -98,6 +99,7 @@ def test_a_lease_begins_during_a_write() -> None:
 
 
 @pytest.mark.parametrize("answers_late", [False, True])
+@founded_earlier()
 def test_an_earlier_release_touches_a_key_that_it_does_not_own(answers_late: bool) -> None:
     """It sends the record to the owners itself, and two of them are enough for it.
     ``answers_late``: it names its release when the holder has its leases already. Rules: such a
@@ -434,6 +436,7 @@ def test_a_grantor_restarts_between_two_renewals() -> None:
     ring.write(writer)
 
 
+@founded_earlier()
 def test_a_member_starts_beside_an_earlier_release() -> None:
     """Its write waits for a lease that it assumes of that member. Rule: an earlier release is sent
     no message of leases, since it would drop the whole frame."""

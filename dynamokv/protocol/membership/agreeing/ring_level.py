@@ -1,21 +1,24 @@
 """Ring level: the lowest feature level that a member needs, like Kafka's metadata version.
 
-``features.needed_level`` reads it from the record. Clear marks and regions raise it while they
-last. Whatever else an earlier release would misread asks ``RingMap.may_use`` first, which raises
-it permanently. So does an application, before it first uses an ordered bucket or a counter.
+``features.needed_level`` reads it from the record. A new ring has the level of its founders
+(``joining/founding.py``), and ``finish_upgrade`` gives an upgraded ring that of its members. Until
+then, whatever an earlier release would misread raises it permanently: a member asks
+``RingMap.may_use``, and an application ``api/ring_level.py``. Clear marks and regions raise it
+while they last.
 
 Rules:
-    - The level rises only when a member needs that. Until then, the ring can go back to a
-      release below it.
+    - By itself, the level rises only as far as a feature needs. The ring can go back to any release
+      that has its level.
     - The leader raises it only while all members are connected and name the new level. A member
       with ``rollback_to`` names the level of that release, so the ring rises no higher.
     - For an application, the last level that a member has named counts while it is down. Otherwise
-      one failed host would make the call fail.
+      one failed host would make the call fail. Restarts keep it (``known_releases.py``).
     - The record that raises it gives every partition a new version. An earlier release cannot read
       that record, so none of its requests is served from then on (``request_gate.py``).
     - A member below the level is told why it is refused, and counts as down. Otherwise calls would
       wait for it, and it could be the leader. Its probes get no answer, so its own checks fail too.
-    - A newcomer below the level gets no place (``joining/address_check.py``).
+    - A newcomer below the level gets no place (``joining/address_check.py``). If only
+      ``rollback_to`` is the reason, it asks again with its true level, and warns.
 """
 
 from __future__ import annotations
@@ -25,17 +28,19 @@ from typing import Final
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Origin, Send
-from dynamokv.protocol.base.features import why_too_old
+from dynamokv.protocol.base.features import needed_level, why_too_old
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.membership.agreeing.changes import Changes
+from dynamokv.protocol.membership.agreeing.known_releases import KnownReleases
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Failed, FailedCode, JoinAnswer, JoinReason
 from dynamokv.wire.messages.features import (
-    FIRST_USE,
-    NO_KEY_KINDS,
+    NOT_UPGRADED,
+    RELEASES,
+    UNFINISHED,
     Feature,
     LevelWanted,
     RaiseLevel,
@@ -62,14 +67,16 @@ class RingLevel(Mechanism):
         greet: Callable[[e.PeerUp], list[Effect]],
     ) -> None:
         self._state, self._wake, self._drop, self._greet = state, changes.wake, drop, greet
+        self.releases = KnownReleases(state)
         self._wanted = 0
+        self._way_back = state.settings.rollback_to
         self.handlers = {WantLevel: self._on_want}
         self.gated = {RaiseLevel: lambda _, peer, it: self.on_request(Origin(peer, it.id), it)}
         changes.when_idle.append(self._next_record)
 
     def upkeep(self, now: float) -> list[Effect]:
         """Follow the level of the record, and ask for a higher one if this member needs it."""
-        state, effects = self._state, list[Effect]()
+        state, effects = self._state, self.releases.store() + self._warn_if_no_way_back()
         features = state.features
         for peer in sorted(features.refused):
             if not why_too_old(state.ring.topology, features.last_levels[peer]):
@@ -78,6 +85,21 @@ class RingLevel(Mechanism):
         if not state.ring.wants_level or not self._all_have(RAISED_LEVEL):
             return effects
         return effects + self._tell_leader(WantLevel(RAISED_LEVEL))
+
+    def close(self) -> list[Effect]:
+        return self.releases.store()
+
+    def _warn_if_no_way_back(self) -> list[Effect]:
+        """Say once that ``rollback_to`` comes too late."""
+        state, release = self._state, self._way_back
+        if not release or state.ring.topology is None or state.named_level == RELEASES[release]:
+            return []
+        self._way_back = ""
+        text = (
+            f"the ring cannot go back to {release}, because it has "
+            f"{needed_level(state.ring.topology)[1]}: remove the setting rollback_to"
+        )
+        return [e.Report("ring", "WARNING", text)]
 
     def on_request(self, origin: Origin, request: RaiseLevel) -> list[Effect]:
         """Pass an application's wish on to the leader, or say why it cannot be granted."""
@@ -93,18 +115,19 @@ class RingLevel(Mechanism):
         state, ring, named = self._state, self._state.ring, self._named_levels(level)
         for member in ring.member_ids:
             if named.get(member, level) < level:
-                return FailedCode.UNSUPPORTED, f"{ring.address_of(member)} {NO_KEY_KINDS}"
+                return FailedCode.UNSUPPORTED, f"{ring.address_of(member)} {NOT_UPGRADED}"
         # As for any call, a member that has only just come or gone is worth waiting for.
         lately = state.clock.monotonic() - state.settings.restart_seconds
         changed = [it for it, at in state.peers.changed_at.items() if at > lately]
         expected = state.member_ids_up().union(changed)
         absent = [it for it in ring.member_ids if it not in expected]
+        remembered = self.releases.of_absent().keys()
         # The leader may remember a release that this member has never heard of.
-        may_know = state.leader() != state.node_id or all(it in named for it in absent)
+        may_know = state.leader() != state.node_id or named.keys() | remembered >= {*absent}
         if may_know and GroupService(ring.record, expected).can_decide():
             return None
         down = ", ".join(map(ring.address_of, absent[:3])) or "most voters"
-        return FailedCode.UNAVAILABLE, f"{down} cannot be reached: {FIRST_USE}"
+        return FailedCode.UNAVAILABLE, f"{down} cannot be reached: {UNFINISHED}"
 
     def _tell_leader(self, want: WantLevel) -> list[Effect]:
         leader = self._state.leader() or self._state.node_id
@@ -142,6 +165,8 @@ class RingLevel(Mechanism):
     def _named_levels(self, wanted: int) -> dict[bytes, int]:
         state, features = self._state, self._state.features
         known = features.levels if wanted <= RAISED_LEVEL else features.last_levels
+        if wanted > RAISED_LEVEL and self.releases.may_count:
+            known = self.releases.of_absent() | known
         # A member with a new connection may have been restarted with another release.
         named = {peer: level for peer, level in known.items() if peer not in features.awaited}
         return named | {state.node_id: state.named_level}

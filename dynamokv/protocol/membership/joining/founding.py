@@ -5,6 +5,8 @@ any such majority founds a ring, and two majorities never found one each. The se
 in epoch 0 of the register that later chooses the records (``ballots``).
 
 Rules:
+    - A ring begins at the lowest feature level that its founders name (``ring_level.py``), so that
+      no call has to raise it later. Releases before 0.7 name none, and their ring begins without.
     - Without that setting, all wait for the seed with the lowest address (``joining``). That seed
       may be a ring of one that restarts with two new seeds, which cannot know of the ring.
     - The processes behind a shared DNS name hold no election, because their addresses change.
@@ -30,14 +32,17 @@ from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_plan import due_regions, plan_region, voters_of
 from dynamokv.ring.regions import regions_in
 from dynamokv.ring.ring_id import new_ring_id
+from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 
 
-def founding_topology(state: ProcessState, members: tuple[RingMember, ...]) -> RingRecord:
+def founding_topology(
+    state: ProcessState, members: tuple[RingMember, ...], level: int = FEATURE_LEVEL
+) -> RingRecord:
     """The first record of a new ring, in epoch 1. Its first region is that of the founder, who is
-    the first member."""
+    the first member. ``level`` is the lowest feature level of the others."""
     settings, rng = state.settings, state.rng
     count, now_ms = settings.partitions, state.clock.wall_ms()
-    founder = members[0]
+    founder, level = members[0], min(level, state.named_level)
     members = tuple([replace(it, region=it.region or founder.region) for it in members])
     durable = any(it.durable for it in members if it.region == founder.region)
     record = RingRecord(
@@ -55,6 +60,7 @@ def founding_topology(state: ProcessState, members: tuple[RingMember, ...]) -> R
         versions=(1,) * count,
         moves=(None,) * count,
         regions=(founder.region,) if any(member.region for member in members) else (),
+        level=level if level >= Feature.RING_LEVELS else 0,
     )
     ids = record.region_of.keys()
     record = replace(record, regions=(*record.regions, *due_regions(record, ids)))

@@ -57,6 +57,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingMember, RingRecord, is_withheld
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, level_named_by
 from dynamokv.wire.messages.introductions import ASKS_INTRODUCTION, Introduction, newcomer
 
 _KEEP_ASKING = (
@@ -87,6 +88,7 @@ class Seeker:
         grace_ends: from then on it need not wait for absent seeds.
         changed_at: when it last learned something new of who the seeds are, or met a rival.
         candidates: processes that ask the founder for a place, and when they last did.
+        lowest_level: the lowest feature level that any of them has named.
         founding: the first topology record is being written.
         found_a_ring: a member has said that there is a ring. Processes that ask this one are told
             so.
@@ -114,6 +116,7 @@ class Seeker:
         self.hearsay_ends = now
         self._answered_at: dict[bytes, float] = {}
         self._told_at = inf
+        self.lowest_level = FEATURE_LEVEL
         self._name_lists_members = False
         self._with_region = bool(settings.region)
         self.also_ask(state, settings.former_ring)
@@ -145,7 +148,7 @@ class Seeker:
                 effects = election.stand(self.own, self.seeds)
             elif are_enough:
                 self.founding = True
-                record = founding_topology(state, (this_member(state), *others))
+                record = founding_topology(state, (this_member(state), *others), self.lowest_level)
                 done = e.TopologyStored(record.epoch, record)
                 rows = state.reader.stage([topology_row(record)])
                 return [e.Write(rows, done, e.TopologyStored(0, record), synced=True)]
@@ -218,7 +221,8 @@ class Seeker:
             return []
         if self.is_member or (self.founder and not self.found_a_ring):
             return [Send(seed, state.features.topology_request)]
-        return [Send(seed, join_request(state, with_region=self._with_region))]
+        request = join_request(state, with_region=self._with_region)
+        return [Send(seed, request._replace(id=ASKS_FEATURES + state.named_level))]
 
     def on_answer(self, state: NodeState, peer: bytes, message: m.JoinAnswer) -> list[Effect]:
         """Handle a refusal: ask again, ask the member that it names, or give up."""
@@ -232,6 +236,10 @@ class Seeker:
             self._with_region = True
             self._told_of_ring(state, peer)
             return self.ask(state, peer)
+        if 0 < level_named_by(message.id) < FEATURE_LEVEL and "rollback_to" in message.detail:
+            # No release has a reason of its own for this refusal (``features.why_too_old``).
+            state.features.waives_rollback = True
+            return []
         if message.reason not in _KEEP_ASKING:
             return [e.JoinFailed(message.reason, message.detail)]
         if message.reason == m.JoinReason.WAITING:
@@ -326,6 +334,7 @@ class Seeker:
             return self.on_topology_request(state, origin)
         if not self.founding:
             self._remember(state, member_of(request))
+            self.lowest_level = min(self.lowest_level, level_named_by(request.id))
         # The reason is not ``BUSY``, which would say that the ring exists. The founder may still
         # lose its data before the record is durable.
         return no(origin, m.JoinReason.NO_RING, "the ring is being founded")

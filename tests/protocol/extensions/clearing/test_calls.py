@@ -17,6 +17,7 @@ from tests.protocol.extensions.clearing.cache_ring import ASK, PREFIX, SCAN, Cac
 from tests.protocol.extensions.paxos.requests import delete, increment, touch, write
 from tests.protocol.single_node import reply
 from tests.protocol.test_worker import Worker, sent
+from tests.support.upgraded import founded_earlier
 
 
 @pytest.mark.slow
@@ -179,6 +180,7 @@ def test_a_backup_does_not_take_a_cleared_partition_for_unchanged() -> None:
 
 
 @pytest.mark.slow
+@founded_earlier()
 def test_a_ring_with_an_earlier_release_makes_no_mark() -> None:
     ring = CacheRing()
     caller, _, earlier = ring.owners
@@ -210,6 +212,7 @@ def test_the_marks_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
+@founded_earlier()
 def test_a_client_clears_and_gets_a_record_that_earlier_releases_read() -> None:
     ring = CacheRing()
     client = ring.cluster.client("client", ring.owners[0].address)

@@ -144,7 +144,7 @@ def test_a_written_key_is_unsettled_until_a_notice_a_read_or_a_pass(lone, settle
     assert (is_local(lone, NAME), is_local(lone)) == (False, True)
     lone.wait(TERM)
     settle(lone)
-    assert not lone.state.leases.copies.settled.unsettled
+    assert lone.row not in lone.state.leases.copies.settled.unsettled
     lone.renew()
     assert reply(lone.get()).records == [NEW]
 

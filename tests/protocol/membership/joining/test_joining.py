@@ -216,7 +216,7 @@ def test_only_the_first_seed_takes_candidates() -> None:
 def test_everybody_else_asks_for_a_place() -> None:
     bench = seeking(founder=False)
     message = only(m.JoinRequest, bench.after(TICK))
-    assert message == request(0, id=0)
+    assert message == request(0, id=NAMES_LEVEL)
 
 
 def without_secrets(*numbers: int) -> list[Any]:

@@ -18,6 +18,7 @@ from dynamokv.wire.messages import Management
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.stops import StopNotice
 from tests.protocol.membership.changing_ring import KEYS, ChangingRing, core_of, in_order, record_of
+from tests.support.upgraded import founded_earlier
 from tests.testing.simulation.clusters import held, put, values
 
 pytestmark = pytest.mark.slow
@@ -229,6 +230,7 @@ def test_two_callers_wait_for_one_hand_over_and_no_other_member_can_ask():
     ("count", "action", "refusal"),
     [(4, HAND_OVER, ""), (3, HAND_OVER, "n=3"), (2, STEP_ASIDE, "earlier release")],
 )
+@founded_earlier()
 def test_beside_an_earlier_release_a_member_leaves_only_if_n_stay(count, action, refusal):
     ring, earlier, *_, stopping = ring_of(count)
     stopping.state.features.levels[earlier.state.node_id] = Feature.HAND_OVER - 1

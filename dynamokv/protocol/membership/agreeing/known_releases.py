@@ -1,0 +1,72 @@
+"""Durable version negotiation: the feature level that each other member has last named.
+
+The ring's level rises only if the release of every member is known (``ring_level.py``). Without
+this row, a deploy would make the ring forget the release of a member that is down. The ring record
+cannot hold the levels, because the earlier release has to read it until the upgrade is finished.
+
+Rules:
+    - The row is written only while the ring's level can still rise.
+    - It may be outdated, because an earlier release can have run on this store since. So it speaks
+      only for members that are down, while most voters are up, and not just after a start.
+    - A row that cannot be read counts as empty, which keeps the ring's level down.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from struct import Struct
+from struct import error as struct_error
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import Effect, Write
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.service import GroupService
+from dynamokv.wire.messages.features import FEATURE_LEVEL
+from dynamokv.wire.stored.keys import RELEASES_ROW
+
+CONNECT_SECONDS: Final = 2.0
+"""Time for running members to connect after a start. A call with the usual timeout outlasts it."""
+
+_ENTRY: Final = Struct(">16sQ")
+"""A node id, and its level."""
+
+
+class KnownReleases:
+    """The row of one member."""
+
+    def __init__(self, state: NodeState) -> None:
+        self._state = state
+        self._started = state.clock.monotonic()
+        self._levels: dict[bytes, int] = {}
+        self._has_failed = False
+
+    def load(self) -> None:
+        with suppress(StorageError, struct_error):
+            self._levels = dict(_ENTRY.iter_unpack(self._state.reader.newest(RELEASES_ROW) or b""))
+
+    @property
+    def may_count(self) -> bool:
+        """Whether the row may stand in for answers."""
+        state = self._state
+        has_waited = state.clock.monotonic() >= self._started + CONNECT_SECONDS
+        return has_waited and GroupService(state.ring.record, state.member_ids_up()).can_decide()
+
+    def of_absent(self) -> dict[bytes, int]:
+        """The levels of the members that are down."""
+        up = self._state.member_ids_up()
+        return {peer: level for peer, level in self._levels.items() if peer not in up}
+
+    def store(self) -> list[Effect]:
+        """Write the row, if it has changed or the disk may have refused it."""
+        state, record = self._state, self._state.ring.topology
+        if record is None or record.level >= FEATURE_LEVEL:
+            return []
+        known = self._levels | state.features.last_levels
+        levels = {peer: level for peer, level in known.items() if state.ring.is_member(peer)}
+        is_due = levels != self._levels or self._has_failed
+        self._levels, self._has_failed = levels, bool(levels) and not state.health.writable
+        if self._has_failed or not is_due:
+            return []
+        value = b"".join([_ENTRY.pack(*entry) for entry in sorted(levels.items())])
+        return [Write(state.reader.stage([(RELEASES_ROW, value or None)]))]

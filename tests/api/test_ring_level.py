@@ -1,0 +1,64 @@
+"""A new ring has all features, and an upgraded one gets them by one call, or by their first use."""
+
+import asyncio
+
+import pytest
+
+import dynamokv
+from dynamokv.cli.commands import main
+from dynamokv.testing import Ring
+from tests.support.upgraded import founded_earlier
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_new_ring_takes_its_first_item_and_increment_without_a_majority():
+    with Ring(3, partitions=4, consistency="ANY") as ring:
+        ring.crash(0)
+        ring.crash(1)
+        ring.advance(15)
+        ring[2].ordered("ada").put("order", "tea")
+        ring[2].counters("views").incr("tea")
+        ring[2].finish_upgrade()
+        assert ([*ring[2].ordered("ada")], ring[2].counters("views").get("tea")) == (["order"], 1)
+
+
+@founded_earlier()
+@pytest.mark.parametrize("crashes", [False, True])
+def test_a_deploy_does_not_forget_the_release_of_a_member_that_is_down(crashes):
+    """The first increment raised ``Unavailable``."""
+    with Ring(3, partitions=4) as ring:
+        ring.advance(2)
+        ring.crash(2)
+        for number in (0, 1):
+            if crashes:
+                ring.crash(number)
+            ring.restart(number)
+        ring[1].counters("views").incr("home")
+        assert ring[1].status()["rollback"]["open"]
+        ring.client().finish_upgrade()
+        ring.heal()
+        assert not any(it.status()["rollback"]["open"] for it in ring)
+        assert ring[2].counters("views").get("home") == 1
+
+
+def test_rollback_to_the_previous_release_allows_counters_and_forbids_finishing():
+    async def finish(address):
+        async with dynamokv.DistributedKVStore(nodes=[address]) as client:
+            await client.finish_upgrade(timeout=60)
+
+    with dynamokv.join(rollback_to="0.6.0", partitions=4) as kv:
+        kv.counters("views").incr("home")
+        with pytest.raises(dynamokv.UpgradeRequired, match=f"{kv.address} .*rollback_to"):
+            asyncio.run(finish(kv.address))
+        assert kv.status()["rollback"]["kept_open"]
+
+
+@founded_earlier()
+def test_the_command_finishes_an_upgrade_and_may_be_repeated(capsys):
+    with dynamokv.join(partitions=4) as kv:
+        assert kv.status()["rollback"]["open"]
+        for _ in range(2):
+            assert main(["finish-upgrade", kv.address]) == 0
+            assert dynamokv.__version__ in capsys.readouterr().out
+            assert not kv.status()["rollback"]["open"]
