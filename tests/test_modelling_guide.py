@@ -29,7 +29,7 @@ def guide():
 
 
 def split(ring, minority):
-    """Cut these members off, after the ring's first use. Returns a member of each side."""
+    """Cut these members off. Returns a member of each side."""
     ring[0].counters("views").incr("tea")
     majority = [it for it in range(len(ring)) if it not in minority]
     ring.partition(minority, majority)

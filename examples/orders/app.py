@@ -108,9 +108,6 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
         dynamokv.AsyncNode(consistency="SLOPPY_QUORUM") as kv,
         asyncio.TaskGroup() as tasks,
     ):
-        # A ring's very first use of ordered keys or counters needs a majority, so it happens now.
-        with suppress(dynamokv.QuorumError):  # An instance also has to start during a partition.
-            await pending(kv).get("start-up")
         app.state.kv = kv
         worker = tasks.create_task(billing_worker(kv, payments))
         yield
