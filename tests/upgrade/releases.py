@@ -14,7 +14,7 @@ PROGRAM = Path(__file__).with_name("serve_calls.py")
 
 
 class RemoteCalls:
-    """The methods of a handle or of a bucket in another process. Arguments and results must
+    """The methods of a handle or one of its buckets in another process. Arguments and results must
     be fit for JSON, and an error fails the test."""
 
     def __init__(self, process, bucket=None):
@@ -34,6 +34,9 @@ class RemoteHandle(RemoteCalls):
 
     def counters(self, bucket):
         return RemoteCalls(self._process, ("counters", bucket))
+
+    def ordered(self, key):
+        return RemoteCalls(self._process, ("ordered", key))
 
     def close(self):
         self._process.stdin.close()

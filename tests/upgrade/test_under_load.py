@@ -78,6 +78,10 @@ class Ring(ExitStack):
         """The client of this release."""
         return self._clients[1]
 
+    @property
+    def old_client(self):
+        return self._clients[0]
+
     def _take_turn(self):
         self._workload.create(self._clients)
         self._turns += 1
