@@ -217,8 +217,7 @@ def test_keys_have_their_documented_form(format: str, kind: str, cell, key, sort
         (ITEM | {"n": {"N": "NaN"}}, DYNAMODB, "attribute 'n'"),
         (ITEM | {"ttl": {"N": "1700000000"}}, DYNAMODB, "--expires-column ttl"),
         (ITEM, DYNAMODB | {"sort_column": "id", "atomic": True}, "--atomic"),
-        ({"key": "a", "value": 1, "ttl": 1.7e12}, {}, "--expires-column ttl"),
-        ("key,value,ttl\na,b,1700000000", {"format": "csv"}, "--expires-column ttl"),
+        ({"key": "a", "value": 1, "ttl": "2030-01-01T00:00:00Z"}, {}, "--expires-column ttl"),
         ('key,value\na,{\\"b\\": 1}', {"format": "csv"}, "--format cassandra"),
         ('key,value\na,"[\\"b\\", 1]"', {"format": "csv"}, "--format cassandra"),
         ("id,t\na,1700000000000", COPY | {"expires_column": "t"}, "milliseconds"),
@@ -371,3 +370,14 @@ def test_a_dry_run_counts_expired_rows(tmp_path: Path, capsys) -> None:
     (path := tmp_path / "t.csv").write_text("a,t\nx,1700000000\ny,\nz,1700000000\n")
     assert main(["import", str(path), "--dry-run", "--key-column=a", "--expires-column=t"]) == 0
     assert "expired: 2;" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("ttl", "warnings"), [(3600, 0), (50 * 365 * 86_400, 1), (1_577_880_000, 1), (1_700_000_001, 1)]
+)
+def test_a_ttl_of_decades_is_imported_with_one_warning(kv: Any, caplog, ttl, warnings) -> None:
+    """50 years with their leap days were refused as a date."""
+    file = file_of(f"key,value,ttl\na,1,{ttl}\nb,2,{ttl}")
+    backup.import_from(kv, file, format="csv", bucket=str(ttl))
+    assert kv.bucket(str(ttl)).read("b").ttl == pytest.approx(ttl, abs=600)
+    assert caplog.text.count("--expires-column ttl") == warnings

@@ -285,23 +285,29 @@ def _encoded(scope: Scope, value: Any) -> bytes:
     return encode_value(value, scope.serializer)
 
 
-def is_date(ttl: Any, wall_ms: int) -> bool:
-    """Whether a ``ttl`` looks like a date: as text, or as a Unix time in seconds or milliseconds.
-    Whole years and the largest 32-bit integer are the usual ways to write a long duration."""
+def is_unix_time(ttl: Any, wall_ms: int) -> bool:
+    """Whether a ``ttl`` could be a Unix time in seconds or milliseconds."""
     if type(ttl) not in (int, float, Decimal):
-        return type(ttl) is datetime or (type(ttl) is str and bool(re.match(r"\d{4}-\d\d-", ttl)))
+        return False
     last = wall_ms // 1000 + DATE_YEARS_AHEAD * _YEAR_SECONDS
-    is_near = any(UNIX_SECONDS_MIN * unit < ttl < last * unit for unit in (1, 1000))
-    return is_near and ttl % _YEAR_SECONDS != 0 and ttl != 2**31 - 1
+    return any(UNIX_SECONDS_MIN * unit < ttl < last * unit for unit in (1, 1000))
+
+
+def is_date(ttl: Any, wall_ms: int) -> bool:
+    """Whether a ``ttl`` looks like a date, as text or as a Unix time. Whole years and the largest
+    32-bit integer are the usual ways to write a long duration."""
+    if is_unix_time(ttl, wall_ms):
+        return bool(ttl % _YEAR_SECONDS != 0 and ttl != 2**31 - 1)
+    return type(ttl) is datetime or (type(ttl) is str and bool(re.match(r"\d{4}-\d\d-", ttl)))
 
 
 def _expires_ms(expires: Any, ttl: Any, wall_ms: int) -> int:
     if ttl is not None and ttl != NO_TTL:
         if expires is not None:
             raise ValueError("an entry may have 'ttl' or 'expires', but not both")
-        if is_date(ttl, wall_ms):
+        if type(ttl) not in (int, float) and is_date(ttl, wall_ms):
             raise ValueError(
-                f"the ttl {str(ttl).removesuffix('.0'):.40} looks like a date, but a ttl counts "
+                f"the ttl {ttl!s:.40} looks like a date, but a ttl counts "
                 "seconds from now: pass --expires-column ttl to read it as the time of expiry"
             )
         return wall_ms + milliseconds("the field 'ttl'", ttl)

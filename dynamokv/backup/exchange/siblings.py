@@ -15,10 +15,11 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.calls import Scope
-from dynamokv.backup.exchange.entries import row_of
+from dynamokv.backup.exchange.entries import is_unix_time, row_of
 from dynamokv.backup.exchange.file_input import FAULTS, Entries, InvalidEntry
 from dynamokv.backup.ring_rows import NO_ACTOR
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
+from dynamokv.util.logs import get_logger
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_atomic_name
 
@@ -28,15 +29,27 @@ COUNT_MAX: Final = 0xFFFF
 BYTES_MAX: Final = limits.FRAME_BYTES_MAX
 """All siblings of a key, which wait in memory. No member can have sent more to an export."""
 
+_log = get_logger("dynamokv.backup")
+
 
 def rows_of(
     scope: Scope, entries: Entries, defaults: dict[str, Any]
 ) -> Iterator[tuple[bytes, bytes]]:
     """The storage name and the record of each key. Raises ``InvalidEntry``."""
     group: _SiblingGroup | None = None
+    wall_ms, has_warned = scope.clock.wall_ms(), False
     for where, entry in entries:
         try:
             name, record = row_of(scope, entry, defaults)
+            if not has_warned and is_unix_time(entry.get("ttl"), wall_ms):
+                has_warned = True
+                _log.warning(
+                    "%s: the ttl %d is read as seconds from now, which is over 31 years. If the "
+                    "file's ttls are Unix times, delete any imported keys, and import it with "
+                    "--expires-column ttl",
+                    where,
+                    entry["ttl"],
+                )
             if group or "sibling" in entry:
                 number, count = _position(entry)
                 group = group or _SiblingGroup(where, name, count)
