@@ -34,8 +34,8 @@ class ReadPool:
 
     end_round: _Action
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+    def __init__(self, loop: asyncio.AbstractEventLoop, threads_max: int = THREADS_MAX) -> None:
+        self._loop, self._threads_max = loop, threads_max
         self._jobs: queue.SimpleQueue[tuple[_Action, _Action] | None] = queue.SimpleQueue()
         self._due: deque[_Action] = deque()
         self._is_scheduled = False  # a race may add a round, but never loses one
@@ -70,7 +70,7 @@ class ReadPool:
     def _grow(self) -> None:
         """Start a thread if all are busy. Each new thread starts the next, off the event loop."""
         with self._lock:
-            if self._is_starting or self._threads >= min(self._unfinished, THREADS_MAX):
+            if self._is_starting or self._threads >= min(self._unfinished, self._threads_max):
                 return
             self._is_starting = True
             self._threads += 1

@@ -16,13 +16,14 @@ from dynamokv.storage.lsm.engine import LSMEngine
 
 
 class ColdReadSetup:
-    """``working_set`` is ``None`` for other engines, which cannot tell if a read would wait."""
+    """``working_set`` is ``None`` for other engines, which cannot tell if a read would wait, and
+    if ``threads_max`` is 0. The event loop then reads the store itself."""
 
-    def __init__(self, engine: StorageEngine) -> None:
-        self.pool = pool = ReadPool(asyncio.get_running_loop())
+    def __init__(self, engine: StorageEngine, threads_max: int) -> None:
+        self.pool = pool = ReadPool(asyncio.get_running_loop(), threads_max)
         self._engine = engine
         self.working_set: DiskWorkingSet | None = None
-        if isinstance(engine, LSMEngine):
+        if threads_max and isinstance(engine, LSMEngine):
             self.working_set = DiskWorkingSet(reads_of(engine), pool.start, pool.soon)
 
     def load(self, rng: Rng) -> boot.Remembered:

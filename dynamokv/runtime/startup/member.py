@@ -170,7 +170,7 @@ async def _member(
         lambda it: it.close(),
         cleanup_seconds=limits.CLOSE_SECONDS_MAX / 2,
     )
-    copies, cold_reads = MemberCopyTable(), ColdReadSetup(engine)
+    copies, cold_reads = MemberCopyTable(), ColdReadSetup(engine, budget.read_threads)
     try:
         known = await in_thread("dynamokv-open", partial(cold_reads.load, rng))
         compare(config, known.topology)

@@ -6,6 +6,8 @@ Rules:
       the process, and the member would never evict.
     - If the data leaves less than ``AMPLE_BYTES``, all buffers and queues shrink in proportion. The
       helper processes follow, because they hold a memtable or the blocks of a stream.
+    - So does the number of reading threads, because glibc's ``malloc`` keeps the freed memory of
+      each in an arena of its own. Files in memory never make a read wait, and get none.
     - A size that the user has set stays, even if it equals the default.
 """
 
@@ -19,6 +21,7 @@ from dynamokv.config import NodeConfig, is_default
 from dynamokv.config.engines import MEMORY
 from dynamokv.limits import MiB
 from dynamokv.ports import Bound
+from dynamokv.runtime.cold_reads.read_pool import THREADS_MAX
 from dynamokv.runtime.system import container
 from dynamokv.storage.lsm.space import volume_bytes_at
 from dynamokv.util.classes import NamedTuple
@@ -48,6 +51,7 @@ class MemoryBudget(NamedTuple):
     memtable_bytes: int
     cache_bytes: int
     read_table_bytes: int
+    read_threads: int
     core: dict[str, float]
 
 
@@ -75,9 +79,10 @@ def container_bound(config: NodeConfig, what: str) -> Bound | None:
 
 def memory_budget(config: NodeConfig) -> MemoryBudget:
     """The sizes of this member's buffers."""
-    scale = 1.0
+    scale, data_bytes = 1.0, 0.0
     if (limit := container.memory_limit()) is not None:
-        scale = min(max((limit - _data_bytes(config)) / AMPLE_BYTES, SCALE_MIN), 1.0)
+        data_bytes = _data_bytes(config)
+        scale = min(max((limit - data_bytes) / AMPLE_BYTES, SCALE_MIN), 1.0)
 
     def fitted(size_bytes: int, least_bytes: int = 0) -> int:
         return max(int(size_bytes * scale), least_bytes) if is_default(size_bytes) else size_bytes
@@ -89,6 +94,7 @@ def memory_budget(config: NodeConfig) -> MemoryBudget:
         memtable_bytes=fitted(config.memtable_bytes),
         cache_bytes=fitted(config.cache_bytes),
         read_table_bytes=fitted(config.read_table_bytes),
+        read_threads=0 if data_bytes else int(THREADS_MAX * scale),
         core={
             "in_flight_bytes_max": in_flight_bytes,
             "credit_bytes": min(credit_bytes, limits.CREDIT_BYTES),

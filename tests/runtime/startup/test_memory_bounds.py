@@ -11,6 +11,7 @@ from dynamokv.limits import MiB
 from dynamokv.runtime.startup.memory_bounds import memory_budget, store_bound
 from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.system import container
+from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from tests.support.handles import runtime_of
 
 V1, V2 = "cgroup cgroup rw,memory", "cgroup2 cgroup2 rw"
@@ -78,7 +79,7 @@ def test_buffers_shrink_with_what_the_data_leaves(contain, tmp_path, limit, dire
     contain("0::/", "/", V2, {"memory.max": limit * MiB})
     budget = memory_budget(config)
     assert budget.cache_bytes == budget.read_table_bytes == 2 * budget.memtable_bytes == cache * MiB
-    assert (budget == unlimited) == (cache == 64)
+    assert (budget._replace(read_threads=64) == unlimited) == (cache == 64)
 
 
 def test_a_setting_stays_even_if_it_equals_the_default(contain):
@@ -135,3 +136,16 @@ def test_a_full_store_names_where_its_bound_comes_from(
         assert "container's memory limit" in text
         assert "bytes_max" not in text
     assert f"bytes_max={32 * MiB:,}" in error_with(32 * MiB)
+
+
+@pytest.mark.parametrize(
+    ("limit", "directory", "threads"), [(256, "shm", 0), (256, "disk", 16), (2048, "disk", 64)]
+)
+def test_reading_threads_fit_the_container(contain, tmp_path, limit, directory, threads):
+    """The arenas of their freed memory took a fifth of it."""
+    contain("0::/", "/", V2, {"memory.max": limit * MiB})
+    with dynamokv.join(data_dir=tmp_path / directory, partitions=8) as kv:
+        kv.put("key", 1)
+        runtime = runtime_of(kv)
+        assert runtime._read_pool._threads_max == threads
+        assert isinstance(runtime.committer.working_set, DiskWorkingSet) == bool(threads)
