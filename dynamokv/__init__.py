@@ -81,6 +81,7 @@ from dynamokv.ports import (
 )
 from dynamokv.types import Consistency, Durability, Level, RateLimit
 from dynamokv.util.durations import Duration
+from dynamokv.util.preloading import preload_if_private as _preload_if_private
 from dynamokv.util.resources import explained as _explained
 from dynamokv.version import VERSION as _VERSION
 
@@ -248,3 +249,6 @@ __all__ = [  # noqa: RUF022  # In the order of ``sorted``, also the constant.
     "public_key",
     "sort_key",
 ]
+
+if "_DYNAMOKV_WORKER" not in _os.environ:
+    _preload_if_private()

@@ -98,8 +98,8 @@ def test_documented_import_paths_keep_working() -> None:
 
 
 def printed(script: str, *arguments: str) -> set[str]:
-    """The words that a new interpreter prints."""
-    command = [sys.executable, "-c", script, *arguments]
+    """The words that a new interpreter prints. It does not count as root, who may preload more."""
+    command = [sys.executable, "-c", f"import os; os.geteuid = lambda: 1\n{script}", *arguments]
     run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
     return set(run.stdout.split())
 
@@ -175,3 +175,10 @@ print(*{*sys.modules} - before, "end")
 def test_members_come_with_their_names() -> None:
     script = "import sys; from dynamokv import join; print(*sys.modules)"
     assert {"dynamokv.protocol.node", "dynamokv.storage.lsm.engine"} <= printed(script)
+
+
+@pytest.mark.slow
+def test_a_member_has_loaded_all_that_it_needs() -> None:
+    """A service may lose sight of its code before it joins, as by ``chroot``."""
+    script = "import sys; from dynamokv import join; before = {*sys.modules}; join().close(); "
+    assert printed(script + "print(*{*sys.modules} - before)") <= {"encodings.idna"}

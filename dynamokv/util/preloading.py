@@ -1,0 +1,51 @@
+"""Eager imports for a service that starts as root, and then drops its privileges.
+
+Most modules are imported at their first use, so that an application starts quickly. If only root
+can read them, that use may come too late. In that case alone, they are imported at once.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+from typing import Final
+
+PACKAGE: Final = Path(__file__).parent.parent
+
+LEFT_OUT: Final = frozenset({"backup", "bench", "cli", "contrib", "testing", "typed"})
+"""The folders that an application imports itself, or that need an optional package."""
+
+STANDARD_MODULES: Final = ("encodings.idna", "shutil", "tomllib", "uuid")
+"""Those of the standard library that only some members and calls import."""
+
+
+def preload_if_private() -> None:
+    """Import now what this process could not read as another user."""
+    if not hasattr(os, "geteuid") or os.geteuid() != 0:
+        return
+    if _is_private(Path(getattr(os, "__file__", "/")).parent):
+        for name in STANDARD_MODULES:
+            with suppress(ImportError):  # a bundled Python may lack it
+                import_module(name)
+    if _is_private(PACKAGE):
+        for name in ("zmq.utils.z85", *_modules_in(PACKAGE, "dynamokv")):
+            import_module(name)
+
+
+def _is_private(folder: Path) -> bool:
+    with suppress(OSError):  # no real folder, as in a zip file
+        folder = folder.resolve()
+        return not all(it.stat().st_mode & stat.S_IXOTH for it in (folder, *folder.parents))
+    return False
+
+
+def _modules_in(folder: Path, package: str) -> Iterator[str]:
+    for path in sorted(folder.glob("[a-z]*")):
+        if path.suffix == ".py" and path.stem.isidentifier():
+            yield f"{package}.{path.stem}"
+        elif path.name.isidentifier() and path.name not in LEFT_OUT:
+            yield from _modules_in(path, f"{package}.{path.name}")
