@@ -57,14 +57,14 @@ class Consistency(IntEnum):
             return int(value)
         if isinstance(value, str) and value.upper() in cls.__members__:
             return int(cls[value.upper()])
-        if isinstance(value, int) and not isinstance(value, bool) and 1 <= value < cls.ANY:
+        # An f-string and JSON write a level as its code. No key has that many replicas.
+        if isinstance(value, int) and not isinstance(value, bool) and 1 <= value < cls.ALL:
             return int(value)
-        # Higher numbers are the codes of named levels: 251 replicas would mean just one.
-        if isinstance(value, str) and value in map(str, range(1, cls.ANY)):
+        if isinstance(value, str) and value in map(str, range(1, cls.ALL)):
             return int(value)
         raise UsageError(
             "consistency must be ONE, TWO, QUORUM, LOCAL_QUORUM, EACH_QUORUM, ALL, SLOPPY_QUORUM, "
-            f"ANY or a number of owners up to {cls.ANY - 1}, not {value!r}"
+            f"ANY or a number of owners, not {value!r}"
         )
 
 

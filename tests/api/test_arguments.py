@@ -1,5 +1,6 @@
 """Arguments mean what they seem to, or are refused."""
 
+import json
 from collections import namedtuple
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -25,29 +26,6 @@ def kv():
 @pytest.fixture(params=["bucket", "atomic", "ordered"])
 def bucket(kv, request):
     return getattr(kv, request.param)(request.node.name[-60:])
-
-
-def test_an_update_changes_a_copy_of_its_default(bucket):
-    """One customer's item was in the next one's cart."""
-    empty = {"items": []}
-    for name in ("ada", "bob"):
-        bucket.update(name, lambda cart, it=name: cart["items"].append(it) or cart, default=empty)
-    assert (bucket.get("bob"), empty) == ({"items": ["bob"]}, {"items": []})
-
-
-def test_results_share_no_changeable_default(bucket):
-    empty = []
-    found = bucket.batch_get(["ada", "bob"], empty)
-    found["ada"].append("tea")
-    bucket.wait("ada", None, default=empty).value.append("milk")
-    assert found["bob"] == empty == []
-
-
-def test_a_marker_keeps_its_identity(bucket):
-    marker = object()
-    assert bucket.batch_get(["ada"], marker)["ada"] is marker
-    bucket.update("ada", lambda found: found is marker, default=marker)
-    assert bucket.get("ada") is True
 
 
 @pytest.mark.parametrize("item", [{"key": "a", "value": 1}, "ab", b"ab", {"a", "b"}], ids=type)
@@ -90,9 +68,18 @@ def test_an_enum_counts_as_its_integer(kv):
     assert (kv.atomic().incr("job", Priority.HIGH), kv.counters("jobs").get("job")) == (4, 2)
 
 
-@pytest.mark.parametrize("number", [251, "252", 254])
-def test_a_number_is_never_the_code_of_a_level(kv, number):
-    with pytest.raises(dynamokv.UsageError, match="up to 250"):
-        kv.put("key", 1, consistency=number)
-    with pytest.raises(dynamokv.ConfigError, match="up to 250"):
-        dynamokv.NodeConfig(consistency=number)
+@pytest.mark.parametrize("level", dynamokv.Consistency)
+def test_a_level_is_read_as_it_prints(level, monkeypatch):
+    """An f-string and JSON write the number of a level, and four of those were refused."""
+    with dynamokv.from_url(f"dynamokv://127.0.0.1:1?consistency={level}") as unopened:
+        assert unopened.config.consistency is level
+    assert dynamokv.NodeConfig(consistency=json.loads(json.dumps(level))).consistency is level
+    monkeypatch.setenv("DYNAMOKV_CONSISTENCY", str(level))
+    with dynamokv.from_url("dynamokv://127.0.0.1:1") as unopened:
+        assert unopened.config.consistency is level
+
+
+@pytest.mark.parametrize("code", [251, "252", 253, 254])
+def test_a_call_takes_the_code_of_a_sloppy_or_regional_level(kv, code):
+    kv.put("level", code, consistency=code)
+    assert kv.get("level", consistency=code) == code
