@@ -14,6 +14,7 @@ from dynamokv.api.generics import V
 from dynamokv.api.guesses import PointsAtCalls, refuse_keywords
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Paged, Pages, PartitionKeys
+from dynamokv.api.nesting import warn_if_shared
 from dynamokv.api.ordered.ranges import RangePages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.replies import receipt_in, shown
@@ -308,10 +309,11 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         warns, once for each bucket.
 
         Args:
-            fn: takes the current value, or a copy of ``default``, and returns the new
-                value. It must not be a coroutine function. If the key is missing, and ``default``
-                and the result are both None, nothing is written. If the key has too many siblings
-                for the write, it is read again, and ``fn`` is called again.
+            fn: takes the current value, or ``default`` if the key is missing, and returns the new
+                value. A mutable default is copied first, but a marker (sentinel) stays the same
+                object. ``fn`` must not be a coroutine function. If the key is missing, and
+                ``default`` and the result are both None, nothing is written. If the key has too
+                many siblings for the write, it is read again, and ``fn`` is called again.
             ttl: seconds until the new value expires. The other options are those of ``put``.
             renew: True sets the expiry as ``put`` does, and False keeps that of an existing key. By
                 default, it is kept only if neither the call nor the bucket sets a ``ttl``.
@@ -566,6 +568,7 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
                 the least used values first. Reading them needs no option. It is not inherited.
         """
         scope = self._scope.within(name, resolver, ttl, consistency, timeout)
+        warn_if_shared(self._scope, "bucket", name)
         if evict is not False:
             scope = scope.evicting(evict)
         if type is not None:
@@ -610,13 +613,17 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         """Return the atomic bucket ``name``: a separate namespace of linearizable keys, with
         ``incr``, ``add`` and ``compare_and_set``. ``type``, ``ttl``, ``timeout`` and ``evict`` are
         those of ``bucket``, but an integer of 64 bits is never evicted, because it may be a
-        counter. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``."""
+        counter. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``.
+
+        Buckets do not nest: ``kv.bucket("users").atomic()`` has the keys of ``kv.atomic()``, and
+        logs a warning. Write ``kv.atomic("users")``."""
         # Imported at the first use, because every application waits for its imports.
         from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 
         if max_stale is not None:
             raise UsageError(calls.NO_ATOMIC_COPIES)
         scope = self._scope.atomic(name, ttl, timeout)
+        warn_if_shared(self._scope, "atomic", name)
         if evict is not False:
             scope = scope.evicting(evict)
         if type is not None:
@@ -637,6 +644,7 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
 
         # With this resolver, a listing shows each key that has any live sibling.
         scope = self._scope.within(name, "keep_all", ttl, consistency, timeout)
+        warn_if_shared(self._scope, "sets", name)
         return AsyncSetBucket(self._run, scope, self._session)
 
     def counters(
@@ -653,6 +661,7 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         from dynamokv.api.counters.asynchronous import AsyncCounterBucket
 
         scope = self._scope.within(name, "latest", ttl, consistency, timeout).counters()
+        warn_if_shared(self._scope, "counters", name)
         return AsyncCounterBucket(self._run, scope, self._session)
 
     def lock(
@@ -672,7 +681,9 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         """
         from dynamokv.api.locks.asynchronous import AsyncLock
 
-        return AsyncLock(self, name, ttl, on_lost)
+        lock = AsyncLock(self, name, ttl, on_lost)
+        warn_if_shared(self._scope, "lock", name)
+        return lock
 
     def elect(
         self, name: Key, *, ttl: Duration = 10.0, on_lost: Callable[[], object] | None = None
@@ -682,7 +693,9 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         candidate is the leader. Arguments and errors are those of ``lock``."""
         from dynamokv.api.locks.asynchronous import AsyncElection
 
-        return AsyncElection(self, name, ttl, on_lost)
+        election = AsyncElection(self, name, ttl, on_lost)
+        warn_if_shared(self._scope, "elect", name)
+        return election
 
     def cached(
         self,
