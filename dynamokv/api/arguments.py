@@ -3,30 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Set
-from copy import deepcopy
 from typing import Any
 
-from dynamokv.api.value_size import check_repeats
 from dynamokv.errors import UsageError
-from dynamokv.util.interrupts import ignoring, raise_interrupt
-
-
-def changeable(default: Any) -> Any:
-    """A copy of a default, for a function that may change it. A marker such as ``object()`` has no
-    state, and is recognised by its identity, so it stays the same object."""
-    kind: Any = type(default)
-    if default is not None:
-        with ignoring(Exception):  # an object of the application that cannot be copied
-            if kind.__eq__ is not object.__eq__ or default.__getstate__() is not None:
-                check_repeats(default)  # ``deepcopy`` enters a shared tuple for each reference
-                return deepcopy(default)
-    return default
-
-
-def unshared(default: Any) -> Any:
-    """A default for one of several results. Each gets its own list, dict or other unhashable
-    object, or a change of one result would show in all."""
-    return default if type(default).__hash__ is not None else changeable(default)
+from dynamokv.util.interrupts import raise_interrupt
 
 
 def pairs_of(items: Any) -> dict[Any, Any]:

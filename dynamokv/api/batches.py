@@ -16,12 +16,13 @@ that, its keys are written singly, a few at a time.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from math import ceil
 from typing import Any, Final, TypeAlias, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
-from dynamokv.api.arguments import pairs_of, unshared
+from dynamokv.api.arguments import pairs_of
 from dynamokv.api.calls import (
     Call,
     CallingProcess,
@@ -34,6 +35,7 @@ from dynamokv.api.calls import (
     Writing,
 )
 from dynamokv.api.failed_batches import watched
+from dynamokv.api.markers import unshared
 from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
 from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
@@ -54,6 +56,14 @@ ValueOf: TypeAlias = Callable[[Scope, bytes, Any, bytes, Key], Any]
 
 PAUSE_SECONDS: Final = limits.QUEUE_SECONDS
 """Before refused requests are repeated: time for the member's queue to drain."""
+
+STEP_BYTES: Final = 1 * limits.MiB
+LOOKUP_BYTES: Final = 1024
+"""A batch lets the event loop run after local reads of ``STEP_BYTES``. Each key counts as
+``LOOKUP_BYTES`` besides its value, so a step has about a thousand small ones."""
+
+NEXT_ROUND_SECONDS: Final = 1e-6
+"""The pause between two steps, which is over as soon as the loop has run."""
 
 SPLIT_AT_ONCE: Final = 16
 """Requests in each step of a write whose groups were split. Each may rewrite several MiB."""
@@ -78,14 +88,22 @@ def batch_get(
     scope.budget_of(timeout)
     result: BatchResult[Any] = BatchResult()
     names = names_of(scope, keys, result)
-    if missed := _collect_copies(session, scope, names, default, result, level, value_of):
+    if type(default).__hash__ is None:
+        value_of = partial(_with_own_default, value_of)
+    missed = yield from _collect_copies(session, scope, names, default, result, level, value_of)
+    if missed:
         sealed = scope.resolver is keep_all
         yield from _read(
             session, scope, names, missed, level, timeout, value, result, sealed=sealed
         )
-    if type(default).__hash__ is None:
-        result.update({key: unshared(default) for key, it in result.items() if it is default})
     return watched("batch_get", result)
+
+
+def _with_own_default(
+    value_of: ValueOf, scope: Scope, record: bytes, default: Any, seal: bytes, key: Key
+) -> Any:
+    value = value_of(scope, record, default, seal, key)
+    return unshared(default, scope.serializer) if value is default else value
 
 
 def batch_read(
@@ -99,7 +117,8 @@ def batch_read(
     """Read many keys, each with its siblings, context, time to live and receipt."""
 
     def entry(key: Key, reply: m.GetDone, at: int) -> Entry:
-        return calls.entry_in(scope, names[key], reply, at, unshared(default), started)[0]
+        own_default = unshared(default, scope.serializer)
+        return calls.entry_in(scope, names[key], reply, at, own_default, started)[0]
 
     level, started = scope.level_of(consistency), scope.clock.monotonic()
     result: BatchResult[Entry] = BatchResult()
@@ -123,7 +142,10 @@ def _read(
     """Read ``keys`` from the ring into the result. ``sealed`` asks for their contexts too."""
     budget_ms = scope.budget_of(timeout)
     deadline = scope.clock.monotonic() + budget_ms / 1000
+    is_long = len(keys) > limits.BATCH_ITEMS_MAX
     for wanted in _parts(keys):
+        if is_long:
+            yield NEXT_ROUND_SECONDS  # a member that needs no other answers without any wait
         groups = session.group([names[key] for key in wanted], [0] * len(wanted), writes=False)
         at_once, is_large = len(groups), False
         while groups and (left_ms := _left_ms(scope, deadline)):
@@ -166,17 +188,21 @@ def _collect_copies(
     result: BatchResult[Any],
     level: int,
     value_of: ValueOf,
-) -> list[Key]:
+) -> Call[list[Key]]:
     """Put the keys that the table of copies has into the result. Returns the others."""
     if level not in calls.LEASED_LEVELS and not (
         level in calls.RING_DEPENDENT_LEVELS and session.reads_locally_at(level)
     ):
         return list(names)
-    missed = []
+    missed, step_bytes = [], 0
     for key, name in names.items():
+        if (step_bytes := step_bytes + LOOKUP_BYTES) > STEP_BYTES:
+            step_bytes = 0
+            yield NEXT_ROUND_SECONDS
         if (copy := session.copy_of(name)) is None:
             missed.append(key)
             continue
+        step_bytes += len(copy)
         try:
             result[key] = value_of(scope, copy[SEAL_BYTES:], default, copy[:SEAL_BYTES], key)
         except Exception as error:  # a resolver of the application may raise anything

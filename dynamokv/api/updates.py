@@ -31,8 +31,8 @@ from typing import Any, Final
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
-from dynamokv.api.arguments import changeable
 from dynamokv.api.calls import Call, Key, Level, Scope, Writing
+from dynamokv.api.markers import apply_to_marker, changeable
 from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.replies import error_of, is_shed, key_and_bucket
 from dynamokv.api.resolvers import latest, log
@@ -104,11 +104,14 @@ def _attempt(
         if is_shed(error):
             return error
         raise
-    found = entry.value if entry.exists else changeable(default)
+    found = entry.value if entry.exists else changeable(default, scope.serializer)
     # Before the function runs, which may change the value in place.
     discards = (entry.hidden or entry.values[1:]) and _default_discards(scope, entry)
     before = None if type(found) in PLAIN else encoded(found, scope.serializer)
-    value = change(found)
+    if found is default and type(found) not in PLAIN:
+        found, value = apply_to_marker(change, default)
+    else:
+        value = change(found)
     if iscoroutine(value):
         value.close()
         raise errors.UsageError(

@@ -64,6 +64,8 @@ def play(call: Call[BatchResult[Any]], clock: Clock, seconds: float) -> tuple[An
     try:
         requests = next(call)
         while True:
+            while isinstance(requests, float):  # a pause between two steps
+                requests = next(call)
             given += [request.budget_ms for request in requests]
             clock.seconds += seconds
             requests = call.send([answer(request) for request in requests])

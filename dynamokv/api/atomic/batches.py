@@ -17,12 +17,13 @@ from typing import Any, Final, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api import batches
-from dynamokv.api.arguments import pairs_of, unshared
+from dynamokv.api.arguments import pairs_of
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.failed_batches import watched
 from dynamokv.api.listing import Pages
+from dynamokv.api.markers import unshared
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
 from dynamokv.util.durations import Duration
@@ -44,14 +45,18 @@ def batch_get(
     """Read many keys: from the table of copies, and the others from the ring."""
     scope.budget_of(timeout)
     result: BatchResult[Any] = BatchResult()
-    names, missed = batches.names_of(scope, keys, result), []
+    names, missed, step_bytes = batches.names_of(scope, keys, result), [], 0
     for key, name in names.items():
+        if (step_bytes := step_bytes + batches.LOOKUP_BYTES) > batches.STEP_BYTES:
+            step_bytes = 0
+            yield batches.NEXT_ROUND_SECONDS
         content = atomic_calls.content_here(session, scope, name)
         if content is None:
             missed.append(key)
             continue
+        step_bytes += len(content)
         try:
-            result[key] = decode(scope, content) if content else unshared(default)
+            result[key] = decode(scope, content) if content else unshared(default, scope.serializer)
         except errors.DynamoKVError as error:
             result.errors[key] = error
     if missed:
@@ -78,11 +83,13 @@ def _read(
             scope, key, None if timeout is None else seconds, Action.READ
         )
         sizes.append(len(done.content))
-        return decode(scope, done.content) if done.applied else unshared(default)
+        return decode(scope, done.content) if done.applied else unshared(default, scope.serializer)
 
     while keys and (left := deadline - now()) > 0:
         part = [keys.popleft() for _ in range(min(at_once, len(keys)))]
         yield from together([_noted(key, get(key, left), result) for key in part])
+        if keys:
+            yield batches.NEXT_ROUND_SECONDS  # a lone member answers without any wait
         if sizes:
             fitting = limits.CALLS_AT_ONCE_BYTES * len(sizes) // max(1, sum(sizes))
             at_once = min(limits.CALLS_AT_ONCE, max(1, fitting))

@@ -22,9 +22,9 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import errors
 from dynamokv.api import updates
-from dynamokv.api.arguments import changeable
 from dynamokv.api.atomic import calls
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
+from dynamokv.api.markers import apply_to_marker, changeable
 from dynamokv.api.replies import is_shed
 from dynamokv.api.turns import TURN_SECONDS, Seen, Turn, next_number
 from dynamokv.api.values import PLAIN
@@ -68,11 +68,14 @@ def update(
         raise errors.UsageError(f"fn of update() must be a function, not {fn!r}")
 
     def value_of(content: bytes) -> Any:
-        return calls.decode(scope, content) if content else changeable(default)
+        return calls.decode(scope, content) if content else changeable(default, scope.serializer)
 
     def change(content: bytes) -> tuple[bytes, Any]:
         found = value_of(content)
-        value = fn(found)
+        if found is default and type(found) not in PLAIN:
+            found, value = apply_to_marker(fn, default)
+        else:
+            value = fn(found)
         if value is None and type(found) not in PLAIN:
             before = updates.encoded(value_of(content), scope.serializer)
             updates.refuse_change_in_place(found, before, scope.serializer)

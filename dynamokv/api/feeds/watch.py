@@ -5,11 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Generic, TypeVar, overload
 
-from dynamokv.api.arguments import unshared
 from dynamokv.api.calls import Call, Key, nothing
 from dynamokv.api.feeds.base import AsyncFeed, BaseFeed, BlockingFeed
 from dynamokv.api.feeds.watcher import StateMark, WatchedState, Watcher
 from dynamokv.api.handles import BaseStore
+from dynamokv.api.markers import unshared
 from dynamokv.api.waiting import run, run_async, seconds_to_wait
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
@@ -51,7 +51,7 @@ class BaseWatch(BaseFeed, Generic[E]):
         if result is None:
             return None
         try:
-            entry: E = result.entry(unshared(self._default))
+            entry: E = result.entry(unshared(self._default, self._store._scope.serializer))
         except Exception as error:
             raise_interrupt(error)
             self._seen = result.mark  # a value that cannot be decoded raises once
