@@ -213,6 +213,15 @@ def test_a_record_that_has_it_elsewhere_stops_it_unless_it_is_older(epochs_ahead
     assert (ELSEWHERE in member.state.health.refusal) == is_superseded
 
 
+def test_a_restart_waits_for_a_newer_record_however_long_that_takes():
+    member = SingleNode(3, seeds=("absent:1",))
+    member.receive(PEER, m.Identified(0, PEER, 9))
+    assert not of(e.Ready, member.after(6 * SLOW_SECONDS))
+    assert rings.member(1).address in member.node.why_not_ready()
+    member.learn(replace(member.state.ring.record, epoch=9), PEER)
+    assert of(e.Ready, member.after(0.1))
+
+
 def test_an_address_that_is_withheld_is_not_asked():
     member = at_later_epoch()
     assert not of(e.Connect, tell(member, 1, withheld(ELSEWHERE)))
