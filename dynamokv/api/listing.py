@@ -9,6 +9,8 @@ Rules:
     - A call that deletes what it lists also lists the keys that have expired by this process's
       clock. For readers whose clocks are behind it, those keys still have their values.
     - A listing shows one kind of key: ordinary ones, the items of ordered buckets, or counters.
+    - An atomic key that is listed with siblings is read. They are proposals, and the newest one may
+      never be chosen (``protocol/coordinator/undecided_rows.py``).
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from typing import Any, Final, Protocol
 
 from dynamokv import limits
 from dynamokv.api import batches
+from dynamokv.api.atomic_request import ask
 from dynamokv.api.calls import ITEM, ORDINARY, Call, Key, Scope, is_shown, writing
 from dynamokv.api.read_ahead import ReadAhead
 from dynamokv.api.replies import shown
@@ -29,6 +32,7 @@ from dynamokv.api.resolvers import keep_all, latest
 from dynamokv.api.sessions.access import Access
 from dynamokv.errors import UsageError
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import Action
 from dynamokv.wire.stored import key_kinds
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
@@ -121,11 +125,29 @@ class Pages:
             page = self._of_own_kind(page)
         keys, first = page.keys, row_keys.ROW_PREFIX_BYTES + skipped
         if not records.are_lasting(page.records):
-            keys = list(compress(keys, map(self._is_shown, page.records)))
+            keys = yield from self._existing(page)
         self.shown += len(keys)
         if self._with_hidden and len(keys) < len(page.keys):
-            keys = list(compress(page.keys, map(_has_value, page.records)))
+            keys = list(compress(page.keys, map(records.has_value, page.records)))
         return [key[first:] for key in keys]
+
+    def _existing(self, page: m.Scanned | m.Page) -> Call[list[bytes]]:
+        """The rows of a page for which ``get`` would return a value."""
+        exists = [*map(self._is_shown, page.records)]
+        # A call that deletes what it lists decides each key by that.
+        if not self._with_hidden and not records.are_single(page.records):
+            undecided = [*compress(range(len(exists)), map(_is_undecided, page.keys, page.records))]
+            for start in range(0, len(undecided), limits.CALLS_AT_ONCE):
+                part = undecided[start : start + limits.CALLS_AT_ONCE]
+                found = yield from batches.together([self._read(page.keys[at]) for at in part])
+                for at, done in zip(part, found, strict=True):
+                    exists[at] = done.applied
+        return [*compress(page.keys, exists)]
+
+    def _read(self, row: bytes) -> Call[m.AtomicDone]:
+        name = row[row_keys.ROW_PREFIX_BYTES :]
+        bucket = self._scope._replace(prefix=_bucket_prefix(name)).of_any_kind()
+        return ask(bucket, name.removeprefix(bucket.prefix), None, Action.READ)
 
     def _of_own_kind(self, page: m.Scanned | m.Page) -> m.Scanned:
         wanted = [self._is_wanted(key[row_keys.ROW_PREFIX_BYTES :]) for key in page.keys]
@@ -197,9 +219,9 @@ class PartitionKeys:
         return [*map(shown, found)] if self._text else [*found]
 
 
-def _has_value(record: bytes) -> bool:
-    versions = records.versions_without_values(record) if record else ()
-    return not all(it.tombstone for it in versions)
+def _is_undecided(row: bytes, record: bytes) -> bool:
+    is_atomic = row_keys.is_atomic_row(row) and not row_keys.is_lock_row(row)
+    return is_atomic and not records.are_single([record])
 
 
 def not_a_pattern(prefix: str, quoted: Callable[[str], str] = repr) -> str:

@@ -5,28 +5,20 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import Any, Final, Generic, NoReturn, Protocol, TypeVar
 
-from xxhash import xxh3_128_digest
-
 from dynamokv import errors
+from dynamokv.api.atomic_request import ask as ask
 from dynamokv.api.calls import Call, CallingProcess, Key, Scope, milliseconds
 from dynamokv.api.generics import V
-from dynamokv.api.replies import error_of
 from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value
-from dynamokv.util import gil
 from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import ANY_VERSION, INTEGER, INTEGER_MAX, NO_TOKEN, VALUE, Action
+from dynamokv.wire.messages.atomic import ANY_VERSION, INTEGER, INTEGER_MAX, VALUE, Action
 from dynamokv.wire.stored import evictable
 
 T = TypeVar("T")
 
 _NO_VALUE: Final = b""
-_HARMLESS: Final = (Action.READ, Action.TOUCH)
-"""Requests that may be applied twice, and need no token."""
-
-_UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
-"""Codes of a batch that had writes as well."""
 
 
 class Run(Protocol):
@@ -185,52 +177,6 @@ def increment_existing(scope: Scope, key: Key, delta: int) -> Call[int | None]:
     options = (atomic.increment(delta, overflowing), atomic.ANY_VALUE, 0, True)
     done = yield from ask(scope, key, None, Action.INCREMENT, *options)
     return atomic.integer_in(done.content) if done.applied else None
-
-
-def ask(
-    scope: Scope,
-    key: Key,
-    timeout: Duration | None,
-    action: Action,
-    content: bytes = _NO_VALUE,
-    expected: int = ANY_VERSION,
-    ttl_ms: int = 0,
-    keeps_expiry: bool = False,
-    *,
-    request: Key | None = None,
-    again: bool = False,
-) -> Call[m.AtomicDone]:
-    """One request. It is sent again if the key has got other owners meanwhile. No copy answers a
-    read that is made ``again``."""
-    names, clock = [scope.name(key)], scope.clock
-    budget_ms = scope.budget_of(timeout)
-    until = clock.monotonic() + budget_ms / 1000
-    token = NO_TOKEN if action in _HARMLESS else _token_of(scope, request)
-    while True:
-        reply = yield tuple.__new__(  # saves a call in a local hit
-            m.AtomicRequest,
-            (0, 0, budget_ms, names, action, content, expected, ttl_ms, keeps_expiry, token, again),
-        )
-        if type(reply) is m.AtomicDone:
-            return reply
-        budget_ms = round((until - clock.monotonic()) * 1000)
-        again = again or reply.code == m.FailedCode.REPEAT
-        if reply.code not in (m.FailedCode.REGROUP, m.FailedCode.REPEAT) or budget_ms <= 0:
-            if action is Action.READ:
-                if reply.code in _UNCERTAIN:
-                    reply = reply._replace(code=m.FailedCode.READ_FAILED)
-            elif again:
-                reply = reply._replace(code=m.FailedCode.INDETERMINATE)
-            raise error_of(reply)
-
-
-def _token_of(scope: Scope, request: Key | None) -> bytes:
-    """The idempotency token, by which the ring recognises a retried request."""
-    if request is None:
-        return atomic.dated_token(scope.clock.wall_ms(), gil.urandom(atomic.UNIQUE_BYTES))
-    if not isinstance(request, (str, bytes)) or not request:
-        raise errors.UsageError(f"request must be a non-empty str or bytes id, not {request!r}")
-    return xxh3_128_digest(request.encode() if isinstance(request, str) else request)
 
 
 def negated(delta: int) -> int:

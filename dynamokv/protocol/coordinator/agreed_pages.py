@@ -17,13 +17,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from dynamokv.errors import StorageError
 from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.requests import read_partitions
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Scan, Scanned
 from dynamokv.wire.messages.pages import UNKNOWN, Content, fingerprint_of
-from dynamokv.wire.stored.keys import partition_range
+from dynamokv.wire.stored.keys import atomic_name, partition_range, prefix_range, row_key
 
 PAGES_AT_ONCE: Final = 4
 """A page from one replica is up to this many times as large as one that is merged from several:
@@ -61,13 +62,32 @@ class Comparison:
         # A partition is equal only if each asked owner says so. One without a tree does not.
         self._differing |= {*self._asked[peer]}.difference(answer.partitions)
 
-    @property
-    def end(self) -> int:
-        """The first partition that this node cannot list alone: another owner's root differs, or
-        the local tree has been dropped since."""
-        known = self._state.trees.by_partition
-        others = (it for it in self._roots if it in self._differing or it not in known)
+    def end(self, prefix: bytes) -> int:
+        """The first partition whose names with this prefix this node cannot list alone: another
+        owner's root differs, or the comparison is outdated."""
+        others = (
+            it for it in self._roots if it in self._differing or self._is_outdated(it, prefix)
+        )
         return next(others, max(self._roots) + 1)
+
+    def _is_outdated(self, partition: int, prefix: bytes) -> bool:
+        """Whether the local tree has been dropped since, or an atomic key may have changed. A later
+        write of an ordinary key may be shown, but a proposal may never be chosen."""
+        reader, trees = self._state.reader, self._state.trees
+        if partition not in trees.by_partition:
+            return True
+        first, end = prefix_range(partition, prefix)
+        first = max(first, row_key(partition, atomic_name(b"", b"")))
+        if first >= end or not self._asked:
+            return False
+        if reader.is_changing(first, end):
+            return True
+        if trees.root(partition) == self._roots[partition]:
+            return False
+        try:
+            return reader.working_set.attempt(lambda: any(reader.scan_heads(first, end)))
+        except StorageError:
+            return True
 
     def fingerprints(self) -> list[bytes]:
         """For each partition, the fingerprint on which the owners agree."""

@@ -14,6 +14,7 @@ One owner may have missed writes, so each *attempt* at a page asks a quorum, in 
   equal, the local rows are the page, and no other owner reads anything.
 - Otherwise each owner sends its rows without values, and these are merged. The reply is then
   ``Scanned``, even to a ``ReadPage``. Fingerprints are never merged: they are reported as unknown.
+  A merge decides nothing about atomic keys (``undecided_rows.py``).
 
 If an owner refuses, is late or is lost, or the owners change, another attempt begins. A page
 changes nothing, so that is always safe.
@@ -37,7 +38,7 @@ from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.base.ring_map import NO_OWNERS
 from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
-from dynamokv.protocol.coordinator import agreed_pages
+from dynamokv.protocol.coordinator import agreed_pages, undecided_rows
 from dynamokv.protocol.coordinator.agreed_pages import Comparison
 from dynamokv.protocol.coordinator.quorum import Quorum, QuorumResult, quorum_of
 from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
@@ -306,7 +307,7 @@ class Scans(Mechanism):
 
     def _read_local(self, page: _Page, comparison: Comparison) -> list[Effect]:
         """Reply with this node's rows of the first partitions, in which the quorum agrees."""
-        state, scan = self._state, page.scan._replace(until=comparison.end)
+        state, scan = self._state, page.scan._replace(until=comparison.end(page.scan.prefix))
         if not scan.partitions:
             # The owners differ in the very first partition, so the next attempt merges their rows.
             self._correct_charge(0)
@@ -337,14 +338,14 @@ class Scans(Mechanism):
     def _merge(self, page: _Page) -> list[Effect]:
         """Add this node's own rows to those of the others, and reply."""
         state, me, rows = self._state, self._state.node_id, dict[bytes, bytes]()
-        here = me in page.waiting
+        here, answers = me in page.waiting, dict(page.answers)
         # ``following`` is where the next page begins. This one ends where the shortest answer ends.
         following = min([it.following for it in page.answers.values()], default=b"\xff")
         # The local rows are read last, so that they are current for ``believe``. It drops from the
         # other answers the versions that were deleted here, and whose tombstones are collected.
         if here:
             try:
-                own = state.reader.working_set.attempt(read_rows, state, page.scan)
+                own = answers[me] = state.reader.working_set.attempt(read_rows, state, page.scan)
             except StorageError:
                 self._retry(page, me)
                 return []
@@ -366,6 +367,7 @@ class Scans(Mechanism):
                 self._retry(page, owner)
                 return []
         self._end(page)
+        merged |= undecided_rows.marked(state, merged, answers, for_backup=page.content is not None)
         keys = sorted(merged)
         self._correct_charge(min(PAGE_BYTES, _cost_of(len(keys) + len(page.scan.partitions))))
         shown = [merged[key] for key in keys]

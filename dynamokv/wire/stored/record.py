@@ -380,6 +380,11 @@ def versions_without_values(record: bytes) -> list[Version]:
     ]
 
 
+def has_value(record: bytes) -> bool:
+    """Whether a record, or its head, has a version that is no tombstone. It may have expired."""
+    return bool(record) and not all(it.tombstone for it in versions_without_values(record))
+
+
 def are_single(found: Iterable[bytes]) -> bool:
     """Whether each of these records has exactly one version."""
     return all(map(bytes.startswith, found, repeat(_SINGLE_START)))

@@ -1,0 +1,62 @@
+"""Marks the atomic keys of a listing whose state Paxos may not have chosen.
+
+A merge of copies shows the latest proposal, which may be on one owner only and never take effect.
+So a row on which the owners differ gets a further sibling, the *mark*. The caller reads each atomic
+key that is listed with siblings, and that read decides it (``api/listing.py``). Stored siblings
+need the same read, because their ballots rank them, and a listing shows no ballots.
+
+Rules:
+    - Clients up to 0.6.0 make no such read for a listing of keys. There, the mark is the oldest
+      sibling and has expired, so they show no deleted key, and their ``clear()`` misses none.
+    - For a backup, the mark is alive, so every release reads the key. It has the present time, or
+      the next backup could take the row for unchanged after another proposal has won.
+    - A deleted key equals a missing one. Otherwise a read could renew a tombstone that some owners
+      have collected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from dynamokv.causality.vector_clock import Dot, KeyState, Version
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import ACTOR_BYTES, Actor, NodeId
+from dynamokv.wire.messages import Scanned
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import is_atomic_row, partition_of
+
+_NOBODY: Final = Actor(bytes(ACTOR_BYTES))
+"""It sorts before all other actors."""
+
+
+def marked(
+    state: NodeState,
+    merged: Mapping[bytes, bytes],
+    answers: Mapping[NodeId, Scanned],
+    *,
+    for_backup: bool,
+) -> dict[bytes, bytes]:
+    """The atomic rows of a merged page that one of their owners has answered otherwise, each with
+    the mark."""
+    atomic, undecided = [*filter(is_atomic_row, merged)], set[bytes]()
+    for member, answer in answers.items():
+        copies = dict(zip(answer.keys, answer.records, strict=True))
+        undecided.update(
+            key
+            for key in atomic
+            if _differ(merged[key], copies.get(key, records.ABSENT))
+            and member in state.ring.owners_of(partition_of(key))
+        )
+    time, expires_ms = (state.clock.wall_ms(), 0) if for_backup else (1, records.LONG_AGO_MS)
+    mark = Version(Dot(_NOBODY, time), b"", False, expires_ms)
+    return {key: _beside(mark, merged[key]) for key in undecided}
+
+
+def _differ(one: bytes, other: bytes) -> bool:
+    return one != other and (records.has_value(one) or records.has_value(other))
+
+
+def _beside(mark: Version, record: bytes) -> bytes:
+    versions, context = records.decode(record)
+    return records.encode(KeyState((mark, *versions), {**context, _NOBODY: mark.dot.time}))
