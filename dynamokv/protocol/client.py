@@ -275,6 +275,9 @@ class ClientNode:
 
     def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:
         """A member has refused a request, because it knows a newer topology. Ask for that once."""
+        if message.id == ASKS_FEATURES:
+            # The member only wants this client's feature level, which that request names.
+            return [Send(peer, self.state.features.topology_request)]
         effects = self.pending.refresh(message.id, peer, message.epoch)
         if message.epoch > max(self.state.ring.epoch, self._asked_epoch):
             self._asked_epoch = message.epoch

@@ -27,6 +27,7 @@ from dynamokv.protocol.base.deadlines import UNKNOWN
 from dynamokv.protocol.base.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.base.mechanism import Mechanism, MessageHandler
 from dynamokv.protocol.base.pings import Pings
+from dynamokv.protocol.coordinator.older_clients import OlderClients
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.request_drain import RequestDrain
 from dynamokv.protocol.coordinator.retransmission import Retransmission
@@ -69,7 +70,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import marks
-from dynamokv.wire.messages.features import ASKS_FEATURES
+from dynamokv.wire.messages.features import ASKS_FEATURES, level_named_by
 from dynamokv.wire.messages.inspection import Inspect, ReadSample, SlowCall
 from dynamokv.wire.messages.votes import VoteRequest
 
@@ -121,7 +122,8 @@ class MemberNode:
         self.health_log = HealthLog(life)
         self.ring_level = RingLevel(state, life.changes, self._on_peer_down, self._on_peer_up)
         self.builder = TreeBuilder(state)
-        self.scans = Scans(state)
+        self.older_clients = OlderClients(state)
+        self.scans = Scans(state, self.older_clients)
         self.anti_entropy = anti_entropy = AntiEntropyScheduler(
             state, life.transfers.on_equal, life.transfers.on_step, self._is_streamed
         )
@@ -165,7 +167,7 @@ class MemberNode:
         repair = self.state.calls, self.anti_entropy, self.hint_delivery, self.collector
         moves = self.stream_source, self.streams, self.streams.catch_up, self.handoff
         recovery = self.catching_up, self.stale_disk
-        calls = self.scans, self.feeds, self.retransmission, self.read_leases
+        calls = self.scans, self.older_clients, self.feeds, self.retransmission, self.read_leases
         caches = self.eviction, self.clearing
         to_leader = self.life.changes.hint_reports, self.ring_level
         return (
@@ -380,7 +382,8 @@ class MemberNode:
         if message.id == ASKS_FEATURES:
             # The question for the feature level has this form so that every release can read it.
             return [Send(peer, m.Features(self.state.named_level))]
-        return self.life.on_topology_request(peer, message)
+        pages = self.older_clients.on_level(peer, level_named_by(message.id))
+        return self.life.on_topology_request(peer, message) + pages
 
     def _on_topology_reply(self, peer: bytes, message: m.TopologyReply) -> list[Effect]:
         return self._on_features(peer, message) + self.life.adopt(message.topology, peer)

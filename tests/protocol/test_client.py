@@ -16,7 +16,7 @@ from dynamokv.ring.record_codec import decode
 from dynamokv.types import ClusterId, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.messages.features import NAMES_LEVEL, Feature
+from dynamokv.wire.messages.features import ASKS_FEATURES, NAMES_LEVEL, Feature
 from dynamokv.wire.stored.keys import name_of
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.single_client import MEMBERS, OTHER_SEED, RING, SEED, Asking, shown
@@ -122,6 +122,13 @@ def test_a_newer_topology_is_asked_for_once() -> None:
     assert asking.receive(MEMBERS[0], m.Refresh(79, 3)) == question
     asking.after(UPKEEP_SECONDS)
     assert asking.receive(MEMBERS[0], m.Refresh(80, 3)) == question, "the answer may be lost"
+
+
+def test_each_prompt_for_the_level_is_answered_and_hides_no_newer_topology() -> None:
+    asking = Asking()
+    question = [e.Send(MEMBERS[0], m.TopologyRequest(NAMES_LEVEL, "test"))]
+    for refresh in (m.Refresh(ASKS_FEATURES, 900), m.Refresh(ASKS_FEATURES, 900), m.Refresh(77, 2)):
+        assert asking.receive(MEMBERS[0], refresh) == question
 
 
 def test_an_older_one_and_another_rings_are_not_taken() -> None:

@@ -60,6 +60,11 @@ class Release(ExitStack):
     def connect(self, *arguments, **options):
         return self._open("connect", arguments, options)
 
+    def run(self, program, *arguments):
+        """Run a Python program, and return the JSON that it prints."""
+        words = [sys.executable, "-c", program, *arguments]
+        return json.loads(subprocess.check_output(words, cwd=self._folder, env=small_environment()))
+
     def _open(self, function, arguments, options):
         process = subprocess.Popen(
             [sys.executable, PROGRAM],

@@ -60,6 +60,6 @@ def test_release_0_5_refuses_files_with_items_or_counters(old_source, tmp_path):
                 backup.export_to(kv, file, bucket=bucket)
             assert "nothing was imported" in old("import", other, "export").stderr
         assert (list(other), other.buckets()) == (["plain"], [])
-        assert old("backup", kv, "old").returncode == 0
-        backup.restore(other, tmp_path / "old")
-        assert (list(other.ordered("lobby")), other.counters("views").get("home")) == (["large"], 7)
+        refused = old("backup", kv, "old")
+        assert refused.returncode
+        assert "0.6 or later" in refused.stderr

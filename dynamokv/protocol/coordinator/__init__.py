@@ -11,6 +11,6 @@ store it (sections 4.5 and 4.6 of the Dynamo paper). Begin with ``put`` and ``ge
   and cross regions through a ``relay``.
 - After a failure: ``retransmission``, ``retries`` and ``lost_write``. Before a stop:
   ``request_drain``.
-- Other requests: ``touch``, ``inspection``, and ``scan`` with ``agreed_pages`` and
-  ``undecided_rows``.
+- Other requests: ``touch``, ``inspection``, and ``scan`` with ``agreed_pages``, ``undecided_rows``
+  and ``older_clients``.
 """

@@ -40,6 +40,7 @@ from dynamokv.protocol.base.ring_map import NO_OWNERS
 from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.coordinator import agreed_pages, undecided_rows
 from dynamokv.protocol.coordinator.agreed_pages import Comparison
+from dynamokv.protocol.coordinator.older_clients import OlderClients, PageRequest
 from dynamokv.protocol.coordinator.quorum import Quorum, QuorumResult, quorum_of
 from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
 from dynamokv.protocol.node_state import NodeState
@@ -93,10 +94,11 @@ class _Page:
         failed: owners that did not answer an earlier attempt; they are asked last.
     """
 
-    def __init__(self, origin: Origin, scan: Scan, content: int | None, deadline: float) -> None:
+    def __init__(self, origin: Origin, request: PageRequest, scan: Scan, deadline: float) -> None:
         self.origin = origin
+        self.request = request
         self.scan = scan
-        self.content = content
+        self.content = request.content if isinstance(request, ReadPage) else None
         self.may_compare = True
         self.has_waited = self.is_cold = False
         self.comparison: Comparison | None = None
@@ -114,8 +116,8 @@ class Scans(Mechanism):
     """The pages that one member coordinates. The node passes it the messages listed in ``gated``,
     and calls ``tick`` when the time ``due`` has come."""
 
-    def __init__(self, state: NodeState) -> None:
-        self._state = state
+    def __init__(self, state: NodeState, clients: OlderClients) -> None:
+        self._state, self._clients = state, clients
         self._pages: list[_Page] = []
         self._calls = RpcCaller(state.calls, self._on_outcome, ignores=())
         self.gated = {
@@ -138,12 +140,12 @@ class Scans(Mechanism):
             serve_scan(state, peer, scan) if scan.own else self.begin(Origin(peer, scan.id), scan)
         )
 
-    def begin(self, origin: Origin, request: Scan | ReadPage) -> list[Effect]:
+    def begin(self, origin: Origin, request: PageRequest) -> list[Effect]:
         """Begin to coordinate a page, or refuse it if too many are in progress."""
         state, now, scan = self._state, self._state.clock.monotonic(), scan_of(request)
-        first, content = partition_of(scan.start), getattr(request, "content", None)
+        first = partition_of(scan.start)
         until = min(scan.until, len(state.ring.owners), first + PARTITIONS_MAX)
-        if content is not None and first < until:
+        if type(request) is ReadPage and first < until:
             # Values and fingerprints come only from local copies. So end the page before the first
             # partition without a local Merkle tree. The client asks another owner for the rest.
             until = first + max(1, len(agreed_pages.roots_of(state, range(first, until))))
@@ -151,8 +153,8 @@ class Scans(Mechanism):
         if not scan.partitions:
             # The range is empty: no keys and no records.
             return [answer(origin, Scanned(origin.id, partition_range(until)[0], [], []))]
-        page = _Page(origin, scan, content, now + scan.budget_ms / 1000)
-        if len(self._pages) >= PAGES_MAX:
+        page = _Page(origin, request, scan, now + scan.budget_ms / 1000)
+        if len(self._pages) + len(self._clients) >= PAGES_MAX:
             text = f"this member already serves {PAGES_MAX} pages of key listings, its limit"
             refused = state.overloaded(Refusal("overloaded_requests", text))
             return [answer(origin, page.quorum.failed_as(origin.id, *refused))]
@@ -332,8 +334,9 @@ class Scans(Mechanism):
         self._correct_charge(cost)
         origin, busy = page.origin, self._state.load.background_rate.share < 1
         if page.content is None:
-            return [answer(origin, rows._replace(id=origin.id))]
-        return [answer(origin, Page(origin.id, *rows[1:], page.content, found, busy))]
+            return self._clients.deliver(origin, page.request, rows._replace(id=origin.id))
+        reply = Page(origin.id, *rows[1:], page.content, found, busy)
+        return self._clients.deliver(origin, page.request, reply)
 
     def _merge(self, page: _Page) -> list[Effect]:
         """Add this node's own rows to those of the others, and reply."""
@@ -370,8 +373,8 @@ class Scans(Mechanism):
         merged |= undecided_rows.marked(state, merged, answers, for_backup=page.content is not None)
         keys = sorted(merged)
         self._correct_charge(min(PAGE_BYTES, _cost_of(len(keys) + len(page.scan.partitions))))
-        shown = [merged[key] for key in keys]
-        return [answer(page.origin, Scanned(page.origin.id, following, keys, shown))]
+        reply = Scanned(page.origin.id, following, keys, [merged[key] for key in keys])
+        return self._clients.deliver(page.origin, page.request, reply)
 
     def _correct_charge(self, cost: int) -> None:
         """Each attempt is paid for as a full page. Correct that to what it did cost."""

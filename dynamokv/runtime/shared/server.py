@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import zmq
 
 from dynamokv.errors import StorageError
+from dynamokv.protocol.coordinator.older_clients import PageRequest, page_for
 from dynamokv.protocol.coordinator.retries import NOT_SERVED
 from dynamokv.runtime.process.rate_limits import apply_limits, changed
 from dynamokv.runtime.shared.direct_server import DirectServer, listen_privately
@@ -177,6 +178,8 @@ class Workers(Watched):
         else:
             self.waiting += 1
             send = partial(self._send, route)
+            if type(message) in (m.Scan, m.ReadPage):
+                send = partial(self._send_page, route, self._routes[route], message)
             answer = Answer(partial(self._answer, message, monotonic(), send), message.id)
             if type(message) is m.ManageRequest and message.action == m.Management.LIMIT:
                 answer.set_result(self._limit(message.members))
@@ -220,6 +223,11 @@ class Workers(Watched):
             reply = reply._replace(records=first, seals=reply.seals[: len(first)])
         send(reply)
         self._runtime.latencies.add(request, monotonic() - began)
+
+    def _send_page(self, route: bytes, level: int, request: PageRequest, reply: Any) -> None:
+        if isinstance(reply, m.Scanned | m.Page):
+            reply = page_for(level, request, reply, self._runtime.state.clock.wall_ms())
+        self._send(route, reply)
 
     def _send(self, route: bytes, message: Any) -> None:
         if not self._outbox:

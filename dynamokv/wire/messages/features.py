@@ -44,7 +44,8 @@ RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13, "0.5.0": 14, "0.6.0": 15
 
 ASKS_FEATURES: Final = 1 << 63
 """The id of a ``TopologyRequest`` that asks for ``Features``. A member of level 0 takes it for an
-ordinary id, and repeats it in a ``TopologyReply``."""
+ordinary id, and repeats it in a ``TopologyReply``. A ``Refresh`` with this id asks a client to name
+its level."""
 
 NAMES_LEVEL: Final = ASKS_FEATURES + FEATURE_LEVEL
 """The id of any other ``TopologyRequest``. It names the sender's level, so that the answer is a
