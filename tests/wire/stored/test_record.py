@@ -24,6 +24,12 @@ def test_the_only_value_is_there_though_it_has_expired() -> None:
     assert records.only_value(b"") is None
 
 
+def test_an_expired_version_counts_as_a_value_and_a_tombstone_does_not() -> None:
+    assert records.has_value(records.encode_over(None, A, 5, b"", tombstone=False, expires_ms=1))
+    assert not records.has_value(records.encode_over(None, A, 5, b"", tombstone=True, expires_ms=0))
+    assert not records.has_value(records.ABSENT)
+
+
 def test_layout() -> None:
     assert records.encode(STATE) == raw_record(
         [(A, U64 - 1), (B, 300), (C, 1)],
