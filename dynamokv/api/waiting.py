@@ -19,7 +19,7 @@ Rules:
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
@@ -149,6 +149,22 @@ class Until(Wait):
         self._begin(future := self._scheduler.new_future())
         with self._timing_out:
             return await self._scheduler.wait_async(future, self._seconds)
+
+
+class InTurn(Wait):
+    """A wait for a call, after which the tasks of one lane go on in the order of their arrival."""
+
+    def __init__(self, session: Access, call: Call[None], lane: Hashable) -> None:
+        self._session, self._call, self._lane = session, call, lane
+
+    def wait(self) -> None:
+        """``Wait.wait``. The calls of one thread cannot overtake each other."""
+        run(self._session, self._call)
+
+    async def wait_async(self) -> None:
+        """``Wait.wait_async``."""
+        opening = partial(run_async, self._session, self._call, has_turn=True)
+        await self._session.turnstile.wait(opening, self._lane)
 
 
 def seconds_to_wait(timeout: Duration | None) -> float | None:

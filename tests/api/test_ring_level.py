@@ -5,8 +5,10 @@ import asyncio
 import pytest
 
 import dynamokv
+from dynamokv.api.ring_level import has_key_kinds
 from dynamokv.cli.commands import main
 from dynamokv.testing import Ring
+from tests.support.handles import session_of
 from tests.support.upgraded import founded_earlier
 
 pytestmark = pytest.mark.slow
@@ -62,3 +64,18 @@ def test_the_command_finishes_an_upgrade_and_may_be_repeated(capsys):
             assert main(["finish-upgrade", kv.address]) == 0
             assert dynamokv.__version__ in capsys.readouterr().out
             assert not kv.status()["rollback"]["open"]
+
+
+@pytest.mark.asyncio
+async def test_no_increment_overtakes_one_that_waits_for_the_level(monkeypatch):
+    """The first one creates the counter, so its ttl counts."""
+    monkeypatch.setattr("dynamokv.api.ring_level.PAUSE_SECONDS", 0.5)
+    with founded_earlier():
+        async with dynamokv.AsyncNode(partitions=4) as kv:
+            views = kv.counters("views")
+            first = asyncio.create_task(views.incr("home"))
+            while not has_key_kinds(session_of(kv)):  # noqa: ASYNC110 - nothing signals it
+                await asyncio.sleep(0)
+            await views.incr("home", ttl=0.001)
+            await first
+            assert await views.get("home") == 2

@@ -17,6 +17,7 @@ from dynamokv.api.replies import error_of, put_error
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.ring_level import has_key_kinds, require_key_kinds
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.waiting import InTurn
 from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import INTEGER_MAX
@@ -83,8 +84,9 @@ def add(session: Access, options: Writing, key: Key, delta: int, sign: int) -> C
             f"delta must be an int of 64 bits, not {given}: count in whole units, such as cents"
         )
     name, amount = options.scope.name(key), counters.encode_amount(sign * delta)
-    if not has_key_kinds(session):
-        yield from require_key_kinds(session, options.scope._replace(budget_ms=options.budget_ms))
+    if session.turnstile or not has_key_kinds(session):
+        gate = require_key_kinds(session, options.scope._replace(budget_ms=options.budget_ms))
+        yield InTurn(session, gate, lane=options.scope.kind)
     _check((yield options.request([name], [amount], [counters.INCREMENT])))
 
 
