@@ -313,7 +313,7 @@ def test_the_url_of_a_host_shows_every_version(ring, tmp_path, monkeypatch, caps
         assert main(["status", url, "--timeout", "60"]) == 0
         table, _, way_back = capsys.readouterr().out.partition("rollback to")
         assert table.count(dynamokv.__version__) == 4
-        assert "0.6.0: possible (matters only after an upgrade)" in way_back
+        assert way_back.endswith(f"{dynamokv.__version__} (matters only after an upgrade)\n")
 
         def serving(store, *_):
             raise dynamokv.ConfigError(f"figures of {len(store.metrics()['members'])} members")
