@@ -206,7 +206,7 @@ class Meetings:
         """Two copies that have met stay in touch, also without the peer that led one there."""
         address = self._check.address_of_copy()
         if (it := self._answers.get(_link(address))) and it.member == self._state.node_id:
-            self._check.keep_searching()
+            self._check.on_copy_met()
         return address
 
     def close(self) -> list[Effect]:
@@ -320,7 +320,9 @@ class Meetings:
 
     def _ask_again(self, stronger: wire.Introduction | None) -> list[Effect]:
         state, me, effects = self._state, self._profile.sketch(), list[Effect]()
-        told: list[bytes] = [*sorted(state.member_ids_up() - {state.node_id})] if stronger else []
+        # The peers of a superseded member count on its copy, which its record could oust.
+        warns = stronger and not self._check.why_superseded()
+        told: list[bytes] = [*sorted(state.member_ids_up() - {state.node_id})] if warns else []
         if stronger and stronger.intent != wire.Intent.RELAY:
             relay = stronger._replace(intent=wire.Intent.RELAY.value)
             effects += [e.AskAnyRing(peer, relay) for peer in told]

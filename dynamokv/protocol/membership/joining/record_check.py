@@ -14,7 +14,10 @@ Rules:
       It asks anonymously if a peer greets with another epoch, or is connected and stays silent.
     - If that record has this member at another address, ``meetings.py`` asks who runs there. Unless
       the record is older than its own, the member is *superseded*, and serves nothing.
-    - That lasts until it gets the record under its own id, which shows that the peer reaches no
+    - An only voter can raise its epoch alone. So an older record supersedes it too if it is *passed
+      over*: a peer keeps answering it anonymously, but none under its id. That takes a while,
+      because ``verdicts.py`` decides instead if the two copies can meet.
+    - It is superseded until it is answered under its own id, which shows that the peer reaches no
       other process of that id. It may then move back (``address_change.py``).
 """
 
@@ -53,14 +56,24 @@ class RecordCheck:
         # Where a peer's record has this member, and the epoch of that record.
         self._elsewhere, self._elsewhere_epoch = "", 0
         self._search_ends = -inf
+        # Since when only anonymous questions are answered, and whether that has lasted.
+        self._unanswered_since, self._is_passed_over = inf, False
 
     @property
     def expects_answers(self) -> bool:
-        """Whether a member that restarts still waits for the epoch of a peer."""
+        """Whether a member that restarts still waits for the answer of a peer."""
         state = self._state
+        if self._may_be_passed_over:
+            return True
         seconds = limits.FOUND_GRACE_SECONDS if any(self._epochs.values()) else seeds.SLOW_SECONDS
         ends = self._began + min(seconds, state.settings.join_timeout / 2)
         return state.clock.monotonic() < ends and bool(seeds.in_progress(state, self._unheard()))
+
+    @property
+    def _may_be_passed_over(self) -> bool:
+        # Each peer is asked for its feature level under this member's id, until it answers.
+        seconds = self._state.clock.monotonic() - self._unanswered_since
+        return 0 <= seconds < 2 * SILENCE_SECONDS and not self._state.features.levels
 
     def _unheard(self) -> set[NodeId]:
         state, unconfirmed = self._state, self._remembered.unconfirmed
@@ -77,7 +90,8 @@ class RecordCheck:
     def why_superseded(self) -> str:
         """Why the ring counts on another process as this member; empty if it does not."""
         state = self._state
-        if self._elsewhere_epoch < state.ring.epoch or is_own_address(state, self._elsewhere):
+        counts = self._is_passed_over or self._elsewhere_epoch >= state.ring.epoch
+        if not counts or is_own_address(state, self._elsewhere):
             return ""
         where = "another address" if is_withheld(self._elsewhere) else self._elsewhere
         return (
@@ -93,7 +107,9 @@ class RecordCheck:
         is_searching = self._state.clock.monotonic() < self._search_ends
         return self._elsewhere if is_searching or self.why_superseded() else ""
 
-    def keep_searching(self) -> None:
+    def on_copy_met(self) -> None:
+        """The verdict on the two decides from now on, unless this one has stopped already."""
+        self._unanswered_since = inf
         self._search_ends = self._state.clock.monotonic() + SEARCH_SECONDS
 
     def on_identified(self, peer: NodeId, message: Identified) -> list[Effect]:
@@ -101,6 +117,8 @@ class RecordCheck:
         if message.node_id != peer or peer in self._epochs:
             return []
         self._epochs[peer] = message.epoch
+        if 0 < message.epoch < self._state.ring.epoch:
+            self._unanswered_since = min(self._unanswered_since, self._state.clock.monotonic())
         return [] if message.epoch in (0, self._state.ring.epoch) else [self._ask(peer)]
 
     def on_record(self, record: RingRecord) -> bool:
@@ -114,20 +132,29 @@ class RecordCheck:
         if self.why_superseded() and record.epoch <= self._elsewhere_epoch:
             return False
         self._elsewhere, self._elsewhere_epoch = address, record.epoch
-        self.keep_searching()
+        now = state.clock.monotonic()
+        self._search_ends = now + SEARCH_SECONDS
+        if record.epoch < mine.epoch and not state.features.levels:
+            self._unanswered_since = min(self._unanswered_since, now)
+            self._is_passed_over |= now >= self._unanswered_since + SILENCE_SECONDS / 2
         return True
 
     def on_peer_down(self, peer: NodeId) -> None:
-        self._epochs.pop(peer, None)
+        if self._epochs.pop(peer, None):
+            self._unanswered_since = inf
 
     def tick(self, now: float, *, is_starting: bool) -> list[Effect]:
         """Repeat the open questions, and ask the peers that are silent or ahead, in turn."""
         state, ahead, since = self._state, self.ahead(), now - SILENCE_SECONDS
+        if state.features.levels:
+            self._unanswered_since, self._is_passed_over = inf, False
         unheard = sorted(self._unheard() & state.peers.linked) if is_starting else []
         effects: list[Effect] = [Send(peer, Identify(0)) for peer in unheard]
         effects += [Send(peer, state.features.topology_request) for peer in ahead[:1]]
+        effects += state.features.repeat(self._epochs) if self._is_passed_over else []
         missing = self._reach.missing_since
         due = [peer for peer in self._epochs if peer in ahead or missing.get(peer, now) <= since]
+        due = [*self._epochs] if self._may_be_passed_over else due
         return effects + ([self._ask(due[0])] if due and self._asked_at <= since else [])
 
     def _ask(self, peer: NodeId) -> Effect:

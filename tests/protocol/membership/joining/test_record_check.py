@@ -138,6 +138,41 @@ def test_a_peer_that_has_missed_the_move_leaves_one_of_the_two_serving(can_meet)
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("copy_stops", [False, True])
+def test_the_old_machine_stops_although_its_epoch_has_passed_the_rings(restarts, copy_stops):
+    """It had changed its record while it was alone, and took that of its peer for outdated."""
+    cluster, first, second = last_of_two()
+    old, moved = move(cluster, first)
+    second = started(cluster, second)
+    cluster.run(2.0)
+    second = started(cluster, cluster.stop(second), **SEEDLESS)
+    cluster.run(2.0)
+    cluster.network.partition([old.address], [ELSEWHERE, second.address])
+    returned, record = started(cluster, old, **SEEDLESS), second.state.ring.record
+    while returned.state.ring.epoch <= record.epoch:
+        weight = returned.state.settings.weight + 1
+        returned = started(cluster, cluster.stop(returned), **SEEDLESS, weight=weight)
+    cluster.run(2.0)
+    if restarts:
+        cluster.stop(returned)
+    cluster.network.mend(old.address, second.address)
+    if restarts:
+        returned = cluster.start(old, **SEEDLESS, weight=weight)
+    cluster.run(8.0)
+    assert returned.ready != restarts
+    assert [serves(cluster, it) for it in (returned, moved, second)] == [False, True, True]
+    assert second.state.ring.record == record
+    put(cluster, moved, "order", "a lamp")
+    if copy_stops:
+        cluster.kill(moved)
+    cluster.network.mend(old.address, ELSEWHERE)
+    cluster.run(10.0)
+    assert serves(cluster, returned) == copy_stops
+    assert values(cluster, second, "order") == ["a lamp"]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [1, -1])
 @pytest.mark.parametrize("pause", [0.0, 2.0])
 def test_the_copy_keeps_its_place_when_all_machines_boot(order, pause):
@@ -211,6 +246,20 @@ def test_a_record_that_has_it_elsewhere_stops_it_unless_it_is_older(epochs_ahead
     tell(member, -1)
     assert (e.Disconnect(SEARCH.peer) in member.after(SEARCH_SECONDS)) != is_superseded
     assert (ELSEWHERE in member.state.health.refusal) == is_superseded
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("old_host_is_cut_off", [False, True])
+def test_a_moved_member_goes_on_when_a_peer_returns_that_has_missed_the_move(old_host_is_cut_off):
+    cluster, first, second = last_of_two()
+    old, moved = move(cluster, first)
+    if old_host_is_cut_off:
+        cluster.network.partition([old.address], [ELSEWHERE, second.address])
+    refusals = set()
+    cluster.watchers.append(lambda *_: refusals.add(moved.state.health.refusal))
+    started(cluster, second, **SEEDLESS)
+    cluster.run(3 * SILENCE_SECONDS)
+    assert refusals == {""}
 
 
 def test_a_restart_waits_for_a_newer_record_however_long_that_takes():
