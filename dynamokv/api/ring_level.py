@@ -7,7 +7,9 @@ that level. In an upgraded one, the first call raises it, unless ``finish_upgrad
 
 from __future__ import annotations
 
+from math import inf
 from typing import Final, TypeVar
+from weakref import WeakValueDictionary
 
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.replies import error_of
@@ -28,7 +30,26 @@ T = TypeVar("T")
 PAUSE_SECONDS: Final = 0.02
 """Time between two questions, in which the voters usually agree."""
 
+PAUSE_MAX_SECONDS: Final = 0.25
+"""The longest pause of a call that waits while another one asks."""
+
 _NEEDED: Final = Feature.KEY_KINDS.value
+
+
+class _Wish:
+    """The concurrent calls of one process that need the same level. One asks at a time, because
+    thousands of questions would overload a member.
+
+    Attributes:
+        due: when the next question may be sent.
+        has_failed: one was refused. That may be due to its timeout, so each call asks for itself.
+    """
+
+    due = -inf
+    has_failed = False
+
+
+_wishes: Final[WeakValueDictionary[object, _Wish]] = WeakValueDictionary()
 
 
 def has_key_kinds(session: Access) -> bool:
@@ -55,22 +76,35 @@ def _raise_level(session: Access, scope: Scope, level: int) -> Call[None]:
         UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
         Unavailable: too few members are up to agree on it.
     """
-    deadline = scope.clock.monotonic() + scope.budget_ms / 1000
+    now, pause = scope.clock.monotonic, PAUSE_SECONDS
+    deadline, key = now() + scope.budget_ms / 1000, (session.running(), level)
+    wish = _wishes.setdefault(key, _Wish())
     while (record := session.running().state.ring.topology) is None or record.level < level:
-        left_ms = round((deadline - scope.clock.monotonic()) * 1000)
-        if left_ms <= 0:
+        if (left_ms := round((deadline - now()) * 1000)) <= 0:
             raise Unavailable(1, 0, (), f"the members have not agreed in time: {UNFINISHED}")
+        if now() < wish.due and not wish.has_failed:
+            yield min(pause, left_ms / 1000)
+            pause = min(2 * pause, PAUSE_MAX_SECONDS)
+            continue
+        wish.due = now() + PAUSE_MAX_SECONDS  # another call takes over if this one is cancelled
         reply = yield RaiseLevel(id=0, version=0, budget_ms=left_ms, level=level)
-        if type(reply) is Failed and reply.code == FailedCode.UNSUPPORTED:
-            # Only the name is kept: whatever the level, a member of 0.6.0 advises to install 0.6.
-            member = reply.detail.partition(" runs ")[0]
-            raise UpgradeRequired(
-                f"this call needs dynamokv {release_with(level)}, but {member} {NOT_UPGRADED}"
-            )
+        wish.due = now() + PAUSE_SECONDS
         # A request without an answer is repeated. Its error would speak of a read.
         if type(reply) is Failed and reply.code != FailedCode.READ_FAILED:
-            raise error_of(reply)
+            wish.has_failed = True
+            _wishes.pop(key, None)
+            raise _error_of(reply, level)
         yield PAUSE_SECONDS
+
+
+def _error_of(refusal: Failed, level: int) -> Exception:
+    if refusal.code != FailedCode.UNSUPPORTED:
+        return error_of(refusal)
+    # Only the name is kept: whatever the level, a member of 0.6.0 advises to install 0.6.
+    member = refusal.detail.partition(" runs ")[0]
+    return UpgradeRequired(
+        f"this call needs dynamokv {release_with(level)}, but {member} {NOT_UPGRADED}"
+    )
 
 
 def gated(session: Access, scope: Scope, call: Call[T]) -> Call[T]:

@@ -1,6 +1,7 @@
 """A new ring has all features, and an upgraded one gets them by one call, or by their first use."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
@@ -8,6 +9,7 @@ import dynamokv
 from dynamokv.api.ring_level import has_key_kinds
 from dynamokv.cli.commands import main
 from dynamokv.testing import Ring
+from dynamokv.wire.messages.features import RaiseLevel
 from tests.support.handles import session_of
 from tests.support.upgraded import founded_earlier
 
@@ -79,3 +81,31 @@ async def test_no_increment_overtakes_one_that_waits_for_the_level(monkeypatch):
             await views.incr("home", ttl=0.001)
             await first
             assert await views.get("home") == 2
+
+
+@pytest.mark.asyncio
+async def test_gathered_first_uses_share_their_question_also_if_its_caller_is_cancelled():
+    """Each call asked for the level, and most of a few thousand raised ``Overloaded``."""
+    with founded_earlier(), patch("dynamokv.api.ring_level.RaiseLevel", wraps=RaiseLevel) as asked:
+        async with (
+            dynamokv.AsyncNode(partitions=4) as member,
+            dynamokv.AsyncClient(member.address) as kv,
+        ):
+            views = kv.counters("views")
+            first, *others = [asyncio.create_task(views.incr("home")) for _ in range(301)]
+            await asyncio.sleep(0)
+            assert asked.call_count == 1
+            first.cancel()
+            await asyncio.gather(*others)
+            assert await views.get("home") == 300
+
+
+@pytest.mark.asyncio
+async def test_each_gathered_first_use_learns_why_the_level_is_refused():
+    async with (
+        dynamokv.AsyncNode(partitions=4, rollback_to="0.5.0") as member,
+        dynamokv.AsyncClient(member.address) as kv,
+    ):
+        calls = [kv.counters("views").incr("home") for _ in range(100)]
+        errors = await asyncio.gather(*calls, return_exceptions=True)
+    assert {*map(type, errors)} == {dynamokv.UpgradeRequired}
