@@ -250,6 +250,7 @@ def test_the_first_use_needs_most_members_and_later_ones_do_not():
         ring.partition([2])
         ring[2].ordered("p").put("c", 1, consistency="ANY")
         ring.heal()
+        ring.advance(5)  # until its hints are delivered, a quorum may lack the write
         assert [*ring[0].ordered("p")] == ["b", "c"]
 
 
