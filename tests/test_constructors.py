@@ -10,7 +10,7 @@ from pathlib import Path
 PACKAGE = Path(__file__).resolve().parents[1] / "dynamokv"
 
 UNCHECKED = {
-    "api/atomic/calls.py": 1,  # a local hit of an atomic key
+    "api/atomic_request.py": 1,  # a local hit of an atomic key
     "api/calls.py": 1,  # the options of a bucket, which are no message
     "api/sets/stored.py": 2,  # each add of a set
     "protocol/base/effects.py": 1,  # a local hit of the store

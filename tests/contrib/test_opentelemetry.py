@@ -514,7 +514,8 @@ UNTRACED = {
     "follow a stream": "subscribe watch receive",
     "open and close": "start close aclose",
     "manage or inspect": (
-        "drop_region explain top leave limit_rate metrics plan recover remove ring status"
+        "drop_region explain finish_upgrade top leave limit_rate metrics plan "
+        "recover remove ring status"
     ),
     "only call a traced method": "wait_for_pending iter_native publish_blocking aset_many",
     "do not use the ring": "validate_key get_backend_timeout as_uri encode decode "

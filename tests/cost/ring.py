@@ -112,6 +112,7 @@ class Ring:
         store._scope = Scope(clock=self.clock)
         store._session = SimpleNamespace(
             running=lambda: self.members[0],
+            turnstile=None,
             call=self._call,
             call_all=lambda requests: [*map(self._call, requests)],
         )
