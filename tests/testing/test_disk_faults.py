@@ -13,7 +13,7 @@ import pytest
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import READS, SECTOR_BYTES, WRITES, Call, Crash, Fault, Operation
 from dynamokv.testing.disk_loss import Kill, Scatter
-from tests.simulation.campaign.faults_disk import flip_any
+from tests.simulation.campaign.faults.disk import flip_any
 from tests.testing.disks import (
     ALL,
     FILE,

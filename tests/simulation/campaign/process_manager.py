@@ -24,7 +24,7 @@ from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
-from tests.simulation.campaign.atomic_keys import AtomicUsers
+from tests.simulation.campaign.applications.atomic_keys import AtomicUsers
 from tests.simulation.campaign.borrowers import make_eager
 from tests.simulation.campaign.cold_reads import cold_disk
 from tests.simulation.campaign.earlier_releases import make_earlier

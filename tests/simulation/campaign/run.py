@@ -26,6 +26,10 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
+from tests.simulation.campaign.applications.gathers import begin_gathers
+from tests.simulation.campaign.applications.listings import begin_listings
+from tests.simulation.campaign.applications.sessions import begin_sessions
+from tests.simulation.campaign.applications.touches import begin_touches
 from tests.simulation.campaign.checkers import all_checkers
 from tests.simulation.campaign.checkers.changes import ChangeChecks
 from tests.simulation.campaign.checkers.membership import MembersAgree
@@ -33,15 +37,11 @@ from tests.simulation.campaign.checkers.removals import RemovalChecks
 from tests.simulation.campaign.coverage import Coverage
 from tests.simulation.campaign.detector_checks import DetectorChecks, doubts
 from tests.simulation.campaign.findings import Finding, Rule
-from tests.simulation.campaign.gathering import begin_gathers
 from tests.simulation.campaign.history import History
 from tests.simulation.campaign.inspection import dead_rows, remembered, stored, subscribed
-from tests.simulation.campaign.listings import begin_listings
 from tests.simulation.campaign.outcome import Outcome
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS, Plan
 from tests.simulation.campaign.quiet_phase import AWAY_SECONDS, PACE_SECONDS, QuietPhase
-from tests.simulation.campaign.sessions import begin_sessions
-from tests.simulation.campaign.touches import begin_touches
 from tests.simulation.campaign.trees import differing_owners, small_trees_saved, wrong_trees
 from tests.simulation.campaign.world import World
 from tests.simulation.campaign.writes import Writes

@@ -19,10 +19,10 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire.stored.keys import name_of
-from tests.simulation.campaign.applications import Application
+from tests.simulation.campaign.application import Application
+from tests.simulation.campaign.applications.sets import SetUsers
 from tests.simulation.campaign.checkers.lost_writes import LostWrites
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.campaign.set_users import SetUsers
 from tests.simulation.direct_calls import WorkerCalls
 from tests.simulation.local_socket import LocalSocket
 

@@ -12,16 +12,19 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import NodeId
-from tests.simulation.campaign.applications import Application, Host
+from tests.simulation.campaign.application import Application, Host
+from tests.simulation.campaign.applications.cache import CacheUsers
+from tests.simulation.campaign.applications.channels import Subscribers
+from tests.simulation.campaign.applications.clears import ClearUsers
+from tests.simulation.campaign.applications.crowds import Crowds
+from tests.simulation.campaign.applications.local_copies import CopyReaders
+from tests.simulation.campaign.applications.local_reads import LeaseReaders
+from tests.simulation.campaign.applications.locks import LockUsers
+from tests.simulation.campaign.applications.sets import SetUsers
+from tests.simulation.campaign.applications.watches import Watchers
 from tests.simulation.campaign.borrowers import make_eager
-from tests.simulation.campaign.cache_users import CacheUsers
-from tests.simulation.campaign.clear_users import ClearUsers
-from tests.simulation.campaign.copy_readers import CopyReaders
-from tests.simulation.campaign.crowds import Crowds
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
-from tests.simulation.campaign.lease_readers import LeaseReaders
-from tests.simulation.campaign.lock_users import LockUsers
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.process_manager import CLONE_SECONDS
 from tests.simulation.campaign.ring_changes import (
@@ -31,10 +34,7 @@ from tests.simulation.campaign.ring_changes import (
     Going,
     RingChanges,
 )
-from tests.simulation.campaign.set_users import SetUsers
 from tests.simulation.campaign.stalls import StallChecks
-from tests.simulation.campaign.subscribers import Subscribers
-from tests.simulation.campaign.watchers import Watchers
 from tests.simulation.campaign.workers import Workers
 from tests.simulation.direct_calls import ClientCalls
 

@@ -31,7 +31,7 @@ from dynamokv.wire.messages.submissions import SubmittedAccept
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import own_dot
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_row, is_data_row, partition_of
-from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
+from tests.simulation.campaign.faults.clock import WRONG_MS_MAX
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import History, Removal
 from tests.simulation.campaign.inspection import Noted, held

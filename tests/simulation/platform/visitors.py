@@ -31,11 +31,11 @@ from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire.messages.atomic import UNIQUE_BYTES, dated_token
 from dynamokv.wire.stored.keys import partition_of
 from tests.platform.controller import Platform
-from tests.simulation.campaign.atomic_keys import with_token
+from tests.simulation.campaign.applications.atomic_keys import with_token
+from tests.simulation.campaign.applications.locks import Visit
 from tests.simulation.campaign.checkers import evictions
 from tests.simulation.campaign.checkers.locks import OneHolder
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.campaign.lock_users import Visit
 from tests.simulation.linearizability import NEVER, Call, Undecided, why_not_a_counter
 from tests.simulation.platform.hosts import SimulatedHosts
 from tests.simulation.platform.server import Server

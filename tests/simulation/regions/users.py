@@ -16,7 +16,7 @@ from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
-from tests.simulation.campaign.atomic_keys import COUNTERS, KEYS, AtomicUsers
+from tests.simulation.campaign.applications.atomic_keys import COUNTERS, KEYS, AtomicUsers
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.workload import Workload
 from tests.simulation.regions.levels import Level

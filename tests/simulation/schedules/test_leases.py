@@ -28,7 +28,7 @@ from dynamokv.wire.messages.read_leases import (
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import BARRIER_BUCKET, name_of, partition_of
 from tests.simulation.campaign.earlier_releases import make_earlier
-from tests.simulation.campaign.faults_leases import RATE_PPM
+from tests.simulation.campaign.faults.leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM, LeasedRing, WrongAnswer
 from tests.simulation.local_socket import LocalSocket
 from tests.support.upgraded import founded_earlier

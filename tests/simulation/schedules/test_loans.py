@@ -15,7 +15,7 @@ from dynamokv.wire.messages.polls import Feed
 from dynamokv.wire.messages.read_leases import DropCopies
 from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.borrowers import borrower_of
-from tests.simulation.campaign.faults_leases import RATE_PPM
+from tests.simulation.campaign.faults.leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM
 from tests.simulation.lending_ring import LendingRing
 from tests.simulation.schedules.steps import (

@@ -27,8 +27,8 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import NOTHING_SEEN, token_of
 from dynamokv.wire.stored.keys import name_of, partition_of
+from tests.simulation.campaign.applications.sets import ITEMS, KEY
 from tests.simulation.campaign.checkers.sets import Change, why_wrong
-from tests.simulation.campaign.set_users import ITEMS, KEY
 
 NAMES: Final = [name_of(b"", b"%d" % number) for number in range(3)]
 ONCE: Final = name_of(b"", b"once")

@@ -24,9 +24,9 @@ from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.stored.keys import is_data_row
+from tests.simulation.campaign.applications.locks import Visit
 from tests.simulation.campaign.checkers.locks import OneHolder
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.campaign.lock_users import Visit
 from tests.simulation.platform.disasters.site import Host, Site
 
 FIRST_ORDER = "order 0"

@@ -10,7 +10,7 @@ from dynamokv.testing.simulation.hang import Hang
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.schedule import nanoseconds
 from tests.simulation.campaign.family import Family
-from tests.simulation.campaign.faults_disk import any_loss
+from tests.simulation.campaign.faults.disk import any_loss
 from tests.simulation.campaign.stalls import NOTICE_SECONDS
 
 if TYPE_CHECKING:

@@ -32,7 +32,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored.context import context_in
 from dynamokv.wire.stored.keys import name_of
-from tests.simulation.campaign.applications import Application, Host, Outcome
+from tests.simulation.campaign.application import Application, Host, Outcome
 from tests.simulation.campaign.checkers.watches import (
     AtomicKey,
     AtomicWrite,

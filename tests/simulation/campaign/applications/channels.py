@@ -23,7 +23,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.channels import decode_message
-from tests.simulation.campaign.applications import Application, Host, Outcome
+from tests.simulation.campaign.application import Application, Host, Outcome
 from tests.simulation.campaign.checkers.channels import NOTICE_SECONDS, Got, Sent, why_wrong
 from tests.simulation.campaign.findings import Rule
 

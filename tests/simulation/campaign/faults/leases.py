@@ -12,7 +12,7 @@ from dynamokv.wire.messages import atomic, loans, read_leases
 from dynamokv.wire.messages.marks import Mark
 from dynamokv.wire.messages.submissions import SubmittedAccept
 from tests.simulation.campaign.family import Family
-from tests.simulation.campaign.faults_clock import ClockDrift
+from tests.simulation.campaign.faults.clock import ClockDrift
 
 RATE_PPM: Final = 50_000
 

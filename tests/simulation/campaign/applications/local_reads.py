@@ -33,7 +33,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.loans import Recalling
 from dynamokv.wire.stored.keys import atomic_name, name_of
-from tests.simulation.campaign.atomic_keys import Shared
+from tests.simulation.campaign.applications.atomic_keys import Shared
 from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import local_copy

@@ -22,7 +22,7 @@ from dynamokv.api.receipts import Receipt
 from dynamokv.api.values import CBOR, encode_value
 from dynamokv.errors import DynamoKVError
 from dynamokv.testing.simulation.schedule import nanoseconds
-from tests.simulation.campaign.applications import Application, Host
+from tests.simulation.campaign.application import Application, Host
 from tests.simulation.campaign.checkers.watches import OrdinaryKey, Shown
 from tests.simulation.campaign.findings import Rule
 

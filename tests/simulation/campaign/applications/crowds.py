@@ -16,7 +16,7 @@ from dynamokv.runtime.calls.batcher import LOAD_CALLS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Message, PutDone
-from tests.simulation.campaign.applications import Application
+from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.findings import Rule
 
 WAVE_SECONDS: Final = 0.25

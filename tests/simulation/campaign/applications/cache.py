@@ -27,13 +27,13 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored import evictable
 from dynamokv.wire.stored.keys import END_OF_DATA, END_OF_TREES, TREE_ROWS, atomic_name, name_of
-from tests.simulation.campaign.applications import Application, Host, Outcome
+from tests.simulation.campaign.application import Application, Host, Outcome
+from tests.simulation.campaign.applications.watches import Atomic, Ordinary
 from tests.simulation.campaign.checkers import evictions
-from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
+from tests.simulation.campaign.faults.clock import WRONG_MS_MAX
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import stored
 from tests.simulation.campaign.trees import differing_owners
-from tests.simulation.campaign.watchers import Atomic, Ordinary
 from tests.simulation.linearizability import Call, Undecided
 
 if TYPE_CHECKING:

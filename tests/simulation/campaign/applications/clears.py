@@ -17,7 +17,7 @@ from dynamokv.api.large.clearing import mark_cleared
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
-from tests.simulation.campaign.applications import Application, Host
+from tests.simulation.campaign.application import Application, Host
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.linearizability import NEVER, Call, Undecided, is_linearizable
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.family import Family
-from tests.simulation.campaign.faults_ring import LostMember
+from tests.simulation.campaign.faults.ring import LostMember
 
 DECLARED_SECONDS: Final = 5.0
 """The failure detector declares a member down after about this time."""

@@ -15,7 +15,7 @@ from dynamokv.api.sets import calls
 from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from tests.simulation.campaign.applications import Application, Host
+from tests.simulation.campaign.application import Application, Host
 from tests.simulation.campaign.checkers.sets import Change, why_wrong
 from tests.simulation.campaign.findings import Rule
 

@@ -10,7 +10,7 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from tests.simulation.campaign.family import Family
-from tests.simulation.campaign.faults_disk import AGAIN_SHARE
+from tests.simulation.campaign.faults.disk import AGAIN_SHARE
 from tests.simulation.campaign.inspection import NEW_PLACE
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, nanoseconds
-from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
+from tests.simulation.campaign.faults.clock import WRONG_MS_MAX
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.world import World
