@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.simulation.campaign.coverage import SEEDS_ENOUGH
+from tests.simulation.campaign.pairs import as_lines
 from tests.simulation.kinds import KINDS, play
 from tests.simulation.pool import prepare_process, results
 from tests.simulation.watchdog import TooLongError, limited
@@ -24,6 +25,9 @@ SEEDS: Final = 10
 TRACED_MAX: Final = 3
 """Failing seeds that get a trace. Those of one run mostly have one cause."""
 
+SEEDS_FOR_PAIRS: Final = 500
+"""In a campaign of this many seeds, each application has to meet each fault."""
+
 PROGRESS_SECONDS: Final = 60.0
 
 
@@ -32,9 +36,12 @@ def main(arguments: list[str]) -> int:
     options = _parse(arguments)
     happened = {kind: Counter[str]() for kind in options.kinds}
     played, failed, told = Counter[str](), [], time.monotonic()
+    pairs = set().union(*(KINDS[kind].pairs for kind in options.kinds))
+    unmet = set(pairs)
     for (kind, seed), result in results(play, _seeds(options), options.jobs):
         played[kind] += 1
         happened[kind] += result.happened
+        unmet -= result.met
         if result.findings:
             failed.append((kind, seed))
             _say(f"FAILED: make sim KIND={kind} SEED={seed}", *result.findings[:3])
@@ -47,6 +54,11 @@ def main(arguments: list[str]) -> int:
         _say(f"{kind}: {played[kind]:,} seeds", *(table if len(happened) == 1 else ()))
         if played[kind] >= SEEDS_ENOUGH:
             missing += [f"{kind}: {it}" for it in KINDS[kind].rare_states if not counts[it]]
+    if pairs and options.seed is None:
+        never = f"{len(unmet):,} of {len(pairs):,} pairs of a fault and an application never met"
+        _say(never, *as_lines(unmet))
+    if unmet and played["campaign"] >= SEEDS_FOR_PAIRS:
+        missing.append("the pairs above")
     if missing:
         _say("FAILED: rare states that were never reached", *missing)
     for kind, seed in failed[:TRACED_MAX] if options.seed is None else _seeds(options):

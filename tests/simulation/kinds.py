@@ -9,8 +9,10 @@ from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from tests.simulation import collecting_trial, floor_trial
-from tests.simulation.campaign import coverage, plan, stalls
 from tests.simulation.campaign import run as campaign
+from tests.simulation.campaign.pairs import Pair, met_in
+from tests.simulation.campaign.preset import Preset
+from tests.simulation.campaign.presets import PRESETS
 from tests.simulation.campaign.shrink import shrink
 from tests.simulation.campaign.trace import Trace, trace_of
 from tests.simulation.ordered import run as ordered
@@ -25,15 +27,13 @@ from tests.simulation.sloppy import run as sloppy
 from tests.simulation.watchdog import TooLongError, limited
 from tests.simulation.year import run as year
 
-BOTH_PATHS: Final = 16
-"""Every 16th seed is played again without the fast path, which doubles its time."""
-
 
 class Result(NamedTuple):
-    """What a run found to be wrong, and its counts of faults, requests and rare states."""
+    """What a run found to be wrong, its counts of events, and the pairs that have met."""
 
     findings: list[str]
     happened: Counter[str]
+    met: frozenset[Pair] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +43,7 @@ class Kind:
     Attributes:
         traces: yields a seed's run as text, and then any smaller run that fails the same way.
         rare_states: what ``coverage.SEEDS_ENOUGH`` seeds must reach.
+        pairs: of an application and a fault, which its seeds can bring together.
         seconds_max: of CPU time for a seed, several times what the longest ones take.
         is_long: it is played only if it is named.
     """
@@ -50,6 +51,7 @@ class Kind:
     run: Callable[[int], Result]
     traces: Callable[[int], Iterator[str]] = lambda _: iter(())
     rare_states: Collection[str] = ()
+    pairs: frozenset[Pair] = frozenset()
     seconds_max: float = 180.0
     is_long: bool = False
 
@@ -64,32 +66,30 @@ class Kind:
             return Result([f"(crash) {traceback.format_exc()}"], Counter())
 
 
-def of_plans(draw: Callable[[int], plan.Plan], rare_states: Collection[str] = ()) -> Kind:
-    """The kind that plays these plans with the faults and checkers of ``campaign/``."""
+def of_preset(preset: Preset) -> Kind:
+    """The kind that plays a preset of the world in ``campaign/``."""
 
     def run(seed: int) -> Result:
-        outcome = campaign.play(draw(seed))
+        outcome = campaign.play(preset.draw(seed))
         checked = Counter({"writes checked": outcome.writes, "reads checked": outcome.reads})
         struck = Counter({f"struck: {name}": times for name, times in outcome.struck.items()})
-        return Result([*map(str, outcome.findings)], outcome.happened + checked + struck)
+        return Result(
+            [*map(str, outcome.findings)], outcome.happened + checked + struck, met_in(outcome)
+        )
 
     def traces(seed: int) -> Iterator[str]:
-        whole = draw(seed)
+        whole = preset.draw(seed)
         lines, findings = trace_of(whole)
         yield _text(whole, lines, findings)
         if findings:
             small = shrink(whole, findings[0], lambda it: campaign.play(it).findings)
             yield _text(small, *trace_of(small))
 
-    return Kind(run, traces, rare_states)
+    return Kind(run, traces, preset.rare_states, preset.pairs)
 
 
 def _text(played: object, lines: list[str], findings: Collection[object]) -> str:
     return "\n".join([*map(str, findings), f"replay({played})", "", *lines, ""])
-
-
-def _on_both_paths(draw: Callable[[int], plan.Plan]) -> Callable[[int], plan.Plan]:
-    return lambda seed: replace(draw(seed), both_paths=(seed + 1) % BOTH_PATHS == 0)
 
 
 def _regions(seed: int) -> Result:
@@ -169,15 +169,8 @@ def _year(seed: int) -> Result:
 
 
 KINDS: Final = {
-    "campaign": of_plans(_on_both_paths(plan.draw), coverage.STATES),
-    "atomic": of_plans(lambda seed: plan.draw(seed).for_atomic_keys),
-    "leases": of_plans(_on_both_paths(plan.draw_for_leases)),
-    "removals": of_plans(_on_both_paths(plan.draw_for_removals)),
-    "bounded": of_plans(plan.draw_bounded),
-    "clears": of_plans(plan.draw_for_clears),
-    "power-cuts": of_plans(lambda seed: plan.draw(seed).with_power_cuts, coverage.STATES),
-    "disks": of_plans(plan.draw_for_disks, stalls.RARE_STATES),
-    "hot-keys": of_plans(_on_both_paths(plan.draw_for_hot_keys), coverage.HOT_KEY_STATES),
+    **{name: of_preset(preset) for name, preset in PRESETS.items()},
+    "marathon": replace(of_preset(PRESETS["marathon"]), seconds_max=600.0, is_long=True),
     "regions": Kind(_regions, _regions_traces),
     "collecting": Kind(_collecting),
     "floors": Kind(_floors),

@@ -22,7 +22,7 @@ SHORT = Plan(
 )
 CUTS = {"partition": 1.0, "one-way cut": 3.0}
 PAUSES = {"pause": 1.0}
-BUSY = {"hot_keys": 3, "atomic_users": 2, "operations_per_second": 40.0}
+BUSY = {"hot_keys": 3, "applications": {"atomic keys": 2}, "operations_per_second": 40.0}
 WORKERS = {"workers": 2, "budget_ms": 1_500, "latency_us": (100, 1_000)}
 DIRECT = {"direct_calls": True, "operations_per_second": 50.0}
 
@@ -32,21 +32,25 @@ def under(faults: dict[str, float], **changes) -> Plan:
 
 
 PLANS = {
-    "watches in cuts": under(CUTS | PAUSES, watchers=8),
-    "a crowd of watches": under(CUTS | PAUSES, watchers=32, clients=0, operations_per_second=20.0),
-    "watches under loss": under({"loss": 3.0, "reordering": 3.0}, watchers=8),
-    "watches in pauses": under(PAUSES, watchers=12, clients=1, workers=1),
-    "watches in moves": under({"join": 3.0, "leave": 3.0}, watchers=8, newcomers=3),
-    "watches that have ended": under({}, watchers=2, seconds=1.0, aftermath=True),
-    "local copies in cuts": under(CUTS, copy_readers=2, clients=0),
-    "local copies while members leave under loss": under(
-        {"leave": 3.0, "loss": 3.0}, copy_readers=4, members=5, clients=0
+    "watches in cuts": under(CUTS | PAUSES, applications={"watches": 8}),
+    "a crowd of watches": under(
+        CUTS | PAUSES, applications={"watches": 32}, clients=0, operations_per_second=20.0
     ),
-    "sets in cuts": under(CUTS | PAUSES, set_users=3),
+    "watches under loss": under({"loss": 3.0, "reordering": 3.0}, applications={"watches": 8}),
+    "watches in pauses": under(PAUSES, applications={"watches": 12}, clients=1, workers=1),
+    "watches in moves": under(
+        {"join": 3.0, "leave": 3.0}, applications={"watches": 8}, newcomers=3
+    ),
+    "watches that have ended": under({}, applications={"watches": 2}, seconds=1.0, aftermath=True),
+    "local copies in cuts": under(CUTS, applications={"local copies": 2}, clients=0),
+    "local copies while members leave under loss": under(
+        {"leave": 3.0, "loss": 3.0}, applications={"local copies": 4}, members=5, clients=0
+    ),
+    "sets in cuts": under(CUTS | PAUSES, applications={"sets": 3}),
     "atomic keys and damaged logs": under({"damaged log": 3.0}, **BUSY),
     "atomic keys and older copies": under({"older copy": 3.0}, **BUSY),
-    "takeovers with slow disks": under({}, **WORKERS, disk_us=20_000),
-    "direct calls in takeovers": under({}, **WORKERS, **DIRECT),
+    "takeovers with slow disks": under({"takeover": 1.0}, **WORKERS, disk_us=20_000),
+    "direct calls in takeovers": under({"takeover": 1.0}, **WORKERS, **DIRECT),
     "direct calls on broken links": under({"broken links": 3.0} | PAUSES, **DIRECT, seconds=4.0),
 }
 

@@ -8,7 +8,8 @@ from dynamokv.protocol.extensions.eviction.backpressure import WaitingWrites
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.extensions.feeds.watch.replicas import WatchedReplicas
 from dynamokv.testing.simulation.bound import SimulatedBound
-from tests.simulation.campaign.plan import Plan, draw_bounded
+from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.presets import PRESETS
 from tests.simulation.campaign.run import play, replay
 
 pytestmark = [pytest.mark.slow, pytest.mark.unmeasured]
@@ -16,8 +17,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.unmeasured]
 CALM = Plan(
     seed=0,
     partitions=4,
+    engine="memory",
     bounds=(120_000,),
-    cache_users=3,
+    applications={"cache": 3},
     operations_per_second=0.0,
     seconds=1.0,
     aftermath=False,
@@ -29,7 +31,7 @@ def found_in(plan):
 
 
 def test_a_seed_evicts_and_has_no_finding():
-    outcome = play(replace(draw_bounded(2), heals=True))
+    outcome = play(replace(PRESETS["bounded"].draw(2), heals=True))
     assert outcome.findings == []
     assert outcome.happened["evicted"] > 10
 
@@ -66,10 +68,7 @@ def test_the_expiry_sweep_is_no_finding_without_bounds():
         remove_after=12.0,
         hot_keys=1,
         cold_keys=10,
-        touches=1,
-        listings=1,
-        watchers=4,
-        copy_readers=1,
+        applications={"touches": 1, "listings": 1, "watches": 4, "local copies": 1},
         values_bytes=2_000,
         operations_per_second=8.0,
         seconds=15.0,
@@ -92,12 +91,10 @@ def test_a_removal_that_starts_again_and_ends_at_once_is_no_put():
             tombstone_grace=1.0,
             hot_keys=2,
             cold_keys=4,
-            atomic_users=1,
-            lock_users=2,
-            copy_readers=1,
             direct_calls=True,
+            engine="memory",
             bounds=(120000, 200000),
-            cache_users=3,
+            applications={"atomic keys": 1, "locks": 2, "local copies": 1, "cache": 3},
             early_evictions=True,
             values_bytes=600,
             operations_per_second=12.0,
@@ -125,8 +122,9 @@ def test_a_worker_may_take_an_eviction_for_its_lost_delete():
             hot_keys=2,
             cold_keys=4,
             workers=1,
+            engine="memory",
             bounds=(120000, 200000),
-            cache_users=3,
+            applications={"cache": 3},
             early_evictions=True,
             values_bytes=600,
             operations_per_second=12.0,
@@ -157,13 +155,13 @@ def test_a_member_that_hands_over_after_healing_is_started_again():
             tombstone_grace=0.3,
             hot_keys=2,
             cold_keys=4,
-            atomic_users=1,
             workers=1,
             direct_calls=True,
             read_lease=0.5,
             begins_with_leases=True,
+            engine="memory",
             bounds=(120000,),
-            cache_users=3,
+            applications={"atomic keys": 1, "cache": 3},
             values_bytes=600,
             operations_per_second=12.0,
             seconds=2.0,

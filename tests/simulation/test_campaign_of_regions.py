@@ -32,5 +32,5 @@ def test_a_region_that_is_dropped_in_a_cut_loses_no_write() -> None:
 
 
 def test_a_regional_write_waits_for_no_lease_in_another_region() -> None:
-    leased = replace(SMALL, read_lease=0.5, read_loans=True, lease_readers=1)
+    leased = replace(SMALL, read_lease=0.5, read_loans=True, applications={"local reads": 1})
     replay(replace(leased, sizes=(3, 3), seconds=3.0, site_families=(("partial cut", 2.0),)))

@@ -51,7 +51,7 @@ def test_a_run_under_faults_has_marked_messages_and_no_finding():
         seed=0,
         members=4,
         clients=2,
-        subscribers=6,
+        applications={"channels": 6},
         operations_per_second=1.0,
         families=(("partition", 2.0), ("one-way cut", 2.0), ("pause", 2.0), ("very late", 1.0)),
         aftermath=False,

@@ -44,7 +44,13 @@ def test_a_holder_that_has_released_or_is_paused_is_no_finding():
 @pytest.mark.slow
 def test_users_get_and_lose_locks_under_faults():
     families = (("partition", 3.0), ("pause", 3.0), ("clock offset", 3.0))
-    plan = Plan(seed=1, lock_users=6, operations_per_second=1.0, families=families, aftermath=False)
+    plan = Plan(
+        seed=1,
+        applications={"locks": 6},
+        operations_per_second=1.0,
+        families=families,
+        aftermath=False,
+    )
     outcome = play(plan)
     assert outcome.findings == []
     assert outcome.happened["locks granted"] > 5

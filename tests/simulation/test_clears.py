@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from tests.simulation.campaign.plan import draw_for_clears
+from tests.simulation.campaign.presets import PRESETS
 from tests.simulation.campaign.run import play
 
 pytestmark = [pytest.mark.slow, pytest.mark.unmeasured]
 
 
 def test_keys_stay_linearizable_beside_clears() -> None:
-    outcome = play(draw_for_clears(0))
+    outcome = play(PRESETS["clears"].draw(0))
     assert outcome.findings == []
     assert outcome.happened["caches cleared"]

@@ -15,16 +15,16 @@ pytestmark = pytest.mark.slow
 
 SCRIPT = """
 from dataclasses import replace
-from tests.simulation.campaign.plan import draw
+from tests.simulation.campaign.presets import CAMPAIGN
 from tests.simulation.campaign.run import play
 from tests.simulation.pool import prepare_process
 prepare_process()
 for seed in {seeds}:
-    print(play(replace(draw(seed, 1.0, 30.0), aftermath=False)).fingerprint)
+    print(play(replace(CAMPAIGN.draw(seed), seconds=1.0, aftermath=False)).fingerprint)
 """
 
-SEEDS = (25, 26)
-"""In both of them members join, leave and fail."""
+SEEDS = (31, 41)
+"""In one of them members join, and in the other they leave."""
 
 
 @cache

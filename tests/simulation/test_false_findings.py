@@ -116,7 +116,7 @@ def test_a_former_owner_may_be_a_fallback_replica_before_the_client_knows() -> N
             ),
             hot_keys=2,
             cold_keys=0,
-            sessions=2,
+            applications={"sessions": 2},
             values_bytes=16,
             budget_ms=300,
             seconds=4.5,
@@ -171,8 +171,7 @@ def test_a_stray_that_joined_where_a_clone_had_made_room_is_removed() -> None:
             ),
             hot_keys=4,
             cold_keys=0,
-            sessions=2,
-            atomic_users=1,
+            applications={"sessions": 2, "atomic keys": 1},
             values_bytes=64,
             families=(
                 ("one-way cut", 0.3),

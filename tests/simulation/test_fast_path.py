@@ -8,7 +8,8 @@ import pytest
 
 from dynamokv.protocol.fast_path import get
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.campaign.plan import Plan, draw, draw_for_leases
+from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.presets import CAMPAIGN, PRESETS
 from tests.simulation.campaign.run import play
 from tests.simulation.campaign.trace import trace_of
 
@@ -18,7 +19,7 @@ SECONDS = 1.0
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_both_ways_are_one_run(seed: int) -> None:
-    plan = draw(seed, SECONDS)
+    plan = replace(CAMPAIGN.draw(seed), seconds=SECONDS)
     if seed % 2:
         # Most of the time nothing is usual in a ring under faults.
         plan = replace(plan, families=())
@@ -30,7 +31,7 @@ def test_both_ways_are_one_run(seed: int) -> None:
 
 @pytest.mark.slow
 def test_both_ways_are_one_run_with_atomic_keys_under_leases() -> None:
-    assert play(replace(draw_for_leases(1), both_paths=True)).findings == []
+    assert play(replace(PRESETS["leases"].draw(1), both_paths=True)).findings == []
 
 
 @pytest.mark.slow

@@ -26,7 +26,7 @@ def test_no_checker_notices_floors(monkeypatch):
     for module in (new_versions, records):
         monkeypatch.setattr(module, "SHORT", (1).to_bytes(2))
     families = (("clean restart", 0.5), ("broken links", 0.5), ("kill", 0.5))
-    users = {"lock_users": 1, "watchers": 2, "set_users": 2, "workers": 1, "lease_readers": 1}
-    settings = {"tombstone_grace": 0.3, "read_lease": 0.25, "hot_keys": 4, "touches": 1}
-    replay(Plan(seed=0, seconds=8.0, families=families, **users, **settings))
+    users = {"locks": 1, "watches": 2, "sets": 2, "touches": 1, "local reads": 1}
+    settings = {"tombstone_grace": 0.3, "read_lease": 0.25, "hot_keys": 4, "workers": 1}
+    replay(Plan(seed=0, seconds=8.0, families=families, applications=users, **settings))
     assert len(raised) > 10

@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from itertools import chain, product
+
 import pytest
 
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
+from tests.simulation.campaign.applications import APPLICATIONS
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.findings import Finding, Rule
-from tests.simulation.campaign.plan import Plan, draw
+from tests.simulation.campaign.outcome import Outcome
+from tests.simulation.campaign.pairs import IMPOSSIBLE, met_in
+from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.presets import CAMPAIGN
 from tests.simulation.campaign.run import play
 from tests.simulation.campaign.shrink import shrink
 
@@ -29,8 +36,8 @@ def plan_of(source: str) -> Plan:
 
 
 def test_a_plan_is_its_text() -> None:
-    for seed in range(100):
-        plan = draw(seed)
+    for seed in range(20):
+        plan = CAMPAIGN.draw(seed)
         assert plan_of(str(plan)) == plan
     assert str(Plan(seed=3)) == "Plan(seed=3)"
 
@@ -68,8 +75,18 @@ def test_shrinking_leaves_what_it_takes() -> None:
     assert len(asked) == 3
 
 
-def test_power_cuts_are_added_to_what_a_seed_draws() -> None:
-    for plan in map(draw, range(20)):
-        drawn, with_cuts = dict(plan.families), dict(plan.with_power_cuts.families)
-        assert with_cuts.keys() == drawn.keys() | {"power cut", "power cut everywhere"}
-        assert with_cuts.items() >= drawn.items()
+@pytest.mark.slow
+def test_500_seeds_draw_all_pairs_and_layouts_of_all_sizes() -> None:
+    plans = [*map(CAMPAIGN.draw, range(500))]
+    drawn = [product(("keys", *it.applications), dict(it.families)) for it in plans]
+    assert {*chain(*drawn)} == {*product(APPLICATIONS, FAMILIES)} - IMPOSSIBLE.keys()
+    assert {it.members for it in plans} == {*range(1, 13)}
+    assert {it.engine for it in plans} == {"lsm", "memory"}
+    assert sum(it.members > it.n for it in plans) >= 250
+    assert all(kind.fits(it) for it in plans for kind in it.kinds)
+
+
+def test_a_pair_has_met_only_if_the_fault_struck_and_the_application_was_answered() -> None:
+    plan = Plan(seed=0, applications={"sets": 1, "locks": 1})
+    outcome = Outcome(plan, struck=Counter(kill=1, loss=0), happened=Counter({"sets read": 1}))
+    assert met_in(outcome) == {("sets", "kill")}

@@ -102,7 +102,7 @@ def test_a_comparison_that_was_refused_in_a_move_is_made_again() -> None:
             tombstone_grace=3.0,
             hot_keys=1,
             cold_keys=0,
-            atomic_users=6,
+            applications={"atomic keys": 6},
             operations_per_second=8.0,
             seconds=3.0,
             families=(("pause", 3.0), ("wrong address", 0.3), ("leave", 3.0)),
@@ -124,7 +124,7 @@ def test_a_disk_that_refuses_writes_makes_no_lost_one_known() -> None:
             disk_us=50,
             hot_keys=1,
             cold_keys=0,
-            atomic_users=6,
+            applications={"atomic keys": 6},
             operations_per_second=8.0,
             seconds=3.0,
             families=(("failing syncs", 1.0), ("bursts", 1.0)),
@@ -135,4 +135,12 @@ def test_a_disk_that_refuses_writes_makes_no_lost_one_known() -> None:
 def test_late_loops_and_bursts_lose_no_increment() -> None:
     """A step did not see its own writes."""
     families = (("clean restart", 2.0), ("late loops", 1.0))
-    replay(Plan(seed=0, atomic_users=1, seconds=4.0, operations_per_second=5.0, families=families))
+    replay(
+        Plan(
+            seed=0,
+            applications={"atomic keys": 1},
+            seconds=4.0,
+            operations_per_second=5.0,
+            families=families,
+        )
+    )

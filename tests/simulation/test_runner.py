@@ -19,9 +19,10 @@ from tests.simulation import __main__ as command
 from tests.simulation import kinds
 from tests.simulation.campaign.coverage import SEEDS_ENOUGH
 from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.preset import Preset
 from tests.simulation.campaign.run import replay
 from tests.simulation.campaign.shrink import shrink
-from tests.simulation.kinds import KINDS, Kind, Result, of_plans
+from tests.simulation.kinds import KINDS, Kind, Result, of_preset
 from tests.simulation.pool import results
 from tests.waiting import SECONDS
 
@@ -47,7 +48,10 @@ def played(monkeypatch):
 @pytest.mark.parametrize(
     ("arguments", "seeds"),
     [
-        ("--seeds 2", [(kind, seed) for seed in (0, 1) for kind in KINDS if kind != "year"]),
+        (
+            "--seeds 2",
+            [(kind, seed) for seed in (0, 1) for kind in KINDS if not KINDS[kind].is_long],
+        ),
         ("atomic --first 5 --seeds 2", [("atomic", 5), ("atomic", 6)]),
         ("floors --seed 7", [("floors", 7)]),
         ("year", [("year", 0)]),
@@ -73,10 +77,20 @@ def test_it_does_not_pass_because_nothing_ran(sim):
 
 @pytest.mark.usefixtures("played")
 def test_only_a_long_campaign_must_reach_the_rare_states(sim):
-    assert sim(f"campaign --seeds {SEEDS_ENOUGH - 1}")[0] == 0
+    assert sim(f"disks --seeds {SEEDS_ENOUGH - 1}")[0] == 0
     code, out = sim(f"campaign --seeds {SEEDS_ENOUGH}")
     assert code == 1
     assert "campaign: parked" in out
+
+
+def test_it_names_the_pairs_that_never_met_and_a_long_campaign_must_have_none(sim, monkeypatch):
+    met = frozenset({("sets", "kill")})
+    kind = Kind(lambda _: Result([], Counter(), met), pairs=met | {("locks", "kill")})
+    monkeypatch.setitem(KINDS, "campaign", kind)
+    code, out = sim("campaign --seeds 2")
+    assert code == 0
+    assert "1 of 2 pairs of a fault and an application never met\n    kill: locks\n" in out
+    assert sim(f"campaign --seeds {command.SEEDS_FOR_PAIRS}")[0] == 1
 
 
 @pytest.mark.slow
@@ -101,7 +115,9 @@ def test_a_seed_that_hangs_or_raises_is_named_and_the_others_are_played(sim, mon
 def test_a_bug_is_found_made_small_and_written_down(sim, tmp_path, monkeypatch):
     monkeypatch.setattr(Quorum, "add", lambda self, owner: self.yes.extend([owner, owner]))
     monkeypatch.setattr(kinds, "shrink", partial(shrink, attempts_max=4))
-    monkeypatch.setitem(KINDS, "toy", of_plans(lambda seed: Plan(seed=seed, fast_path=False)))
+    monkeypatch.setitem(
+        KINDS, "toy", of_preset(Preset(layout={"fast_path": False}, faults={}, applications={}))
+    )
     assert sim("toy --seeds 1")[0] == 1
     written = (tmp_path / "toy-0.txt").read_text("utf-8")
     assert written.startswith("(c) at ")

@@ -7,19 +7,20 @@ from dataclasses import replace
 import pytest
 
 from dynamokv.protocol.coordinator.lost_write import LostPutLookup
-from tests.simulation.campaign.plan import Plan, draw
+from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.presets import CAMPAIGN
 from tests.simulation.campaign.run import play
 
 TAKEOVERS = Plan(
     seed=0,
     workers=2,
     direct_calls=True,
-    set_users=1,
+    applications={"sets": 1},
     hot_keys=1,
     cold_keys=5,
     operations_per_second=10.0,
     seconds=5.0,
-    families=(("broken links", 1.0),),
+    families=(("broken links", 1.0), ("takeover", 1.0)),
     aftermath=False,
 )
 
@@ -48,6 +49,6 @@ def test_a_put_that_is_applied_twice_is_found(monkeypatch):
 
 
 def test_many_seeds_have_workers_and_direct_calls():
-    plans = [draw(seed) for seed in range(40)]
+    plans = [CAMPAIGN.draw(seed) for seed in range(40)]
     assert sum(plan.workers > 0 for plan in plans) >= 10
     assert sum(plan.direct_calls for plan in plans) >= 10

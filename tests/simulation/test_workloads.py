@@ -8,7 +8,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from tests.simulation.campaign.plan import Plan, draw
+from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play
 
 FAULTS = (("loss", 1.0), ("kill", 1.0), ("partition", 1.0))
@@ -23,7 +23,7 @@ def test_an_unchanged_key_is_listed_once(families: tuple[tuple[str, float], ...]
         members=4,
         newcomers=2,
         partitions=16,
-        listings=2,
+        applications={"listings": 2},
         seconds=6.0,
         operations_per_second=30,
         families=families,
@@ -36,12 +36,6 @@ def test_an_unchanged_key_is_listed_once(families: tuple[tuple[str, float], ...]
 
 
 @pytest.mark.slow
-def test_a_third_of_the_seeds_have_listings_and_a_third_concurrent_calls() -> None:
-    assert 20 < sum(draw(seed).gathers for seed in range(100)) < 45
-    assert 20 < sum(draw(seed).listings for seed in range(100)) < 45
-
-
-@pytest.mark.slow
 def test_concurrent_calls_are_batched_and_checked_one_by_one() -> None:
     joined: list[int] = []
 
@@ -51,7 +45,12 @@ def test_concurrent_calls_are_batched_and_checked_one_by_one() -> None:
 
     families = (("abandoned requests", 1.0), ("loss", 1.0))
     plan = Plan(
-        seed=2, clients=1, gathers=4, seconds=4.0, operations_per_second=30, families=families
+        seed=2,
+        clients=1,
+        applications={"gathers": 4},
+        seconds=4.0,
+        operations_per_second=30,
+        families=families,
     )
     outcome = play(plan, watch)
     assert outcome.findings == []
@@ -82,16 +81,13 @@ def test_each_request_of_a_user_follows_the_last_answer_and_goes_elsewhere() -> 
         replies = (effect for effect in effects if type(effect) is e.Reply)
         answered.update((process.name, reply.ticket) for reply in replies)
 
-    plan = Plan(seed=1, clients=1, sessions=1, hot_keys=1, cold_keys=0, seconds=3.0)
+    plan = Plan(
+        seed=1, clients=1, applications={"sessions": 1}, hot_keys=1, cold_keys=0, seconds=3.0
+    )
     outcome = play(plan, watch)
     assert outcome.findings == []
     assert len(asked) > 10
     assert contexts == []
-
-
-def test_half_of_the_seeds_have_such_users() -> None:
-    with_sessions = sum(draw(seed).sessions > 0 for seed in range(100))
-    assert 30 < with_sessions < 70
 
 
 @pytest.mark.slow
@@ -103,7 +99,7 @@ def test_a_touched_value_is_not_collected(families: tuple[tuple[str, float], ...
         seed=3,
         members=4,
         newcomers=2,
-        touches=2,
+        applications={"touches": 2},
         tombstone_grace=0.3,
         seconds=6.0,
         operations_per_second=30,

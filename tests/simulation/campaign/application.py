@@ -2,7 +2,7 @@
 
 A process has one ``Host``, so its applications share one scheduler and one session of each feed, as
 they do in production. To add a kind of application, subclass ``Application``, and list it in
-``world.APPLICATIONS``.
+``applications/__init__.py``.
 
 Rules:
     - An application draws only from its own random generator.
@@ -23,6 +23,7 @@ from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, nanoseconds
+from dynamokv.types import Consistency
 from tests.simulation.campaign.faults.clock import WRONG_MS_MAX
 
 if TYPE_CHECKING:
@@ -109,29 +110,54 @@ class Outcome:
 
 
 class Application:
-    """All users of one feature in one run.
+    """All users of one feature in one run: their calls, and their checker.
 
     Attributes:
-        name: of the field of ``Plan`` that says how many users there are.
+        name: in plans and summaries.
+        users: how many the campaign gives it; ``count``: how many this run has.
+        evidence: the count in ``world.happened`` which shows that its calls were answered.
         runs_in_workers: besides clients and members.
+        polls: its steps on the general path differ from those on the fast path.
     """
 
     name: ClassVar[str]
+    users: ClassVar = 0
+    evidence: ClassVar[str]
     runs_in_workers: ClassVar = False
+    polls: ClassVar = False
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.random = Random(f"{world.plan.seed} {self.name}")
         self.wrong_clocks = any(kind.wrong_clocks for kind in world.plan.kinds)
-        self.count: int = getattr(world.plan, self.name)
+        self.count = world.plan.applications.get(self.name, 0)
 
     def begin(self) -> None:
         """The chaos begins."""
         raise NotImplementedError
 
+    def end(self) -> None:
+        """The chaos is over, and healing begins."""
+
     def check(self) -> None:
         """All is healed. Check what must hold now. Afterwards, all hosts are closed."""
-        raise NotImplementedError
+
+    # --- for faults that need a call at the right moment, in a process that takes calls -----------
+
+    def busiest(self) -> bytes:
+        """The name of the key that the next three use, if rounds are to aim at it."""
+        return b""
+
+    def write(self, at: Process, level: int = Consistency.QUORUM) -> None:
+        """Begin a write."""
+
+    def delete(self, at: Process, level: int = Consistency.QUORUM) -> None:
+        """Begin a write that leaves something to collect."""
+
+    def read(self, at: Process, level: int = Consistency.QUORUM) -> None:
+        """Begin a read."""
+
+    # --- for subclasses ---------------------------------------------------------------------------
 
     def host(self, process: Process) -> Host:
         """The host of a process."""

@@ -10,10 +10,12 @@ Rules:
 
 from __future__ import annotations
 
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, ClassVar
 
 if TYPE_CHECKING:
+    from tests.simulation.campaign.plan import Plan
     from tests.simulation.campaign.world import World
 
 
@@ -32,10 +34,11 @@ class Family:
         repeats: a frame may come twice, and so a request.
         wrong_clocks: stamps may be of the future, as far as a clock may be wrong.
         changes_ring: members come or go for good.
-        for_leases: only the short runs of read leases have it.
-        for_removals: only the runs of ``remove_after`` have it.
-        for_bounds: only the runs of bounded members have it.
-        for_disks: only the runs of slow and hanging disks have it.
+        stalls: a disk hangs, or is slow enough to count as stalled.
+        needs, shuns: attributes of ``Plan`` that have to be set for it, and those that must not.
+        beside: faults without which it has no target.
+        clashes: faults beside which no protocol could keep its promises.
+        seconds_min: of chaos, if it takes longer than a short run.
         period_seconds: between two strikes of the usual strength.
         strength: 1.0 is usual.
         struck: how often it did some harm.
@@ -51,10 +54,12 @@ class Family:
     repeats: ClassVar[bool] = False
     wrong_clocks: ClassVar[bool] = False
     changes_ring: ClassVar[bool] = False
-    for_leases: ClassVar[bool] = False
-    for_removals: ClassVar[bool] = False
-    for_bounds: ClassVar[bool] = False
-    for_disks: ClassVar[bool] = False
+    stalls: ClassVar[bool] = False
+    needs: ClassVar[tuple[str, ...]] = ()
+    shuns: ClassVar[tuple[str, ...]] = ()
+    beside: ClassVar[tuple[str, ...]] = ()
+    clashes: ClassVar[tuple[str, ...]] = ()
+    seconds_min: ClassVar[float] = 0.0
     period_seconds: ClassVar[float] = 2.0
 
     def __init__(self, world: World, strength: float) -> None:
@@ -64,9 +69,27 @@ class Family:
         self.struck = 0
 
     @classmethod
-    def is_special(cls) -> bool:
-        """Whether only the runs of one mechanism have it."""
-        return cls.for_leases or cls.for_removals or cls.for_bounds or cls.for_disks
+    def fits(cls, plan: Plan) -> bool:
+        """Whether it can strike in this layout."""
+        if cls.lossy and plan.remove_after:
+            return False  # a voter that forgets may help to choose two records
+        is_set = partial(getattr, plan)
+        return all(map(is_set, cls.needs)) and not any(map(is_set, cls.shuns))
+
+    @classmethod
+    def goes_with(cls, other: type[Family]) -> bool:
+        """Whether one run may have both."""
+        return not any(
+            two.name in one.clashes or ((one.lossy or one.alone) and two.spares_quorums)
+            for one, two in ((cls, other), (other, cls))
+        )
+
+    @classmethod
+    def usual_share(cls) -> float:
+        """Of the campaign's runs. It is small if it excuses much, excludes others or takes long."""
+        if cls.lossy or cls.alone or cls.seconds_min:
+            return 0.03
+        return 0.1
 
     def begin(self) -> None:
         """From now on things go wrong."""
@@ -81,10 +104,13 @@ class Family:
 
     def _again(self) -> None:
         pause = self.random.uniform(0.2, 1.8) * self.period_seconds / self.strength
+        if not self.struck:
+            pause = min(pause, self.random.uniform(0.1, 0.5) * self.world.plan.seconds)
         self.world.during_chaos(pause, self._turn)
 
     def _turn(self) -> None:
-        self.struck += self.strike()
+        if not self.world.is_calm and self.strike():
+            self.struck += 1
         self._again()
 
     def _some_seconds(self) -> float:

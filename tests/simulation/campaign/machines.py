@@ -36,7 +36,7 @@ class Machines:
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
         self.random = Random(f"{plan.seed} world")
-        self.cluster = Cluster(plan.seed)
+        self.cluster = Cluster(plan.seed, memory=not plan.has_files)
         self.network = self.cluster.network
         self.history = History(lambda: self.cluster.now_ns)
         self.happened: Counter[str] = Counter()

@@ -24,7 +24,6 @@ from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
-from tests.simulation.campaign.applications.atomic_keys import AtomicUsers
 from tests.simulation.campaign.borrowers import make_eager
 from tests.simulation.campaign.cold_reads import cold_disk
 from tests.simulation.campaign.earlier_releases import make_earlier
@@ -74,7 +73,6 @@ class ProcessManager(Machines):
         self._upgrades = Random(f"{plan.seed} upgrades")
         self._resumed: dict[Process, int] = {}
         self.workload = Workload(self, self.history)
-        self.atomic_users = AtomicUsers(self)
 
     def start(self, machine: Machine) -> Process | None:
         """Boot what is on a machine; ``None`` when its store cannot be opened."""
@@ -89,7 +87,7 @@ class ProcessManager(Machines):
             process = self.cluster.start(
                 machine,
                 read_lease=self.plan.read_lease * (level >= Feature.READ_LEASES),
-                read_loans=self.plan.read_loans and level >= Feature.LOANS,
+                read_loans=self.plan.has_loans and level >= Feature.LOANS,
             )
         except StorageError as error:
             self.happened[f"start: {type(error).__name__}"] += 1
@@ -150,7 +148,7 @@ class ProcessManager(Machines):
 
     def arm(self, machine: Machine, random: Random, loss: Loss) -> None:
         """The next process here mostly ends while it opens its store, or soon after."""
-        if self.plan.bounds:
+        if not self.plan.has_files:
             return  # a disk of rows has no calls
         disk = disk_of(machine)
         machine.crash_at_call(random.randint(1, OPENING_CALLS), loss, random.choice((0.0, 0.5)))

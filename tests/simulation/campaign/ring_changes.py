@@ -79,7 +79,6 @@ class RingChanges(ProcessManager):
         plan = self.plan
         machine = self.cluster.machine(names.pop(0), options=plan.store, durability=plan.durability)
         if plan.bounds:
-            machine.disk = MemoryDisk()
             machine.bytes_max = plan.bounds[len(self.machines) % len(plan.bounds)]
             machine.other_bytes = 0 if "crowded disk" in dict(plan.families) else None
         machine.commit_latency.set(plan.disk_us * 1_000, plan.disk_us * 1_000)

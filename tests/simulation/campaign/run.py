@@ -26,10 +26,6 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
-from tests.simulation.campaign.applications.gathers import begin_gathers
-from tests.simulation.campaign.applications.listings import begin_listings
-from tests.simulation.campaign.applications.sessions import begin_sessions
-from tests.simulation.campaign.applications.touches import begin_touches
 from tests.simulation.campaign.checkers import all_checkers
 from tests.simulation.campaign.checkers.changes import ChangeChecks
 from tests.simulation.campaign.checkers.membership import MembersAgree
@@ -182,20 +178,16 @@ class _Run:
         """Everything goes wrong. After each slice of it: the fingerprint so far."""
         world = self.world
         world.form()
-        if world.plan.begins_with_leases:
-            world.lease_readers.warm_up()
+        if world.plan.begins_with_leases and world.plan.read_lease and not world.plan.grows:
+            world.local_reads.warm_up()
         world.chaos = True
         world.stalls.begin()
         for family in world.families:
             family.begin()
         world.keep_running()
         world.tend_often()
-        world.workload.begin()
-        for begin in (begin_sessions, begin_gathers, begin_listings, begin_touches):
-            begin(world)
-        world.atomic_users.begin()
-        world.lock_users.begin()
-        world.lease_readers.begin()
+        if world.plan.workers:
+            world.sharing.begin()
         for application in world.applications:
             application.begin()
         ends_ns = world.now_ns + round(world.plan.seconds * 1e9)
@@ -206,14 +198,20 @@ class _Run:
     def _play_without_fast_path(self) -> None:
         """The same chaos, up to the first slice in which a member did something else.
 
-        Both leave out all applications but crowds, and locks, whose waiters watch. Any step on the
+        Both leave out workers, and the applications that poll. Any step on the
         general path may also answer or repeat a poll that is due, which would otherwise wait for
         its timer. Atomic writes are forwarded in both: one round trip has other messages than the
         general path, so ``test_submitted.py`` compares its records and answers instead.
         """
         findings = self.history.findings
-        left_out = {it.name: 0 for it in self.world.applications if it.name != "crowds"}
-        plan = replace(self.world.plan, one_round_trip=False, lock_users=0, **left_out)
+        plan, kept = self.world.plan, [it for it in self.world.applications if not it.polls]
+        plan = replace(
+            plan,
+            one_round_trip=False,
+            workers=0,
+            applications={it.name: it.count for it in kept},
+            families=tuple(it for it in plan.families if it[0] != "takeover"),
+        )
         marks = _Run(World(plan), checked=False).chaos()
         other = _Run(World(replace(plan, fast_path=not plan.fast_path)), checked=False)
         for mark, again in zip(marks, other.chaos(), strict=True):
@@ -237,16 +235,13 @@ class _Run:
         self._work_off()
         world.stalls.check()
         self._calm_down()
-        world.lease_readers.check()
+        world.sharing.check()
         for application in world.applications:
             application.check()
         for host in world.hosts.values():
             host.scheduler.post(host.scheduler.close)
         if not world.plan.aftermath:
-            world.atomic_users.check()
-            world.lock_users.check()
-            if world.plan.has_stalls or world.plan.crowds:
-                self._read_everything()  # shows any write that is lost
+            self._read_everything()  # shows any write that is lost
             return
         for member in world.members():
             if not member.state.health.writable:
@@ -256,8 +251,6 @@ class _Run:
         quiet_phase = QuietPhase(world, self._unserved)
         quiet_phase.everybody_is_believed()
         quiet_phase.everybody_is_served()
-        world.atomic_users.check()
-        world.lock_users.check()
         if quiet_phase.without_one():
             if not self._all_ready():
                 return

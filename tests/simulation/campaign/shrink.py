@@ -43,7 +43,7 @@ def shrink(
         before = plan
         for change in _changes(plan, first):
             candidate = change(plan)
-            if candidate == plan:
+            if candidate == plan or (_fits(plan) and not _fits(candidate)):
                 continue
             if attempts == attempts_max:
                 return plan
@@ -66,8 +66,14 @@ def _changes(plan: Plan, first: Finding) -> Iterator[Change]:
         yield partial(_divided, name="operations_per_second", divisor=divisor)
     for name in names:
         yield partial(_without, gone=[name])
+    for name in plan.applications:
+        yield partial(_without, gone=[name])
     for name in _RESET:
         yield partial(_with, **{name: getattr(_PLAIN, name)})
+
+
+def _fits(plan: Plan) -> bool:
+    return all(it.fits(plan) for it in plan.kinds) and not (plan.bounds and plan.has_files)
 
 
 def _with(plan: Plan, **changes: Any) -> Plan:
@@ -75,7 +81,11 @@ def _with(plan: Plan, **changes: Any) -> Plan:
 
 
 def _without(plan: Plan, gone: list[str]) -> Plan:
-    return replace(plan, families=tuple(pair for pair in plan.families if pair[0] not in gone))
+    return replace(
+        plan,
+        families=tuple(pair for pair in plan.families if pair[0] not in gone),
+        applications={name: it for name, it in plan.applications.items() if name not in gone},
+    )
 
 
 def _until(plan: Plan, seconds: float) -> Plan:

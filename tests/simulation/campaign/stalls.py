@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 NOTICE_SECONDS: Final = 5.0
 RETURN_SECONDS: Final = 10.0
 
+PATIENT_MS: Final = 15_000
+"""A timeout that outlasts slow disks."""
+
 RARE_STATES: Final = (
     "disk_stalls",
     "withdrawals",
@@ -59,16 +62,22 @@ class StallChecks:
         if self.world.plan.has_stalls:
             self.world.cluster.watchers.append(self._count_withdrawals)
             self.world.workload.on_answer = self._on_answer
-            self.world.atomic_users.on_end = self._judge
+            self.world.application("atomic keys").on_end = self._judge
 
-    def demand_service(self, fault: str, after_seconds: float) -> Callable[[], None]:
-        """If this is the run's only fault, calls that begin so much later have to succeed. Returns
-        a function that ends the demand."""
+    def demand_service(
+        self, fault: str, after_seconds: float, budget_ms: int = 1_500
+    ) -> Callable[[], None]:
+        """If this is the run's only fault, calls that begin so much later, and have this timeout,
+        must succeed. Returns a function that ends the demand."""
 
         def end() -> None:
             self._served_from_ns = inf
 
-        if len(self.world.families) == 1:
+        plan = self.world.plan
+        is_roomy = (
+            plan.in_flight_max > 8 and plan.cold_read_ms <= 50 and plan.budget_ms >= budget_ms
+        )
+        if len(plan.families) == 1 and min(plan.n, plan.members) >= 3 and is_roomy:
             self._fault = fault
             self._served_from_ns = self.world.now_ns + nanoseconds(after_seconds)
         return end

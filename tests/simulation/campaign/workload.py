@@ -261,7 +261,11 @@ class Workload(ClientOperations):
         """Like no other. Beside a cache, most are marked."""
         self._values += 1
         value = b"v%d" % self._values
-        if self.world.plan.cache_users and self.world.chaos and self._chance(MARKED_SHARE):
+        if (
+            "cache" in self.world.plan.applications
+            and self.world.chaos
+            and self._chance(MARKED_SHARE)
+        ):
             value = evictable.HEADER + value
         return value.ljust(self.random.randint(1, self.world.plan.values_bytes), b".")
 

@@ -5,23 +5,15 @@ Knows: what a plan says of a ring. What families asked for later is not done onc
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from dynamokv.protocol.base.effects import SeedResolved
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import NodeId
-from tests.simulation.campaign.application import Application, Host
-from tests.simulation.campaign.applications.cache import CacheUsers
-from tests.simulation.campaign.applications.channels import Subscribers
-from tests.simulation.campaign.applications.clears import ClearUsers
-from tests.simulation.campaign.applications.crowds import Crowds
-from tests.simulation.campaign.applications.local_copies import CopyReaders
-from tests.simulation.campaign.applications.local_reads import LeaseReaders
-from tests.simulation.campaign.applications.locks import LockUsers
-from tests.simulation.campaign.applications.sets import SetUsers
-from tests.simulation.campaign.applications.watches import Watchers
+from tests.simulation.campaign.application import Host
+from tests.simulation.campaign.applications import APPLICATIONS
 from tests.simulation.campaign.borrowers import make_eager
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
@@ -35,19 +27,9 @@ from tests.simulation.campaign.ring_changes import (
     RingChanges,
 )
 from tests.simulation.campaign.stalls import StallChecks
+from tests.simulation.campaign.trees import differing_owners
 from tests.simulation.campaign.workers import Workers
 from tests.simulation.direct_calls import ClientCalls
-
-APPLICATIONS: Final[tuple[type[Application], ...]] = (
-    Subscribers,
-    Watchers,
-    CopyReaders,
-    ClearUsers,
-    SetUsers,
-    Workers,
-    CacheUsers,
-    Crowds,
-)
 
 FORM_SECONDS: Final = 20.0
 
@@ -69,18 +51,32 @@ class World(RingChanges):
         applications: the users of the API that the plan has.
         hosts: the processes in which they have run.
         families: what goes wrong.
+        round: the one that is under way; ``is_calm``: it holds all other faults back.
     """
 
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan)
-        self.lock_users = LockUsers(self)
-        self.lease_readers = LeaseReaders(self)
         self.stalls = StallChecks(self)
-        self.applications = [kind(self) for kind in APPLICATIONS if getattr(plan, kind.name)]
+        self.sharing = Workers(self)
+        self.round: Family | None = None
+        self.is_calm = False
+        names = sorted({"keys", *plan.applications}, key=[*APPLICATIONS].index)
+        self.applications = [APPLICATIONS[name](self) for name in names]
+        self.local_reads = self.application("local reads")
         self.hosts: dict[Process, Host] = {}
         self.families: list[Family] = [
             FAMILIES[name](self, strength) for name, strength in plan.families
         ]
+
+    def application(self, name: str) -> Any:
+        """That of the plan, or else one without users."""
+        return next((it for it in self.applications if it.name == name), APPLICATIONS[name](self))
+
+    def write_all(self, at: Process) -> None:
+        """Each application begins a write in this process, if that takes calls."""
+        for application in self.applications:
+            if at in self.callers():
+                application.write(at)
 
     def form(self) -> None:
         """A ring, its clients, and nothing wrong yet. Of a ring that is to grow during the chaos,
@@ -109,7 +105,7 @@ class World(RingChanges):
         client = self.cluster.client(
             name,
             *self.seeds(),
-            read_loans=self.plan.read_loans,
+            read_loans=self.plan.has_loans,
             lease_reads_min=1,
             lease_time_scale=LEASE_TIME_SCALE,
         )
@@ -136,10 +132,34 @@ class World(RingChanges):
         self.after(CLONE_SECONDS, end)
         return True
 
+    def return_all(self) -> None:
+        """End the cuts, pauses and outages that there are now."""
+        self.network.cuts.clear()
+        self.network.isolated.clear()
+        self.network.review()
+        for member in self.members():
+            if member.machine not in self.suspended:
+                self.resume(member)
+        for machine in self._down():
+            if machine not in self.lent:
+                self.start(machine)
+
+    def is_repaired(self) -> bool:
+        """Whether the ring is whole, no hint is left, and all owners hold the same."""
+        members = self.members()
+        return (
+            self.all_whole()
+            and self.all_ready()
+            and all(len(it.state.peers.up) == len(members) for it in members)
+            and not any(it.state.hints.by_target for it in members)
+            and not any(differing_owners(members))
+        )
+
     def heal(self) -> None:
         """Nothing goes wrong any more, and all members are there."""
         self.chaos = False
-        self.lock_users.end()
+        for application in self.applications:
+            application.end()
         self.suspended.clear()
         self.wanted.clear()
         for machine in list(self.lent):

@@ -87,15 +87,15 @@ def replay(plan: RegionPlan) -> RegionOutcome:
 
 def _chaos(world: RegionWorld) -> None:
     world.form()
-    if world.plan.lease_readers:
-        world.lease_readers.warm_up()
+    if world.local_reads.count:
+        world.local_reads.warm_up()
     world.chaos = True
     world.note("the chaos begins, with " + world.trace.topology(world.records.latest))
     for family in world.families:
         family.begin()
     world.keep_running()
     world.tend_often()
-    for users in (world.workload, world.atomic_users, world.lock_users, world.lease_readers):
+    for users in (world.workload, world.atomic_users, world.lock_users, world.local_reads):
         users.begin()
     _wait(world, lambda: "", world.plan.seconds, whole=True)
 

@@ -138,7 +138,7 @@ class RegionAtomicUsers(AtomicUsers):
 
     def begin(self) -> None:
         """Ask until the chaos ends."""
-        for _ in range(self.world.plan.atomic_users):
+        for _ in range(self.count):
             self._rest()
 
     def _create(self) -> None:
@@ -146,7 +146,7 @@ class RegionAtomicUsers(AtomicUsers):
 
     def read_all(self) -> None:
         """All is healed: use each key once more."""
-        if self.world.plan.atomic_users:
+        if self.count:
             for key in KEYS:
-                self.world.after(0.0, partial(self.read, self._user(), key))
+                self.world.after(0.0, partial(self.get, self._user(), key))
             self._count_all(list(COUNTERS[:2]))

@@ -69,6 +69,7 @@ class RegionWorld(World):
         self.records = RecordChecks(self)
         self.workload = RegionWorkload(self, self.history)
         self.atomic_users = RegionAtomicUsers(self)
+        self.lock_users = self.application("locks")
         self.lock_users.ttls = LOCK_SECONDS
         self.families += [SITE_FAMILIES[name](self, much) for name, much in plan.site_families]
         self._to_come = dict(zip(plan.sites, plan.sizes, strict=True))

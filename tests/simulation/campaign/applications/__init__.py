@@ -1,1 +1,42 @@
-"""All applications."""
+"""All applications, by name, in the order in which they begin and are checked."""
+
+from typing import Final
+
+from tests.simulation.campaign.application import Application
+from tests.simulation.campaign.applications import (
+    atomic_keys,
+    cache,
+    channels,
+    clears,
+    crowds,
+    gathers,
+    keys,
+    listings,
+    local_copies,
+    local_reads,
+    locks,
+    sessions,
+    sets,
+    touches,
+    watches,
+)
+
+_ALL: Final[tuple[type[Application], ...]] = (
+    keys.Keys,
+    sessions.Sessions,
+    gathers.Gathers,
+    listings.Listings,
+    touches.Touches,
+    local_reads.LeaseReaders,
+    channels.Subscribers,
+    watches.Watchers,
+    local_copies.CopyReaders,
+    clears.ClearUsers,
+    sets.SetUsers,
+    cache.CacheUsers,
+    crowds.Crowds,
+    atomic_keys.AtomicUsers,
+    locks.LockUsers,
+)
+
+APPLICATIONS: Final = {application.name: application for application in _ALL}

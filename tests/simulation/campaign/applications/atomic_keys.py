@@ -27,9 +27,11 @@ from dynamokv.protocol.base.effects import Effect, Event, PeerDown, PeerUp, Read
 from dynamokv.runtime.calls.batcher import Batcher
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
+from dynamokv.types import Consistency
 from dynamokv.wire.messages import Message
 from dynamokv.wire.messages.atomic import UNIQUE_BYTES, dated_token
 from dynamokv.wire.stored.keys import atomic_name, partition_of
+from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.linearizability import (
     NEVER,
@@ -40,7 +42,7 @@ from tests.simulation.linearizability import (
 )
 
 if TYPE_CHECKING:
-    from tests.simulation.campaign.process_manager import ProcessManager
+    from tests.simulation.campaign.world import World
 
 KEYS: Final = ("turnstile", "stock")
 COUNTERS: Final = tuple(f"counter {number}" for number in range(12))
@@ -75,7 +77,7 @@ ATTEMPTS: Final = 3
 frames."""
 
 
-class AtomicUsers:
+class AtomicUsers(Application):
     """All of one run.
 
     Attributes:
@@ -83,9 +85,12 @@ class AtomicUsers:
         on_end: gets each caller, its call, when that began, and its error or ``None``.
     """
 
-    def __init__(self, world: ProcessManager) -> None:
-        self.world = world
-        self.random = Random(f"{world.plan.seed} atomic")
+    name = "atomic keys"
+    users = 2
+    evidence = "atomic calls"
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
         self.calls: dict[str, list[Call]] = {key: [] for key in KEYS + COUNTERS}
         self.on_end: Callable[[Process, str, int, object], None] = lambda *_: None
         self._count = 0
@@ -95,11 +100,18 @@ class AtomicUsers:
 
     def begin(self) -> None:
         """Ask until the chaos ends."""
-        if self.world.plan.operations_per_second > 0:
-            for _ in range(self.world.plan.atomic_users):
-                self._rest()
-            if self.world.plan.atomic_users:
-                self.world.cluster.watchers.append(self._watch)
+        for _ in range(self.count):
+            self._rest()
+        self.world.cluster.watchers.append(self._watch)
+
+    def busiest(self) -> bytes:
+        return atomic_name(b"", KEYS[0].encode())
+
+    def write(self, at: Process, level: int = Consistency.QUORUM) -> None:
+        self.ask(at)
+
+    def read(self, at: Process, level: int = Consistency.QUORUM) -> None:
+        self.get(at, KEYS[0])
 
     def _watch(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
         """Use the counters of a member while it is away, so that another owner takes them over, and
@@ -208,7 +220,7 @@ class AtomicUsers:
             case _:
                 self._read(user, key, shared)
 
-    def read(self, user: Process, key: str) -> None:
+    def get(self, user: Process, key: str) -> None:
         """Read a key."""
         shared = Shared(self.world, user, self.random)
         self._read(user, key, shared)
@@ -250,16 +262,16 @@ class AtomicUsers:
 
     def check(self) -> None:
         """All is healed: look at each key once more, and find the order."""
-        if not self.world.plan.atomic_users or not self.world.plan.durable:
+        if not self.world.plan.durable:
             return
         for key in KEYS:
             calls, users = self.calls[key], self.world.users()
             for _ in range(ATTEMPTS):
                 first = len(calls)
                 for user in users:
-                    self.read(user, key)
+                    self.get(user, key)
                     self.world.cluster.run(PACE_SECONDS)
-                self.world.cluster.run(FINAL_SECONDS)
+                self.world.cluster.wait(partial(_are_answered, calls, first), FINAL_SECONDS)
                 last = calls[first:]
                 users = [
                     user for user, call in zip(users, last, strict=True) if call.end_ns == NEVER
@@ -297,7 +309,7 @@ class AtomicUsers:
 class Shared:
     """Calls of one user that begin at once, and share requests as in a process."""
 
-    def __init__(self, world: ProcessManager, user: Process, random: Random) -> None:
+    def __init__(self, world: World, user: Process, random: Random) -> None:
         self.user = user
         self.batcher = Batcher(user.state, (), self._begin, self._answer, lambda _: None)
         self._world = world
@@ -319,6 +331,10 @@ class Shared:
 
     def _answer(self, ticket: int, reply: Message) -> None:
         self._waiting.pop(ticket)(reply)
+
+
+def _are_answered(calls: list[Call], first: int) -> bool:
+    return all(it.end_ns < NEVER for it in calls[first:])
 
 
 def _partition(user: Process, key: str) -> int:

@@ -32,7 +32,7 @@ from tests.simulation.campaign.applications.watches import Atomic, Ordinary
 from tests.simulation.campaign.checkers import evictions
 from tests.simulation.campaign.faults.clock import WRONG_MS_MAX
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.campaign.inspection import stored
+from tests.simulation.campaign.inspection import looked, stored
 from tests.simulation.campaign.trees import differing_owners
 from tests.simulation.linearizability import Call, Undecided
 
@@ -68,7 +68,10 @@ PROMPT_SECONDS: Final = 2.0
 class CacheUsers(Application):
     """All users of the cache in one run."""
 
-    name = "cache_users"
+    name = "cache"
+    users = 1
+    evidence = "turns of a cache"
+    polls = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -81,11 +84,12 @@ class CacheUsers(Application):
             self.repeat(TURN_SECONDS, self._turn)
         if plan.early_evictions:
             self.repeat(EARLY_SECONDS, lambda _: self._evict_early())
-        if not plan.workers and NO_COPIES.issuperset(name for name, _ in plan.families):
+        if NO_COPIES.issuperset(name for name, _ in plan.families):
             self.world.cluster.watchers.append(self._watch_bound)
 
     def _turn(self, host: Host) -> None:
         random = self.random
+        self.world.happened[self.evidence] += 1
         self._write(host, random.choice(PAGES), is_atomic=random.random() < 0.5)
         key, is_atomic = random.choice((*POPULAR, random.choice(PAGES))), random.random() < 0.5
         host = self.some_host() or host
@@ -103,7 +107,7 @@ class CacheUsers(Application):
         wall_ms, sweep = member.clock.wall_ms(), member.core.eviction._sweep
         found = [
             it
-            for row in member.engine.scan(bytes(3), END_OF_DATA)
+            for row in looked(member, lambda: [*member.engine.scan(bytes(3), END_OF_DATA)]) or ()
             if (it := candidate_of(*row)) and b"cached" not in it.name
             if (it.is_marked or it.has_expired(wall_ms)) and member.state.ring.owns(it.name)
         ]

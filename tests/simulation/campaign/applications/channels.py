@@ -131,7 +131,10 @@ class Subscribers(Application):
         sent: the calls of ``publish`` for each channel.
     """
 
-    name = "subscribers"
+    name = "channels"
+    users = 2
+    evidence = "unmarked messages"
+    polls = True
     runs_in_workers = True
 
     def __init__(self, world: World) -> None:

@@ -54,7 +54,10 @@ def _model(kind: str, number: int) -> Any:
 class ClearUsers(Application):
     """All users of that cache in one run."""
 
-    name = "clear_users"
+    name = "clears"
+    users = 1
+    evidence = "caches cleared"
+    polls = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -19,8 +19,8 @@ from dynamokv.wire.messages import Message, PutDone
 from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.findings import Rule
 
-WAVE_SECONDS: Final = 0.25
-"""The mean time between two waves."""
+WAVE_SECONDS: Final = 0.75
+"""The mean time between two waves of a single crowd. Larger waves are also more frequent."""
 
 CALLERS: Final = (LOAD_CALLS, LOAD_CALLS, 2 * LOAD_CALLS)
 """Of one process."""
@@ -43,12 +43,16 @@ class Crowds(Application):
     """All of one run. Each wave has ``count`` of them."""
 
     name = "crowds"
+    users = 1
+    evidence = "answers to crowds"
 
     def begin(self) -> None:
         self._rest()
 
     def _rest(self) -> None:
-        self.world.during_chaos(WAVE_SECONDS * self.random.uniform(0.2, 1.8), self._wave)
+        self.world.during_chaos(
+            WAVE_SECONDS / self.count * self.random.uniform(0.2, 1.8), self._wave
+        )
 
     def check(self) -> None:
         for process in (*self.world.users(), *self.world.workers):
@@ -83,7 +87,9 @@ class _Crowd:
         workload, user, random = self._world.workload, self._user, self._random
         if not (left and user in self._world.callers()):
             return
-        name = random.choice(workload.hot if random.random() < HOT_SHARE else workload.cold)
+        name = random.choice(
+            workload.hot if random.random() < HOT_SHARE else workload.cold or workload.hot
+        )
         then = partial(self._on_answer, name, left)
         workload.together = True
         if random.random() < WRITE_SHARE:
@@ -97,6 +103,7 @@ class _Crowd:
         workload.together = False
 
     def _on_answer(self, name: bytes, left: int, reply: Message) -> None:
+        self._world.happened[Crowds.evidence] += 1
         if type(reply) is PutDone and self._world.plan.read_lease:
-            self._world.lease_readers.look(names=[name])
+            self._world.local_reads.look(names=[name])
         self._world.during_chaos(0, partial(self.call, left - 1))

@@ -17,6 +17,7 @@ from random import Random
 from typing import TYPE_CHECKING, Final
 
 from dynamokv.testing.simulation.process import Process
+from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.workload import LEVELS, Workload
 
 if TYPE_CHECKING:
@@ -34,11 +35,16 @@ DELETE_SHARE: Final = 0.2
 """Of the writes."""
 
 
-def begin_gathers(world: ProcessManager) -> None:
-    """Have the applications of a plan ask until the chaos ends."""
-    if world.plan.operations_per_second > 0:
-        for number in range(world.plan.gathers):
-            Gatherer(world, number).rest()
+class Gathers(Application):
+    """All of one run."""
+
+    name = "gathers"
+    users = 1
+    evidence = "gathered calls"
+
+    def begin(self) -> None:
+        for number in range(self.count):
+            Gatherer(self.world, number).rest()
 
 
 class Gatherer:
@@ -72,6 +78,7 @@ class Gatherer:
     def _call(self, user: Process, options: Random) -> None:
         """One with these options: the same ones make the same call, of some key."""
         name = self.random.choice(self.workload.hot + self.workload.cold)
+        self.world.happened[Gathers.evidence] += 1
         level = options.choice(LEVELS)
         if options.random() < 0.5:
             self.workload.read(user, [name], level, dice=self.random)

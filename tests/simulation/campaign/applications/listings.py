@@ -25,6 +25,7 @@ from dynamokv.wire.messages import Message
 from dynamokv.wire.messages.pages import Content
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of, partition_range
+from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.key_history import KeyHistory
 from tests.simulation.campaign.workload import Workload
@@ -44,11 +45,16 @@ CONTENTS: Final = (None, None, Content.HEADS, Content.RECORDS, *[Content.FINGERP
 AGAIN_SECONDS: Final = 0.05
 
 
-def begin_listings(world: ProcessManager) -> None:
-    """Have the applications of a plan list all keys until the chaos ends."""
-    if world.plan.operations_per_second > 0:
-        for number in range(world.plan.listings):
-            Lister(world, number).rest()
+class Listings(Application):
+    """All of one run."""
+
+    name = "listings"
+    users = 1
+    evidence = "pages listed"
+
+    def begin(self) -> None:
+        for number in range(self.count):
+            Lister(self.world, number).rest()
 
 
 class Lister:
@@ -113,6 +119,7 @@ class Lister:
         if not isinstance(reply, m.Scanned | m.Page):
             self._later(AGAIN_SECONDS, self._ask)
             return
+        self.world.happened[Listings.evidence] += 1
         if type(reply) is m.Page and reply.content == Content.FINGERPRINTS:
             self._skip(reply.fingerprints)
         else:

@@ -48,7 +48,10 @@ RECOVERY_SECONDS: Final = 10.0
 class CopyReaders(Application):
     """All readers of local copies in one run."""
 
-    name = "copy_readers"
+    name = "local copies"
+    users = 2
+    evidence = "gets from a local copy"
+    polls = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -16,7 +16,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv import limits
@@ -33,6 +32,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.loans import Recalling
 from dynamokv.wire.stored.keys import atomic_name, name_of
+from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.applications.atomic_keys import Shared
 from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.findings import Rule
@@ -63,12 +63,15 @@ CALM_ROUNDS: Final = 20
 """After healing, each client reads all keys so often. One of them is written meanwhile."""
 
 
-class LeaseReaders:
+class LeaseReaders(Application):
     """All of one run."""
 
+    name = "local reads"
+    users = 2
+    evidence = "counts of lease readers"
+
     def __init__(self, world: World) -> None:
-        self.world = world
-        self.random = Random(f"{world.plan.seed} lease readers")
+        super().__init__(world)
         self._told = dict.fromkeys(COUNTERS, 0)
         self._increments = 0
         self._judged: dict[tuple[Process, bytes], object] = {}
@@ -87,10 +90,9 @@ class LeaseReaders:
 
     def begin(self) -> None:
         """Ask until the chaos ends."""
-        for _ in range(self.world.plan.lease_readers):
+        for _ in range(self.count):
             self._rest()
-        if self.world.plan.lease_readers:
-            self.world.cluster.watchers.append(self._note_excuse)
+        self.world.cluster.watchers.append(self._note_excuse)
 
     def _note_excuse(self, process: Process, event: Event | None, _: object) -> None:
         if type(event) is Received and type(event.message) is Recalling:
@@ -114,10 +116,14 @@ class LeaseReaders:
 
     # --- calls ------------------------------------------------------------------------------------
 
-    def write(self, user: Process) -> None:
-        """Write an ordinary key in this process, if it takes calls."""
-        if user in self.world.callers():
-            self._write(user, self.random.choice(NAMES))
+    def busiest(self) -> bytes:
+        return NAMES[0]
+
+    def write(self, at: Process, level: int = Consistency.QUORUM) -> None:
+        self._write(at, NAMES[0])
+
+    def read(self, at: Process, level: int = Consistency.QUORUM) -> None:
+        self._read(at, NAMES[0])
 
     def _write(self, user: Process, name: bytes) -> None:
         workload, random = self.world.workload, self.random
@@ -166,6 +172,7 @@ class LeaseReaders:
         shared.ask(next(call), on_reply)
 
     def _on_count(self, user: Process, key: str, least: int, count: int) -> None:
+        self.world.happened[self.evidence] += 1
         if count < least and self.world.plan.durable:
             text = f"{user.name} is told that {key} is {count}, which must be at least {least}"
             self.world.history.report(Rule.LINEARIZABLE, b"", text)
@@ -231,7 +238,7 @@ class LeaseReaders:
     def check(self) -> None:
         """All is healed: reads become local again."""
         world, plan = self.world, self.world.plan
-        if not (plan.lease_readers and plan.read_lease and plan.durable):
+        if not (plan.read_lease and plan.durable):
             return
         if any(kind.damages for kind in plan.kinds):
             return

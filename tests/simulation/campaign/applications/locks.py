@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable
 from functools import partial
-from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.calls import Scope
@@ -18,6 +17,7 @@ from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
+from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.checkers.locks import OneHolder, Tenure
 from tests.simulation.campaign.findings import Rule
 
@@ -117,13 +117,17 @@ class Visit:
             self._tenure.over = True
 
 
-class LockUsers:
+class LockUsers(Application):
     """All users of locks in one run. ``ttls``: the terms that they choose from."""
 
+    name = "locks"
+    users = 3
+    evidence = "locks granted"
+    polls = True
+
     def __init__(self, world: World) -> None:
-        self.world = world
+        super().__init__(world)
         self.ttls: tuple[float, ...] = TTLS
-        self.random = Random(f"{world.plan.seed} locks")
         self.checkers = {name: OneHolder(name, self._report) for name in NAMES}
         drift = dict(world.plan.families).get("clock drift", 0.0)
         self._promised = world.plan.durable and drift <= DRIFT_STRENGTH_MAX
@@ -131,9 +135,8 @@ class LockUsers:
 
     def begin(self) -> None:
         """Take and release locks until the chaos ends."""
-        if self.world.plan.operations_per_second > 0:
-            for _ in range(self.world.plan.lock_users):
-                self._rest()
+        for _ in range(self.count):
+            self._rest()
 
     def end(self) -> None:
         """Release all locks."""
@@ -142,7 +145,7 @@ class LockUsers:
 
     def check(self) -> None:
         """All is healed: each name can be taken again."""
-        if not self.world.plan.lock_users or not self._promised:
+        if not self._promised:
             return
         for name in NAMES:
             visit = self._visit(self.random.choice(self.world.users()), name, _Lock)

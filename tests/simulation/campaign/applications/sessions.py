@@ -21,6 +21,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency, replicas_needed
 from dynamokv.wire.messages import Message
 from dynamokv.wire.stored.keys import name_of
+from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.workload import BATCH_SHARE, Workload
 
 if TYPE_CHECKING:
@@ -46,14 +47,17 @@ LEVELS: Final = (*[Consistency.QUORUM] * 6, Consistency.ALL, ANY_MAJORITY, Consi
 """Only ``ONE`` promises nothing."""
 
 
-def begin_sessions(world: ProcessManager) -> None:
-    """Have the users of a plan ask until the chaos ends."""
-    count = world.plan.sessions
-    if world.plan.operations_per_second <= 0:
-        return
-    for number in range(count):
-        shared = count > 2 and number == count - 1
-        Session(world, number, number - 1 if shared else number).rest()
+class Sessions(Application):
+    """All of one run."""
+
+    name = "sessions"
+    users = 3
+    evidence = "answers in sessions"
+
+    def begin(self) -> None:
+        for number in range(self.count):
+            shared = self.count > 2 and number == self.count - 1
+            Session(self.world, number, number - shared).rest()
 
 
 class Session:
@@ -107,6 +111,7 @@ class Session:
         def answered(_: Message) -> None:
             if self._turn != turn:
                 return
+            self.world.happened[Sessions.evidence] += 1
             self._left -= 1
             if self._left:
                 self._later(self.random.choice(THINK_SECONDS))

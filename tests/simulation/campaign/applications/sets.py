@@ -13,6 +13,7 @@ from unittest.mock import patch
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.sets import calls
 from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
+from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from tests.simulation.campaign.application import Application, Host
@@ -33,7 +34,9 @@ TURN_SECONDS: Final = 0.4
 class SetUsers(Application):
     """All users of sets in one run."""
 
-    name = "set_users"
+    name = "sets"
+    users = 3
+    evidence = "sets read"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -60,6 +63,9 @@ class SetUsers(Application):
         for _ in range(self.random.randint(1, self.count)):
             self.change(self.some_host() or host)
 
+    def write(self, at: Process, level: int = Consistency.QUORUM) -> None:
+        self.change(self.host(at))
+
     def change(self, host: Host) -> None:
         """Begin an add, a discard or a delete."""
         items = self.random.sample(ITEMS, self.random.choice((1, 1, 2)))
@@ -82,8 +88,8 @@ class SetUsers(Application):
 
         def judge(items: set[str] | DynamoKVError) -> None:
             self._on_result(items)
+            self.world.happened["sets read"] += isinstance(items, set)
             if isinstance(items, set) and self.world.plan.durable:
-                self.world.happened["sets read"] += 1
                 known = self._history.seen(replies[-1].records[0]).known | collected
                 self._report(why_wrong(items, self._written(), known, self._history.collected))
 

@@ -16,6 +16,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
 from dynamokv.wire.stored import record as records
+from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.key_history import KeyHistory
 from tests.simulation.campaign.workload import Workload
 
@@ -33,11 +34,16 @@ RENEWED_AT: Final = (0.5, 0.9, 1.0, 1.05)
 """After this share of its time to live a value is touched again: in time, or a little too late."""
 
 
-def begin_touches(world: ProcessManager) -> None:
-    """Have the applications of a plan ask until the chaos ends."""
-    if world.plan.operations_per_second > 0:
-        for number in range(world.plan.touches):
-            Toucher(world, number).rest()
+class Touches(Application):
+    """All of one run."""
+
+    name = "touches"
+    users = 1
+    evidence = "touches"
+
+    def begin(self) -> None:
+        for number in range(self.count):
+            Toucher(self.world, number).rest()
 
 
 class Toucher:

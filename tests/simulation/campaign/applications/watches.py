@@ -314,7 +314,10 @@ class _User:
 class Watchers(Application):
     """All watchers of one run."""
 
-    name = "watchers"
+    name = "watches"
+    users = 3
+    evidence = "watched states"
+    polls = True
     runs_in_workers = True
 
     def __init__(self, world: World) -> None:

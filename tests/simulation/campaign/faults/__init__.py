@@ -1,7 +1,4 @@
-"""All families of faults, by name, in the order in which a seed draws them.
-
-Append only: a new family in the middle would change what every seed after it is.
-"""
+"""All families of faults, by name."""
 
 from __future__ import annotations
 
@@ -19,7 +16,9 @@ from tests.simulation.campaign.faults import (
     removals,
     ring,
     stalls,
+    takeovers,
 )
+from tests.simulation.campaign.rounds import CalmRound
 
 _ALL: Final[tuple[type[Family], ...]] = (
     network.Loss,
@@ -90,6 +89,8 @@ _ALL: Final[tuple[type[Family], ...]] = (
     stalls.HangingDisks,
     stalls.AllDisksSlow,
     stalls.PowerCutInStall,
+    takeovers.Takeover,
+    CalmRound,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

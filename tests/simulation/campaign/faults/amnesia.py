@@ -112,6 +112,7 @@ class DamagedLog(_Amnesia):
     """A log has flipped bits, has lost its end, or is gone."""
 
     name = "damaged log"
+    needs = ("has_files",)
 
     def _begin(self) -> None:
         self._restart()

@@ -59,6 +59,7 @@ class FullDisk(Family):
     """There is no room left, for a while."""
 
     name = "full disk"
+    needs = ("has_files",)
     period_seconds = 3.0
 
     def strike(self) -> bool:
@@ -84,7 +85,7 @@ class CrowdedDisk(Family):
     """Another program takes much of a cache's volume for a while, or all of it."""
 
     name = "crowded disk"
-    for_bounds = True
+    needs = ("bounds",)
 
     def strike(self) -> bool:
         """Fill one."""
@@ -110,6 +111,7 @@ class CrowdedDisk(Family):
 class _Failing(Family):
     """Calls that fail with EIO."""
 
+    needs = ("has_files",)
     needs_reopening = True
     operations: frozenset[Operation] = frozenset()
     counts: tuple[int, ...] = (1, 1, 3)
@@ -211,6 +213,7 @@ class CrashInApply(Family):
     synced all, some or nothing is left."""
 
     name = "crash in apply"
+    needs = ("has_files",)
     loses_unsynced = True
 
     def __init__(self, world: World, strength: float) -> None:
@@ -241,6 +244,7 @@ class BitRot(Family):
     stop, where its member has no other reason to expect that something is gone."""
 
     name = "bit rot"
+    needs = ("has_files",)
     lossy = True
     damages = True
     period_seconds = 3.0

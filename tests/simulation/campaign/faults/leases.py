@@ -1,5 +1,5 @@
-"""What goes wrong for read leases in particular. Only the short runs of leases have these faults:
-they go to the limits of what leases bear, and beyond those of locks."""
+"""What goes wrong for read leases in particular. These faults
+go to the limits of what leases bear, and beyond those of locks."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class ClockRates(ClockDrift):
     """Each clock runs 5 % fast or 5 % slow."""
 
     name = "clock rates"
-    for_leases = True
+    needs = ("read_lease",)
 
     def begin(self) -> None:
         for machine in (*self.world.machines, *(it.machine for it in self.world.clients)):
@@ -57,7 +57,8 @@ class Suspension(Family):
     """A machine sleeps. Its processes do nothing, and its monotonic clock stands still."""
 
     name = "suspension"
-    for_leases = True
+    clashes = ("clock freeze", "clock jump")  # a machine notices its sleep by its wall clock
+    needs = ("read_lease",)
 
     def strike(self) -> bool:
         world = self.world
@@ -72,7 +73,7 @@ class Suspension(Family):
             world.suspended.discard(member.machine)
             if self._has_slept(member, pauses):
                 member.clock.slept(world.now_ns - since_ns)
-                world.lease_readers.look()
+                world.local_reads.look()
                 world.resume(member)
 
         world.after(self._some_seconds(), wake)
@@ -87,7 +88,7 @@ class Isolation(Family):
     """A member is cut off from all others, for about as long as a lease runs."""
 
     name = "isolation"
-    for_leases = True
+    needs = ("read_lease",)
     period_seconds = 1.0
 
     def strike(self) -> bool:
@@ -107,7 +108,7 @@ class HeldMessages(Family):
     holder soon finds an owner down and drops all copies, which hides most mistakes."""
 
     name = "held messages"
-    for_leases = True
+    needs = ("read_lease",)
     period_seconds = 0.4
 
     def strike(self) -> bool:
@@ -150,7 +151,7 @@ class QuickRestart(Family):
     """A member is killed, runs again at once, and writes. Another one may freeze for a term."""
 
     name = "quick restart"
-    for_leases = True
+    needs = ("read_lease",)
 
     def strike(self) -> bool:
         world, random = self.world, self.random
@@ -162,7 +163,7 @@ class QuickRestart(Family):
             world.after(world.plan.read_lease, lambda: world.resume(other))
         world.kill(member)
         if restarted := world.start(member.machine):
-            world.during_chaos(random.uniform(0, 0.3), lambda: world.lease_readers.write(restarted))
+            world.during_chaos(random.uniform(0, 0.3), lambda: world.write_all(restarted))
         return True
 
 
@@ -171,7 +172,7 @@ class AbsentOwner(Family):
     second case it goes on writing, while a holder goes without it."""
 
     name = "absent owner"
-    for_leases = True
+    needs = ("read_lease",)
     period_seconds = 0.5
     _is_away = False
 
@@ -202,7 +203,7 @@ class FailingBorrower(Family):
     """A client freezes for a moment or for terms, or it is killed or closed, and starts again."""
 
     name = "failing borrower"
-    for_leases = True
+    needs = ("read_lease",)
     period_seconds = 1.0
 
     def strike(self) -> bool:

@@ -255,6 +255,7 @@ class WipedDisk(Family):
     """
 
     name = "wiped disk"
+    shuns = ("remove_after",)
     spares_quorums = True
     period_seconds = 1.5
 

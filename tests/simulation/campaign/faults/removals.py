@@ -1,5 +1,5 @@
 """What goes wrong under ``remove_after``: absences of about that length, so that some members are
-removed and others just return. Only the runs of removals have these faults."""
+removed and others just return."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ DECLARED_SECONDS: Final = 5.0
 
 
 class _Absence(Family):
-    for_removals = True
+    needs = ("remove_after",)
+    seconds_min = 13.0
     period_seconds = 10.0
 
     def begin(self) -> None:
@@ -98,7 +99,9 @@ class DestroyedHost(LostMember):
     """A host is gone with its disk, and an empty one comes elsewhere. No operator says so."""
 
     name = "destroyed host"
-    for_removals = True
+    shuns = ()
+    needs = ("remove_after",)
+    seconds_min = 13.0
     period_seconds = 2.0
 
     def strike(self) -> bool:

@@ -45,6 +45,8 @@ class LostNewcomer(Change):
     """A newcomer ends while it copies and does not come back; another takes its place."""
 
     name = "lost newcomer"
+    beside = ("join",)
+    shuns = ("remove_after",)
     period_seconds = 0.02
 
     def strike(self) -> bool:
@@ -61,6 +63,7 @@ class RestartedNewcomer(Change):
     """A newcomer ends while it copies, and comes back."""
 
     name = "restarted newcomer"
+    beside = ("join",)
     period_seconds = 0.1
 
     def strike(self) -> bool:
@@ -115,6 +118,7 @@ class LostMember(Change):
     """A member is gone for good, with its disk, and an operator removes it."""
 
     name = "lost member"
+    shuns = ("remove_after",)
     period_seconds = 2.0
 
     def strike(self) -> bool:
@@ -152,6 +156,7 @@ class KilledProposer(Change):
     """The member that proposes the next record ends in the middle of that."""
 
     name = "killed proposer"
+    beside = ("join",)
     period_seconds = 0.02
 
     def strike(self) -> bool:
@@ -171,6 +176,7 @@ class Visitor(Change):
     """A member in memory comes, and goes after a while: cleanly, or not."""
 
     name = "visitor"
+    shuns = ("remove_after",)
     period_seconds = 2.0
 
     def strike(self) -> bool:
@@ -183,6 +189,8 @@ class DamagedStreams(Change):
     """Blocks of streams arrive torn, or with a flipped bit."""
 
     name = "damaged streams"
+    needs = ("stream_block_bytes", "has_files")
+    beside = ("join",)
 
     def begin(self) -> None:
         self.world.cluster.watchers.append(self._damage)

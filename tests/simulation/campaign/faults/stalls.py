@@ -11,7 +11,7 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.schedule import nanoseconds
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults.disk import any_loss
-from tests.simulation.campaign.stalls import NOTICE_SECONDS
+from tests.simulation.campaign.stalls import NOTICE_SECONDS, PATIENT_MS
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.world import World
@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 class _Stall(Family):
     """A fault that is undone after its time, or at the end of the chaos."""
 
-    for_disks = True
+    stalls = True
+    seconds_min = 9.0
 
     def __init__(self, world: World, strength: float) -> None:
         super().__init__(world, strength)
@@ -85,7 +86,7 @@ class HangingDisks(_Stall):
     def strike(self) -> bool:
         """Freeze one, two or all."""
         random, machines = self.random, self.world.machines
-        for machine in random.sample(machines, random.choice((1, 1, 1, 2, len(machines)))):
+        for machine in random.sample(machines, min(len(machines), random.choice((1, 1, 1, 2, 99)))):
             both = [machine.write_hang, machine.read_hang]
             self._hang(random.sample(both, random.randint(1, 2)), random.uniform(0.5, 6.0))
         return True
@@ -107,7 +108,7 @@ class AllDisksSlow(_Stall):
         for machine in world.machines:
             machine.commit_latency.set(slow_ns * 3 // 4, slow_ns)
             afterwards(machine.commit_latency.set, usual_ns, usual_ns)
-        world.stalls.demand_service(self.name, 0.0)
+        world.stalls.demand_service(self.name, 0.0, PATIENT_MS)
         return True
 
 
@@ -115,6 +116,7 @@ class PowerCutInStall(_Stall):
     """Machines lose their power while a member reports a stall. The disk is no better for it."""
 
     name = "power cut in a stall"
+    beside = ("hanging disk",)
     loses_unsynced = True
 
     def strike(self) -> bool:

@@ -1,0 +1,39 @@
+"""Pairwise coverage: which applications have met which faults.
+
+A pair has met if, in one run, the fault has struck and calls of the application were judged.
+"""
+
+from collections.abc import Collection, Iterable
+from itertools import product
+from typing import Final, TypeAlias
+
+from tests.simulation.campaign.applications import APPLICATIONS
+from tests.simulation.campaign.outcome import Outcome
+
+Pair: TypeAlias = tuple[str, str]
+
+IMPOSSIBLE: Final[dict[Pair, str]] = {
+    ("locks", "clock rates"): "a lock needs clocks whose rates differ by less than these 10 %",
+    ("locks", "suspension"): "a holder measures its term by a clock that stands still in the sleep",
+}
+"""The pairs that no seed draws, and why."""
+
+
+def possible(applications: Iterable[str], faults: Iterable[str]) -> frozenset[Pair]:
+    """The pairs of these that can occur."""
+    return frozenset(product(applications, faults)).difference(IMPOSSIBLE)
+
+
+def met_in(outcome: Outcome) -> frozenset[Pair]:
+    """The pairs that have met in a run."""
+    names = ("keys", *outcome.plan.applications)
+    judged = [name for name in names if outcome.happened[APPLICATIONS[name].evidence]]
+    return frozenset(product(judged, +outcome.struck))
+
+
+def as_lines(pairs: Collection[Pair]) -> list[str]:
+    """One for each fault."""
+    return [
+        f"{fault}: {', '.join(sorted(name for name, its in pairs if its == fault))}"
+        for fault in sorted({fault for _, fault in pairs})
+    ]

@@ -1,0 +1,108 @@
+"""How a seed draws its plan from a preset.
+
+Rules:
+    - Swarm testing (Groce and others, ISSTA 2012): each seed has a random part of the faults and
+      applications, so that one does not hide what another would show.
+    - Chance alone would take thousands of seeds to bring each rare fault to each application. So
+      the seeds also take the *featured* faults in turn, with other applications in each pass.
+    - Each choice has a random stream of its own, so a new one leaves the others as they were.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from random import Random
+from typing import Any, Final
+
+from tests.simulation.campaign import pairs
+from tests.simulation.campaign.faults import FAMILIES
+from tests.simulation.campaign.plan import Plan
+
+PASSES: Final = 5
+"""After this many passes over the featured faults, each was drawn with each application."""
+
+LAYOUTS_MAX: Final = 1_000
+"""One of these has what the featured fault needs."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Preset:
+    """What the seeds of one kind draw from.
+
+    Attributes:
+        layout: by field of ``Plan``, a value, a list of choices, or a function of a ``Random``. A
+            choice that is a dict sets several fields, also earlier ones, and its key is a label.
+        faults: by name, the share of the runs that have each. With 1.0, all do.
+        scales: each run multiplies the other shares by one of these.
+        strengths: each fault gets one of these.
+        featured: faults of which each run has one.
+        applications: by name, choices of the number of users.
+        rare_states: what ``coverage.SEEDS_ENOUGH`` seeds must reach.
+    """
+
+    layout: Mapping[str, Any]
+    faults: Mapping[str, float]
+    applications: Mapping[str, Sequence[int]]
+    scales: Sequence[float] = (1.0,)
+    strengths: Sequence[float] = (0.5, 1.0, 1.0, 3.0)
+    featured: Sequence[str] = ()
+    rare_states: Collection[str] = ()
+
+    @property
+    def pairs(self) -> frozenset[pairs.Pair]:
+        """Those that its seeds can bring together."""
+        return pairs.possible(("keys", *self.applications), {*self.faults, *self.featured})
+
+    def draw(self, seed: int) -> Plan:
+        """The plan of a seed."""
+        featured = [self.featured[seed % len(self.featured)]] if self.featured else []
+        layouts = (self._layout(seed, attempt) for attempt in range(LAYOUTS_MAX))
+        plan = next(it for it in layouts if all(FAMILIES[name].fits(it) for name in featured))
+        plan = replace(plan, families=self._families(plan, featured))
+        seconds = max([plan.seconds, *(it.seconds_min for it in plan.kinds)])
+        return replace(
+            plan,
+            applications=self._applications(plan),
+            seconds=seconds,
+            operations_per_second=round(plan.operations_per_second * plan.seconds / seconds, 1),
+        )
+
+    def _layout(self, seed: int, attempt: int) -> Plan:
+        chosen: dict[str, Any] = {}
+        for name, choices in self.layout.items():
+            random = Random(f"{seed} layout {attempt} {name}")
+            value = random.choice(choices) if isinstance(choices, list) else choices
+            value = value(random) if callable(value) else value
+            chosen |= value if isinstance(value, dict) else {name: value}
+        return Plan(seed=seed, **chosen)
+
+    def _families(self, plan: Plan, featured: list[str]) -> tuple[tuple[str, float], ...]:
+        """Of two faults that clash, the rarer one stays."""
+        scale = Random(f"{plan.seed} scale").choice(self.scales)
+        drawn = [
+            name
+            for name, share in sorted(self.faults.items(), key=lambda it: it[1])
+            if share == 1.0 or Random(f"{plan.seed} draws {name}").random() < share * scale
+        ]
+        kept: dict[str, float] = {}
+        for name in (*featured, *drawn):
+            group = [FAMILIES[it] for it in (*FAMILIES[name].beside, name) if it not in kept]
+            others = [FAMILIES[it] for it in kept]
+            if all(it.fits(plan) and all(map(it.goes_with, others)) for it in group):
+                for it in group:
+                    kept[it.name] = Random(f"{plan.seed} much {it.name}").choice(self.strengths)
+        return tuple(kept.items())
+
+    def _applications(self, plan: Plan) -> dict[str, int]:
+        due: list[str] = []
+        if self.featured:
+            number, place = divmod(plan.seed, len(self.featured))
+            order = Random(place).sample([*self.applications], len(self.applications))
+            due = order[number % PASSES :: PASSES]
+        users = {
+            name: max(counts) if name in due else Random(f"{plan.seed} has {name}").choice(counts)
+            for name, counts in self.applications.items()
+            if not any((name, fault) in pairs.IMPOSSIBLE for fault, _ in plan.families)
+        }
+        return {name: count for name, count in users.items() if count}

@@ -1,0 +1,314 @@
+"""The presets. ``campaign`` has all layouts, faults and applications. Each other one narrows them
+to one subject, and so plays many more histories of that subject in the same time."""
+
+from dataclasses import replace
+from random import Random
+from typing import Any, Final
+
+from dynamokv.limits import SCAN_PAGE_ITEMS, KiB, MiB
+from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
+from dynamokv.types import Durability
+from tests.simulation.campaign import coverage, stalls
+from tests.simulation.campaign.applications import APPLICATIONS
+from tests.simulation.campaign.faults import FAMILIES
+from tests.simulation.campaign.plan import NO_GRACE_SECONDS
+from tests.simulation.campaign.preset import Preset
+
+
+def one_in(runs: int, rare: Any = True, usual: Any = False) -> list[Any]:
+    """Choices of which one is rare."""
+    return [rare, *[usual] * (runs - 1)]
+
+
+def rings(*sizes: tuple[int, int]) -> list[dict[str, int]]:
+    """Choices of the number of members, and of copies."""
+    return [{"members": members, "n": n} for members, n in sizes]
+
+
+def small_store(random: Random) -> LSMOptions:
+    """Small sizes, so that seconds of work reach every part of a store."""
+    merge_tables = random.choice((2, 4))
+    return LSMOptions(
+        memtable_bytes=random.choice((1, 4, 64)) * KiB,
+        cache_bytes=random.choice((0, 4 * KiB, 256 * KiB)),
+        block_bytes=random.choice((128, 512, 4 * KiB)),
+        compression=random.choice(tuple(Compression)),
+        bloom_bits=random.choice((0, 4, 12)),
+        compaction=random.choice(tuple(Compaction)),
+        table_bytes=random.choice((2, 8, 64)) * KiB,
+        level_bytes=random.choice((8, 64)) * KiB,
+        level_ratio=random.choice((2, 10)),
+        merge_tables=merge_tables,
+        slow_tables=merge_tables + random.choice((2, 16)),
+        stop_tables=merge_tables + random.choice((18, 40)),
+        scrub_seconds=random.choice((0.0, 1.0, 100.0)),
+    )
+
+
+NEAR_OR_FAR: Final = [(100, 1_000), (100, 20_000)]
+
+BOUNDS: Final = [
+    {"engine": "memory", "bounds": it}
+    for it in ((120_000,), (120_000,), (120_000, 200_000), (120_000, None, 150_000))
+]
+"""Some fifteen pages fit (``applications/cache.py``)."""
+
+SMALL: Final = {
+    "newcomers": 1,
+    "partitions": 4,
+    "engine": one_in(5, "memory", "lsm"),
+    "latency_us": NEAR_OR_FAR,
+    "notice_us": [500, 200_000],
+    "disk_us": [50, 300, 3_000],
+    "tombstone_grace": one_in(3, 1.0, NO_GRACE_SECONDS),
+    "direct_calls": one_in(2),
+    "read_loans": one_in(6, False, True),
+    "begins_with_leases": True,
+    "hot_keys": 2,
+    "cold_keys": 8,
+    "operations_per_second": 10.0,
+    "seconds": 3.0,
+    "aftermath": one_in(5),
+}
+"""What most layouts have in common."""
+
+CAMPAIGN: Final = Preset(
+    layout=SMALL
+    | {
+        # Most rings are small, because the work grows with the square.
+        "ring": [
+            *rings(*[(3, 3)] * 7, *[(4, 3)] * 12, *[(5, 3)] * 8, *[(3, 2), (6, 3)] * 3),
+            *rings((1, 1), (2, 1), (2, 2), (4, 2), (5, 5)),
+            *({"members": it, "n": it, "grows": True} for it in (3, 3, 3, 4, 5)),
+            *[lambda random: {"members": random.randint(7, 12)}] * 2,
+        ],
+        "newcomers": [1, 2, 3],
+        "clients": [1, 1, 2],
+        "workers": [0, 0, 0, 1, 2],
+        # With many, their roots are compared at once.
+        "partitions": [1, 2, 2, 4, 4, 4, 4, 8, 8, 32],
+        "store": small_store,
+        "bound": BOUNDS + [{}] * 60,
+        "durability": [Durability.FSYNC] * 21 + [*Durability],
+        "cold_share": one_in(6, 0.2, 0.0),
+        "tree_journal_bytes": one_in(6, 4 * KiB, 0),
+        "remove_after": one_in(12, 3.0, 0.0),
+        "sibling_cap": one_in(3, 4, 64),
+        "in_flight_max": one_in(4, 8, 1024),
+        "scan_page_items": [1, 4, 16, SCAN_PAGE_ITEMS],
+        "stream_block_bytes": [0, 64, 64, 1024],
+        "hedge_after": [0.005, 0.03, 1.0],
+        "latency_us": [(500, 500), *NEAR_OR_FAR],
+        "notice_us": [500, 5_000, 200_000],
+        "disk_us": [50, 300, 3_000, 20_000],
+        "hot_keys": [2, 3, 4],
+        "cold_keys": [0, 10, 20],
+        "read_lease": [0.0, 0.0, 0.25, 0.5, 1.0],
+        "begins_with_leases": one_in(2),
+        "earlier_releases": one_in(16, 1, 0),
+        "earlier_level": [2, 7],
+        "early_evictions": one_in(2),
+        "values_bytes": [16, 64, 600],
+        "budget_ms": one_in(3, 300, 1_500),
+        "tombstone_grace": [0.3, 0.3, 1.0, NO_GRACE_SECONDS],
+        "tree_check_interval": [0.1, 1.0, 30.0, 30.0],
+        "hint_bytes": [300, 3 * KiB, 4 * MiB, 4 * MiB],
+        "operations_per_second": 20.0,
+        "seconds": 4.0,
+        "aftermath": one_in(8),
+        "both_paths": one_in(24),
+    },
+    faults={name: it.usual_share() for name, it in FAMILIES.items()} | {"calm round": 0.3},
+    scales=(0.5, 1.0, 1.5),
+    featured=[*FAMILIES],
+    applications={name: one_in(12, it.users, 0) for name, it in APPLICATIONS.items() if it.users},
+    rare_states=coverage.STATES,
+)
+
+MARATHON: Final = replace(
+    CAMPAIGN,
+    layout=CAMPAIGN.layout
+    | {"partitions": [8, 16, 64], "cold_keys": [10, 50], "clients": [1, 2, 3]}
+    | {"operations_per_second": 50.0, "seconds": 8.0, "aftermath": True},
+    scales=(1.0, 2.0, 3.5),
+    applications={name: one_in(4, max(it), 0) for name, it in CAMPAIGN.applications.items()},
+)
+"""More of everything, at several times the cost."""
+
+ATOMIC: Final = Preset(
+    layout=CAMPAIGN.layout
+    | {"store": LSMOptions(), "durability": Durability.FSYNC, "partitions": 8, "cold_keys": 0}
+    | {"operations_per_second": 8.0, "seconds": 3.0, "aftermath": False, "both_paths": False},
+    faults={name: 0.2 for name, it in FAMILIES.items() if not (it.lossy or it.seconds_min)},
+    scales=(0.5, 1.0, 1.5),
+    applications={"atomic keys": [6], "locks": one_in(3, 5, 0)},
+)
+
+LEASES: Final = Preset(
+    layout=SMALL
+    | {
+        "ring": rings(*[(3, 3)] * 6, *[(4, 3)] * 4, (3, 2), (4, 2), (3, 1), (4, 4), (5, 5)),
+        "workers": one_in(4, 1, 0),
+        "latency_us": [(100, 5_000), *NEAR_OR_FAR],
+        "notice_us": [500, 200_000, 2_000_000],
+        "read_lease": [0.2, 0.2, 0.2, 0.5, 0.5, 1.0],
+        "begins_with_leases": one_in(5, False, True),
+        "lease_write_share": [0.1, 0.25, 0.5],
+        "earlier_releases": one_in(10, 1, 0),
+        "earlier_level": [2, 7, 7],
+        "operations_per_second": 2.0,
+        "heals": one_in(5),
+        "aftermath": False,
+        "both_paths": one_in(16),
+    },
+    # Under many faults, few tables are open. So those that are not aimed at leases are rare.
+    faults={
+        **dict.fromkeys(("held messages", "clock rates", "takeover"), 0.6),
+        **dict.fromkeys(("absent owner", "failing borrower", "quick restart"), 0.4),
+        **dict.fromkeys(("isolation", "suspension", "one-way cut", "clock freeze"), 0.25),
+        **dict.fromkeys(("partition", "slow links", "pause", "kill", "clean restart"), 0.12),
+        **dict.fromkeys(("loss", "reordering", "very late", "duplication", "broken links"), 0.1),
+        **dict.fromkeys(("slow disk", "join", "leave", "lost member"), 0.1),
+        **dict.fromkeys(("failing writes", "wiped disk", "older copy", "young deaths"), 0.05),
+    },
+    strengths=(1.0, 1.0, 3.0),
+    applications={"local reads": [8], "sets": one_in(5, 1, 0)},
+)
+
+REMOVALS: Final = Preset(
+    layout=SMALL
+    | {
+        "ring": rings((3, 3), *[(4, 3)] * 4, (4, 2), (5, 3), (5, 4), (6, 3)),
+        "read_lease": one_in(4, 0.5, 0.0),
+        "remove_after": [1.0, 3.0, 6.0],
+        "operations_per_second": 6.0,
+        "seconds": 13.0,
+        "heals": one_in(2),
+        # The aftermath stops a member, and expects all others to have noticed within a second.
+        "late notice": one_in(3, {"notice_us": 2_000_000, "aftermath": False}, {}),
+        "both_paths": one_in(16),
+    },
+    faults={
+        **dict.fromkeys(("long cut", "long outage", "destroyed host"), 0.3),
+        **dict.fromkeys(("flapping", "long pause", "join"), 0.25),
+        **dict.fromkeys(("leave", "killed proposer", "one-way cut", "kill", "damaged log"), 0.1),
+        **dict.fromkeys(("loss", "reordering", "very late", "duplication", "broken links"), 0.1),
+    },
+    strengths=(0.5, 1.0),
+    featured=("long cut", "long outage", "destroyed host"),
+    applications={"atomic keys": one_in(10, 1, 0)},
+)
+
+BOUNDED: Final = Preset(
+    layout=SMALL
+    | {
+        "ring": rings(*[(3, 3)] * 4, (4, 3), (3, 2), (4, 2)),
+        "workers": one_in(5, 1, 0),
+        "bound": BOUNDS,
+        "tombstone_grace": [0.3, 1.0, NO_GRACE_SECONDS],
+        "read_lease": [0.0, 0.5, 0.5],
+        "early_evictions": one_in(3, False, True),
+        "values_bytes": 600,
+        "seconds": 2.0,
+        "heals": one_in(2),
+    },
+    faults={
+        **dict.fromkeys(("partition", "one-way cut", "kill", "held messages", "reordering"), 0.4),
+        **dict.fromkeys(("loss", "very late", "duplication", "slow links", "broken links"), 0.2),
+        **dict.fromkeys(("pause", "clean restart", "power cut", "slow disk", "late loops"), 0.2),
+        **dict.fromkeys(("join", "leave", "lost member", "wiped disk", "older copy"), 0.15),
+        **dict.fromkeys(
+            ("clock offset", "clock jump", "abandoned requests", "stale contexts"), 0.15
+        ),
+        **dict.fromkeys(("crowded disk", "takeover"), 0.5),
+    },
+    scales=(0.0, 0.5, 0.5, 1.0, 1.0),
+    strengths=(1.0, 3.0, 3.0),
+    applications={
+        "cache": [3],
+        **dict.fromkeys(("atomic keys", "local copies", "sets"), one_in(5, 1, 0)),
+        **dict.fromkeys(("locks", "watches", "touches", "local reads"), one_in(4, 2, 0)),
+    },
+)
+
+DISKS: Final = Preset(
+    layout=SMALL
+    | {
+        "ring": rings(*[(3, 3)] * 6, (4, 3), (4, 3), (3, 2)),
+        "workers": one_in(10, 1, 0),
+        "engine": "lsm",
+        "store": [LSMOptions(memtable_bytes=it * KiB) for it in (32, 256)],
+        "stream_block_bytes": [0, 1024],
+        "durability": [Durability.FSYNC] * 12 + [*Durability],
+        "disk_us": [300, 3_000, 20_000],
+        "cold_share": [0.0, 0.1, 0.5, 0.5],
+        "cold_read_ms": [5, 5, 50, 50, 500],
+        "tree_journal_bytes": [KiB, 4 * KiB, 64 * KiB],
+        "read_lease": [0.0, 0.0, 0.0, 0.5, 1.0, 1.0],
+        "read_loans": one_in(4),
+        "budget_ms": one_in(4, stalls.PATIENT_MS, 1_500),
+        "operations_per_second": 7.0,
+        "seconds": 10.0,
+    },
+    faults={
+        **dict.fromkeys(("power cut", "crash in apply", "slow disk"), 0.25),
+        **dict.fromkeys(("power cut everywhere", "kill", "clean restart", "full disk"), 0.12),
+        **dict.fromkeys(("partition", "reordering", "loss", "pause", "join", "leave"), 0.08),
+        **dict.fromkeys(("power cut in a stall", "takeover"), 0.6),
+    },
+    # If a stall is the only fault, calls have to succeed beside it (``stalls.py``).
+    scales=(0.0, 1.0),
+    strengths=(0.5, 1.0),
+    featured=("hanging disk", "hanging disks", "hanging disk", "all disks slow"),
+    applications={"atomic keys": [1], "local reads": [0, 1]},
+    rare_states=stalls.RARE_STATES,
+)
+
+HOT_KEYS: Final = Preset(
+    layout=SMALL
+    | {
+        "members": one_in(4, 4, 3),
+        "workers": [0, 1],
+        "sibling_cap": one_in(3, 6, 64),
+        "latency_us": [(100, 5_000), *NEAR_OR_FAR],
+        "disk_us": [300, 3_000, 20_000],
+        "hot_keys": [1, 2, 3],
+        "cold_keys": 16,
+        "read_lease": [0.0, 0.25, 0.5],
+        "earlier_releases": one_in(10, 1, 0),
+        "earlier_level": 7,
+        "both_paths": one_in(16),
+    },
+    faults={
+        **dict.fromkeys(
+            ("loss", "reordering", "slow links", "slow disk", "late loops", "leave"), 0.3
+        ),
+        **dict.fromkeys(
+            ("power cut everywhere", "partition", "one-way cut", "held messages"), 0.15
+        ),
+        **dict.fromkeys(("clean restart", "broken links", "abandoned requests"), 0.15),
+        **dict.fromkeys(("power cut", "join", "takeover"), 1.0),
+    },
+    strengths=(1.0, 2.0),
+    applications={"crowds": [3]},
+    rare_states=coverage.HOT_KEY_STATES,
+)
+
+PRESETS: Final = {
+    "campaign": CAMPAIGN,
+    "marathon": MARATHON,
+    "power-cuts": replace(
+        CAMPAIGN, faults=CAMPAIGN.faults | {"power cut": 1.0, "power cut everywhere": 1.0}
+    ),
+    "atomic": ATOMIC,
+    "clears": replace(
+        ATOMIC,
+        layout=ATOMIC.layout | {"earlier_releases": 0},
+        applications={"clears": [3], "atomic keys": [1]},
+    ),
+    "leases": LEASES,
+    "removals": REMOVALS,
+    "bounded": BOUNDED,
+    "disks": DISKS,
+    "hot-keys": HOT_KEYS,
+}

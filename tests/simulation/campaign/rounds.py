@@ -1,0 +1,100 @@
+"""Rounds: faults that take several steps in a fixed order, which chance would seldom find.
+
+A round aims at the busiest key of one application, and asks that application for calls at the right
+moments. So each round meets each application, and knows none of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from dynamokv.testing.simulation.process import Process
+from dynamokv.types import Consistency
+from tests.simulation.campaign.family import Family
+
+if TYPE_CHECKING:
+    from tests.simulation.campaign.application import Application
+
+Script: TypeAlias = Generator[float, None, Any]
+"""Yields the seconds for which it waits."""
+
+LOOK_SECONDS: Final = 0.05
+
+
+class Round(Family):
+    """One round runs at a time. Other faults go on beside it, unless it sets ``world.is_calm``.
+
+    Attributes:
+        target: the application at which the present round aims.
+    """
+
+    period_seconds = 1.0
+    target: Application
+
+    def script(self) -> Script:
+        """The steps. They count in ``struck`` once they have done harm. The end of the chaos
+        closes the script wherever it waits, so what it has to undo belongs into ``finally``."""
+        raise NotImplementedError
+
+    def strike(self) -> bool:
+        if self.world.round is None:
+            keys, *others = (it for it in self.world.applications if it.busiest())
+            self.target = self.random.choice([keys, *others * 4])
+            self.world.round, self._script = self, self.script()
+            self._go_on()
+        return False
+
+    def end(self) -> None:
+        if self.world.round is self:
+            self._script.close()
+            self.world.round, self.world.is_calm = None, False
+
+    def _go_on(self) -> None:
+        if (seconds := next(self._script, None)) is None:
+            self.end()
+        else:
+            self.world.during_chaos(seconds, self._go_on)
+
+    def until(self, holds: Callable[[], object], seconds: float) -> Script:
+        """Wait for a condition. Returns whether it has come true in time."""
+        for _ in range(round(seconds / LOOK_SECONDS)):
+            if holds():
+                return True
+            yield LOOK_SECONDS
+        return bool(holds())
+
+    def owners(self) -> list[Process]:
+        """Those of the target's busiest key that take calls."""
+        world = self.world
+        owners = world.owners_of(self.target.busiest())[1] if world.record() else ()
+        return [it for it in owners if it in world.callers()]
+
+    def ask(
+        self, call: Callable[[Process, int], None], at: Process, level: int = Consistency.QUORUM
+    ) -> None:
+        """Begin ``write``, ``delete`` or ``read`` of the target, if that process takes calls."""
+        if at in self.world.callers():
+            call(at, level)
+
+    def calm(self, seconds: float) -> Script:
+        """Hold all other faults back for the rest of this round, and end cuts and outages. Returns
+        whether the owners come to hold the same in time."""
+        self.world.is_calm = True
+        self.world.return_all()
+        return (yield from self.until(self.world.is_repaired, seconds))
+
+
+class CalmRound(Round):
+    """Nothing goes wrong until the owners have agreed on a horizon. Only then are tombstones
+    collected, counters folded and contexts given a floor, which the next faults meet."""
+
+    name = "calm round"
+    period_seconds = 2.0
+    seconds_min = 6.0
+
+    def script(self) -> Script:
+        self.struck += 1
+        if (yield from self.calm(2.0)):
+            self.world.happened["rings repaired in the chaos"] += 1
+        yield self.random.choice((0.3, 1.2, 1.2))
