@@ -7,7 +7,7 @@ from itertools import combinations, product
 import pytest
 
 from dynamokv.types import Consistency
-from tests.simulation.regions.levels import Level
+from tests.simulation.campaign.levels import Level
 
 QUORUM, EACH = Level(Consistency.QUORUM), Level(Consistency.EACH_QUORUM)
 IN_A, IN_B = (Level(Consistency.LOCAL_QUORUM, region) for region in "ab")

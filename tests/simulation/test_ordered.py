@@ -7,9 +7,9 @@ from collections import Counter
 import pytest
 
 from dynamokv.types import Consistency
+from tests.simulation.campaign.levels import Level
 from tests.simulation.kinds import play
 from tests.simulation.ordered.promises import Ending, IncrementLog, Operation, SortedDictionary
-from tests.simulation.regions.levels import Level
 
 
 def call(began, value=None, level=Consistency.QUORUM, ending=Ending.ACKNOWLEDGED):

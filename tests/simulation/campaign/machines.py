@@ -5,7 +5,7 @@ Knows: machines and what runs on them. Must not know: what ends lives, and what 
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable
 from random import Random
 
@@ -14,8 +14,10 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
+from dynamokv.types import Consistency, NodeId
 from tests.simulation.campaign.borrowers import WANTED_KEYS
 from tests.simulation.campaign.history import History
+from tests.simulation.campaign.levels import Level
 from tests.simulation.campaign.plan import Plan
 
 
@@ -27,6 +29,8 @@ class Machines:
         coming: names of members that are still to come.
         clients: processes that own nothing.
         workers: processes that share the member of a machine.
+        regions: their names, of one letter each; empty in a ring without regions.
+        region_of: by the id of each member that there ever was; "" without regions.
         suspended: machines that sleep, on which nobody reads a clock.
         wanted: the names of the keys that all borrowers want (``borrowers.py``).
         happened: what came up, for the summary and the rare states.
@@ -45,6 +49,8 @@ class Machines:
         self.coming: list[str] = [f"n{number + 1}" for number in range(plan.members)]
         self.clients: list[Process] = []
         self.workers: list[Process] = []
+        self.regions = ""
+        self.region_of: dict[NodeId, str] = defaultdict(str)
         self.suspended: set[Machine] = set()
         self.wanted: deque[bytes] = deque(maxlen=WANTED_KEYS)
 
@@ -65,6 +71,17 @@ class Machines:
     def callers(self) -> list[Process]:
         """The users and workers that can make a call now."""
         return [one for one in (*self.users(), *self.workers) if one.ready and not one.paused]
+
+    def site_of(self, where: Process | Machine) -> str:
+        """Its region or zone; "" in a layout without sites. A worker has that of its member."""
+        place = self.network.places.get((getattr(where, "host", None) or where).address)
+        return place.site if place else ""
+
+    def level_of(self, caller: Process, level: int) -> Level:
+        """What a level means in this process."""
+        if not self.regions and level in (Consistency.LOCAL_QUORUM, Consistency.EACH_QUORUM):
+            return Level(Consistency.QUORUM)
+        return Level(level, self.site_of(caller) if level == Consistency.LOCAL_QUORUM else "")
 
     def process_on(self, machine: Machine) -> Process | None:
         """What runs there."""

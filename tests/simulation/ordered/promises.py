@@ -24,7 +24,7 @@ from enum import Enum
 from math import inf
 from typing import Final
 
-from tests.simulation.regions.levels import Level
+from tests.simulation.campaign.levels import Level
 
 INCREMENTS_MAX: Final = 40
 """Of one counter. The n-th adds or subtracts 3^n, so a count tells how often each has counted."""

@@ -14,6 +14,7 @@ from dynamokv.testing.session import LockedCluster
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire.messages.ranges import RangeListed
+from tests.simulation.campaign.levels import Level
 from tests.simulation.ordered.callers import PausingScheduler, TaskSession, pause
 from tests.simulation.ordered.promises import (
     INCREMENTS_MAX,
@@ -22,7 +23,6 @@ from tests.simulation.ordered.promises import (
     Operation,
     SortedDictionary,
 )
-from tests.simulation.regions.levels import Level
 
 BUCKET: Final = "shop"
 PARTITION_KEYS: Final = ("a", "ab")

@@ -17,7 +17,7 @@ from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.types import Consistency
 from dynamokv.wire.stored.keys import partition_of
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.regions.levels import Level
+from tests.simulation.campaign.levels import Level
 
 if TYPE_CHECKING:
     from tests.simulation.regions.world import RegionWorld

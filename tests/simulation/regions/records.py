@@ -20,7 +20,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.stored.keys import partition_of
 from tests.simulation.campaign.checkers.membership import MembersAgree
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.regions.levels import Level
+from tests.simulation.campaign.levels import Level
 
 if TYPE_CHECKING:
     from tests.simulation.regions.world import RegionWorld

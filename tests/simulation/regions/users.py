@@ -18,8 +18,8 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
 from tests.simulation.campaign.applications.atomic_keys import COUNTERS, KEYS, AtomicUsers
 from tests.simulation.campaign.findings import Rule
+from tests.simulation.campaign.levels import Level
 from tests.simulation.campaign.workload import Workload
-from tests.simulation.regions.levels import Level
 from tests.simulation.regions.promises import Due
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from dynamokv.testing.disk_loss import Loss
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
-from dynamokv.types import Consistency, NodeId
+from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from tests.simulation.campaign.borrowers import make_eager
 from tests.simulation.campaign.ring_changes import (
@@ -25,7 +25,6 @@ from tests.simulation.campaign.trace import Trace
 from tests.simulation.campaign.world import FORM_SECONDS, World
 from tests.simulation.direct_calls import ClientCalls
 from tests.simulation.regions.faults import SITE_FAMILIES
-from tests.simulation.regions.levels import Level
 from tests.simulation.regions.plan import SITES, RegionPlan
 from tests.simulation.regions.promises import Promises
 from tests.simulation.regions.records import RecordChecks
@@ -92,12 +91,6 @@ class RegionWorld(World):
 
     def names(self, members: Iterable[bytes]) -> str:
         return " ".join(sorted(self.machine_of[NodeId(it)].name for it in members))
-
-    def level_of(self, caller: Process, level: int) -> Level:
-        """What a level means in this process."""
-        if not self.regions and level in (Consistency.LOCAL_QUORUM, Consistency.EACH_QUORUM):
-            return Level(Consistency.QUORUM)
-        return Level(level, caller.name[0] if level == Consistency.LOCAL_QUORUM else "")
 
     def epochs(self, site: str) -> list[int]:
         """Those that the processes of a site know."""
