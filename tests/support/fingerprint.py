@@ -41,6 +41,7 @@ _KINDS = {
             e.OwnRowsStored,
             *(e.Confirm, e.GrantDue, e.PromisesStored),
             e.SweepRefused,
+            e.StandIn,
         ]
     )
 }

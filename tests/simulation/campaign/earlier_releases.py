@@ -57,5 +57,6 @@ def make_earlier(member: Process, report: Callable[[str], None], level: int = 2)
         for lease in grants.leases.values():
             lease.without = grants.left_out = frozenset()
     core.router.messages[m.TopologyRequest] = name_level
+    member.state.features.strict.add(member.state.node_id)  # Neither has the sloppy levels.
     for handlers in core.router.tables:
-        handlers.update(dict.fromkeys((*unknown, *_messages_of(loans)), on_unknown))
+        handlers.update(dict.fromkeys((*unknown, m.FetchHints, *_messages_of(loans)), on_unknown))

@@ -8,6 +8,7 @@ Rules:
     - A write *saw* another one when its coordinator held it (a put without a context), or when the
       context that its client gave covers it, and came with an answer that showed it. Nothing else
       gives the right to overwrite: what a context says is not believed by itself.
+    - A sloppy level promises what its strict one does, unless the answer says that it is sloppy.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from typing import NamedTuple
 
 from dynamokv.causality.vector_clock import FLOOR, covers
 from dynamokv.ring.record import JointOwners
-from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.types import LOCAL_MAJORITIES, SLOPPY, Consistency, NodeId, replicas_needed
 from dynamokv.wire.messages import GetDone, PutDone, PutRequest
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import SEAL_BYTES, own_dot, token_of
@@ -95,6 +96,7 @@ class Read(NamedTuple):
     replaced: int
     began_ns: int
     evicted: int
+    may_be_sloppy: bool = False
 
 
 class Removal(NamedTuple):
@@ -155,6 +157,7 @@ class History:
         forgot_ns: by the name of a member, when a fault last took writes from its disk.
         unnoticed: by member and record, when it was last shown from an older copy of a directory
             that nobody could notice (``unnoticed.py``).
+        has_regions: a majority in the caller's region is none of the ring.
     """
 
     FINDINGS_MAX = 20
@@ -168,6 +171,13 @@ class History:
         self.forgot_ns: dict[str, int] = {}
         self.unnoticed: dict[tuple[bytes, bytes], int] = {}
         self.writes = self.reads = 0
+        self.has_regions = False
+
+    def strict(self, level: int) -> int:
+        """What a level means in this ring while enough owners answer."""
+        if level in LOCAL_MAJORITIES:
+            return Consistency.LOCAL_QUORUM if self.has_regions else Consistency.QUORUM
+        return Consistency.ONE if level == Consistency.ANY else level
 
     def report(self, rule: Rule, key: bytes, text: str) -> None:
         """A breach."""
@@ -305,10 +315,12 @@ class History:
             history.give(token, minted.saw | minted.bit)
             known = history.known_by(token) | minted.bit
             history.acknowledged |= minted.bit
+            if done.sloppy and asked.level in SLOPPY and {*owners}.isdisjoint(done.replicas):
+                history.in_hints |= minted.bit
             for target in map(NodeId, done.hinted):
                 history.promised[target] = history.promised.get(target, 0) | minted.bit
         replaces = 0
-        if _meets(asked.level, done, owners):
+        if _meets(self.strict(asked.level), done, owners):
             history.quorum |= known
             history.quorum_at.append((self.now_ns(), history.quorum))
             replaces = 0 if asked.token else asked.before
@@ -324,25 +336,28 @@ class History:
 
     def read_begins(self, key: bytes, level: int) -> Read:
         """What a read that starts now has to know."""
-        history = self.of(key)
-        must_know = 0
+        history, may_be_sloppy = self.of(key), level in SLOPPY
+        level, must_know = self.strict(level), 0
         if level == Consistency.ALL:
-            must_know = history.lasting
+            must_know = history.quorum | history.lasting & ~history.in_hints
         elif level == Consistency.QUORUM:
             must_know = history.quorum
         here = dict(history.everywhere)
         replaced, evicted = 0, history.evicted_everywhere
         if level in (Consistency.QUORUM, Consistency.ALL):
             replaced, evicted = history.replaced, evicted | history.evicted_before()
-        return Read(key, level, must_know, here, history.buried, replaced, self.now_ns(), evicted)
+        buried, now_ns = history.buried, self.now_ns()
+        return Read(key, level, must_know, here, buried, replaced, now_ns, evicted, may_be_sloppy)
 
     def read_ends(self, read: Read, record: bytes, done: GetDone) -> None:
         """A user got this record."""
         self.reads += 1
         history = self.of(read.key)
-        alone = done.replicas[0] if len(done.replicas) == 1 else b""
-        if self.unnoticed.get((alone, record), -1) >= read.began_ns:
+        alone = done.replicas[0] if len(done.replicas) == 1 or done.sloppy else b""
+        if self.unnoticed.get((alone, record), -1) >= read.began_ns or not done.has_owner:
             read = read._replace(everywhere={})
+        if done.sloppy:
+            read = read._replace(must_know=0, replaced=0, evicted=0)
         seen = history.seen(record)
         history.shown |= seen.known
         history.give(token_of(record, bytes(SEAL_BYTES)), seen.known)

@@ -15,6 +15,7 @@ from dynamokv.protocol.base.effects import Write
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
+from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
@@ -63,13 +64,18 @@ class Noted:
         return head
 
     def stage(self, rows: Iterable[Row]) -> Staged:
-        """Note what the rows replace, before they hide it."""
+        """Note what the rows replace, before they hide it. A fallback coordinator has hints."""
         rows = list(rows)
         replaced = {
             key: newest(self._process, key) if record is None else held(self._process, key)
             for key, record in rows
             if row_keys.is_data_row(key)
         }
+        for key, value in rows:
+            if key.startswith(row_keys.HINTS) and value and FALLBACK_PREFIX in value:
+                row = row_keys.split_hint_row(key)[1]
+                if row not in replaced:
+                    replaced[row] = kept(self._process, row, newest)
         self.stagings.append((self._reader.stage(rows), replaced))
         return self.stagings[-1][0]
 
@@ -128,12 +134,13 @@ def hints_of(process: Process) -> list[tuple[NodeId, bytes, bytes]] | None:
     return looked(process, look)
 
 
-def kept(process: Process, key: bytes) -> bytes | None:
+def kept(process: Process, key: bytes, look: Callable[..., bytes | None] = stored) -> bytes | None:
     """Its hints of this row, for any target."""
-    joined = None
-    for target, row, value in hints_of(process) or []:
-        hint = StoredHint.read(row_keys.hint_row(target, row), value)
-        if row == key and hint.kind is HintKind.DATA:
+    joined, state = None, process.state
+    owners = state.ring.replicas(row_keys.partition_of(key))
+    for target in sorted({*owners, *state.hints.by_target}):
+        value = look(process, at := row_keys.hint_row(target, key))
+        if value and (hint := StoredHint.read(at, value)).kind is HintKind.DATA:
             joined = records.join_records(joined, hint.content)
     return joined
 

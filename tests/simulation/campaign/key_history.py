@@ -81,6 +81,7 @@ class KeyHistory:
             acknowledged.
         shown: writes that some read knew of.
         excused: made before some replica was lost for ever: they stay if a quorum has them.
+        in_hints: acknowledged without an owner, so no read has to know them until hints are gone.
         everywhere: what all replicas had, by the epoch of the answer that said so.
         collected: what a row knew that an owner forgot; ``buried``: but for what was in it.
         handed: contexts that some user was given, as they are.
@@ -103,7 +104,7 @@ class KeyHistory:
         self.by_context: dict[bytes, Minted] = {}
         self.acknowledged = 0
         self.shown = 0
-        self.excused = 0
+        self.excused = self.in_hints = 0
         self.quorum = 0
         self.quorum_at: list[tuple[int, int]] = []
         self.replaced = 0

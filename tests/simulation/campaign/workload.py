@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.testing.simulation.process import Process
-from dynamokv.types import Consistency, NodeId
+from dynamokv.types import SLOPPY, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
 from dynamokv.wire.stored import evictable
@@ -52,7 +52,7 @@ MARKED_SHARE: Final = 0.7
 WRONG_AT: Final = 6
 """So far from the end of a context is a byte whose bits are worth minutes."""
 
-NOTHING_DONE: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.OVERLOADED)
+NOTHING_DONE: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.OVERLOADED, m.FailedCode.NO_COPY)
 
 TOKENS_MAX: Final = 6
 """Contexts of one key that a user remembers."""
@@ -157,13 +157,14 @@ class Workload(ClientOperations):
         dice: Random | None = None,
         options: Random | None = None,
         ttl_ms: int | None = None,
+        strict_share: float = STRICT_SHARE,
     ) -> None:
         """Write these, or delete them where the values are empty; ``then`` hears the answer, and
         ``dice`` decides what the caller left open, but for what ``options`` does."""
         delete = not values[0]
         rows = [user.state.ring.locate(name)[0] for name in names]
         extras = options or dice or self._extras
-        sloppy = extras.random() >= STRICT_SHARE
+        sloppy = extras.random() >= strict_share
         asked = [
             Asked(row, value, delete, token, level, sloppy, self.history.of(row).quorum)
             for row, value, token in zip(rows, values, tokens, strict=True)
@@ -287,7 +288,7 @@ class Workload(ClientOperations):
                 self.history.coalesced(one)
                 continue
             owners = user.state.ring.locate(name)[1]
-            copies = _copies(self.world, one.key, done)
+            copies = _copies(self.world, one, done)
             owners = owners if user.state.ring.epoch == done.epoch else ()
             self.history.acknowledged(one, done, at, copies, owners)
             self._remember(user, name, one.key, done.contexts[at])
@@ -311,12 +312,12 @@ class Workload(ClientOperations):
             del tokens[1]
 
 
-def _copies(world: ProcessManager, key: bytes, done: m.PutDone) -> list[tuple[str, bytes | None]]:
+def _copies(world: ProcessManager, asked: Asked, done: m.PutDone) -> list[tuple[str, bytes | None]]:
     """What those have that a receipt names, and that run. A stand-in has a hint, or has given it to
     the owner that it was for; so it is looked at together with these, if they all run."""
     members = [member for member in world.members() if member.machine not in world.lent]
     by_id = {member.state.node_id: member for member in members}
-    partition = partition_of(key)
+    key, partition = asked.key, partition_of(asked.key)
     may_have_parted = len(done.contexts) > 1 or done.contexts[0] in world.history.of(key).parted
     copies: list[tuple[str, bytes | None]] = []
     for member in members:
@@ -328,10 +329,12 @@ def _copies(world: ProcessManager, key: bytes, done: m.PutDone) -> list[tuple[st
         there = member.state.ring.replicas(partition)
         if may_have_parted and not done.sloppy and member.state.node_id not in there:
             continue  # it owns others of these names, whose owners have parted meanwhile
+        # At the sloppy levels, a receipt names only the targets of its coordinator's own hints.
+        hinted = there if asked.level in SLOPPY else done.hinted
         if not done.sloppy or member.state.node_id in there:
             copies.append((member.name, stored(member, key)))
-        elif by_id.keys() >= set(done.hinted):
-            targets = [stored(by_id[NodeId(owner)], key) for owner in done.hinted]
+        elif by_id.keys() >= set(hinted):
+            targets = [stored(by_id[NodeId(owner)], key) for owner in hinted]
             copies.append((member.name, reduce(_join, targets, kept(member, key))))
     return copies
 

@@ -5,6 +5,8 @@ Knows: steps, and what processes hold. Must not know: what follows from it.
 A write without a context may be made twice: its coordinator learns from other owners what the first
 record did not cover. What it has seen of that is taken from what these owners hold, not from what
 they say.
+
+A fallback member that coordinates a write has no row of its key. Its hints take that place.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.relay import RELAYS
 from dynamokv.protocol.extensions.eviction.removal import FreeOp
 from dynamokv.protocol.node import MemberNode
+from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -52,6 +55,15 @@ class Put(NamedTuple):
     operation: PendingOperation | FastOperation | None
     request: m.PutRequest
     made: dict[bytes, Minted]
+
+
+def _rows_of(process: Process, event: Event | None, write: e.Write) -> Iterable[Row]:
+    """Those of a write; for the hints of a fallback coordinator, the rows that it has made."""
+    if type(event) is e.StandIn and type(write.then) is e.Written:
+        put = process.core.pending.operations.get(write.then.id)
+        if put is not None and put.request is event.message:
+            return zip(put.writes.keys, put.writes.records, strict=True)
+    return write.rows
 
 
 class Writes:
@@ -86,7 +98,7 @@ class Writes:
             if type(event) is e.Received and type(event.message) in PROPOSALS:
                 continue
             # Atomic keys are looked at by themselves (``atomic_keys``).
-            rows = [row for row in effect.rows if not is_atomic_row(row[0])]
+            rows = [row for row in _rows_of(process, event, effect) if not is_atomic_row(row[0])]
             if type(after) is e.Written:
                 # A put that starts again may write nothing but hints.
                 has_data = any(is_data_row(key) for key, _ in rows)
@@ -171,6 +183,8 @@ class Writes:
             if first is not None and record == there:
                 # A concurrent write covers all, and its record is what the owners are sent.
                 continue
+            if first is not None and first.version.dot.actor.startswith(FALLBACK_PREFIX):
+                continue  # Its coordinator has become an owner, and stores the same version.
             shown, wall_ms = 0, process.clock.wall_ms()
             if first is None and put.request.names.count(key[ROW_PREFIX_BYTES:]) > 1:
                 self._made_in_turn(put, key, record, there, wall_ms)
@@ -182,6 +196,14 @@ class Writes:
             )
             if minted is not None:
                 put.made[key] = minted
+            if type(event) is e.StandIn and not process.state.counters["damaged_reads"]:
+                self._check_base(key, there, record)
+
+    def _check_base(self, key: bytes, hints: bytes | None, record: bytes) -> None:
+        """A fallback coordinator builds on all its hints of the key."""
+        history = self.history.of(key)
+        if missed := history.seen(hints).present & ~history.seen(record).known:
+            self.history.report(Rule.HINTS, key, f"a write ignores {history.labels(missed)}")
 
     def _made_in_turn(
         self, put: Put, key: bytes, last: bytes, there: bytes | None, wall_ms: int
@@ -226,7 +248,7 @@ class Writes:
                 return put
             if type(answered) in ANSWERS and put.id == answered.id:  # type: ignore[union-attr]
                 return put
-        assert isinstance(event, (e.Request, e.Received))
+        assert isinstance(event, (e.Request, e.Received, e.StandIn))
         request = event.message
         assert type(request) is m.PutRequest
         under_way = [operation.request for operation in core.pending.operations.values()]

@@ -8,10 +8,11 @@ are gone. That they do go is looked at by ``quiet_phase.py``.
 from __future__ import annotations
 
 from dynamokv.ring.record import replicas_of
-from dynamokv.types import Consistency, NodeId
+from dynamokv.types import SLOPPY, Consistency, NodeId
+from dynamokv.wire.messages import GetDone
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.campaign.history import Acknowledged, Checker
-from tests.simulation.campaign.key_history import KeyHistory
+from tests.simulation.campaign.history import Acknowledged, Checker, Read
+from tests.simulation.campaign.key_history import KeyHistory, Seen
 
 
 class StandInsAreTold(Checker):
@@ -33,10 +34,19 @@ class StandInsAreTold(Checker):
         away = [node_id for node_id in done.hinted if node_id not in owners]
         if not asked.sloppy or asked.level == Consistency.ALL:
             self._report(told, "counts stand-ins where owners were asked for")
+        elif asked.level in SLOPPY:
+            return  # These count the first members that they reach alike, owners or not.
         elif len(owners) >= done.needed and holders == told.owners:
             self._report(told, "is called sloppy, and needs no stand-in")
         elif others > len(away):
             self._report(told, f"counts {others} stand-ins for {len(away)} owners that are away")
+
+    def on_read(self, read: Read, history: KeyHistory, seen: Seen, done: GetDone) -> None:
+        """Only the sloppy levels ask stand-ins, and only an owner can call a key missing."""
+        if done.sloppy and not read.may_be_sloppy:
+            self.report(Rule.HINTS, read.key, "a strict read has counted stand-ins")
+        if not (done.has_owner or seen.known):
+            self.report(Rule.HINTS, read.key, "is called missing, but no owner has answered")
 
     def handed_over(self, key: bytes, history: KeyHistory, copies: dict[NodeId, bytes]) -> None:
         """No member has hints any more; ``copies``: what the owners of a row hold, by

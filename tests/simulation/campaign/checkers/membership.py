@@ -107,8 +107,8 @@ class MembersAgree(Checker):
     def on_acknowledged(self, told: Acknowledged) -> None:
         """As many replicas as the level needs, in each group that counts."""
         done, latest = told.done, self._latest
-        if not done.sloppy:
-            self._count(told.asked.key, told.asked.level, done)
+        count = self._count_sloppy if done.sloppy else self._count
+        count(told.asked.key, told.asked.level, done)
         partition = row_keys.partition_of(told.asked.key)
         if latest is not None and latest.versions[partition] > done.epoch:
             # One replica that has no copy any more may have been enough.
@@ -116,7 +116,24 @@ class MembersAgree(Checker):
 
     def on_read(self, read: Read, history: KeyHistory, seen: Seen, done: m.GetDone) -> None:
         """The same."""
-        self._count(read.key, read.level, done)
+        (self._count_sloppy if done.sloppy else self._count)(read.key, read.level, done)
+
+    def _count_sloppy(self, key: bytes, level: int, done: m.PutDone | m.GetDone) -> None:
+        """Any member counts, if its copy is as durable as an owner's."""
+        record = self._records.get(done.epoch)
+        if record is None:
+            return
+        partition = row_keys.partition_of(key)
+        owners, move = record.owners[partition], record.moves[partition]
+        counted = {*done.replicas} - {m.FALLBACKS_FOLLOW}
+        in_memory = {it.node_id for it in record.members if not it.durable}
+        if in_memory.isdisjoint((*owners, *(move.next_owners if move else ()))):
+            counted -= in_memory
+        needed = done.needed if record.regions else replicas_needed(level, len(owners))
+        if len(counted) < needed:
+            self.report(Rule.QUORUM, key, f"{len(counted)} members count, and {needed} are needed")
+        if type(done) is m.GetDone and done.has_owner == counted.isdisjoint(owners):
+            self.report(Rule.QUORUM, key, "a sloppy read is wrong about whether an owner answered")
 
     def _count(self, key: bytes, level: int, done: m.PutDone | m.GetDone) -> None:
         record = self._records.get(done.epoch)
