@@ -20,8 +20,6 @@ from tests.simulation.platform import plan as platform_plan
 from tests.simulation.platform import run as platform
 from tests.simulation.platform.disasters import plan as disaster_plan
 from tests.simulation.platform.disasters import run as disasters
-from tests.simulation.regions import plan as regions_plan
-from tests.simulation.regions import run as regions
 from tests.simulation.sequential import SequentialRun
 from tests.simulation.sloppy import run as sloppy
 from tests.simulation.watchdog import TooLongError, limited
@@ -92,22 +90,6 @@ def _text(played: object, lines: list[str], findings: Collection[object]) -> str
     return "\n".join([*map(str, findings), f"replay({played})", "", *lines, ""])
 
 
-def _regions(seed: int) -> Result:
-    outcome = regions.play(regions_plan.draw(seed))
-    return Result([*map(str, outcome.findings)], outcome.happened)
-
-
-def _regions_traces(seed: int) -> Iterator[str]:
-    traces: list[Trace] = []
-
-    def watcher(world):
-        traces.append(Trace(lambda: world.now_ns))
-        return traces[0].watch
-
-    outcome = regions.play(regions_plan.draw(seed), watcher)
-    yield _text(outcome.plan, [outcome.story, *traces[0].lines], outcome.findings)
-
-
 def _collecting(seed: int) -> Result:
     trial = collecting_trial.Trial(seed)
     return Result(trial.play(), trial.done)
@@ -171,7 +153,6 @@ def _year(seed: int) -> Result:
 KINDS: Final = {
     **{name: of_preset(preset) for name, preset in PRESETS.items()},
     "marathon": replace(of_preset(PRESETS["marathon"]), seconds_max=600.0, is_long=True),
-    "regions": Kind(_regions, _regions_traces),
     "collecting": Kind(_collecting),
     "floors": Kind(_floors),
     "sloppy": _of_trials(sloppy.SloppyTrial, sloppy.RARE_STATES),

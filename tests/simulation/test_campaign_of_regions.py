@@ -1,4 +1,4 @@
-"""The campaign of regions finds nothing in the product."""
+"""Runs in two regions find nothing in the product."""
 
 from __future__ import annotations
 
@@ -7,30 +7,48 @@ from dataclasses import replace
 
 import pytest
 
-from tests.simulation.regions.plan import RegionPlan, draw
-from tests.simulation.regions.run import replay
+from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.run import play
 
 pytestmark = [pytest.mark.slow, pytest.mark.unmeasured]
 
-SMALL = RegionPlan(seed=0, partitions=4, cold_keys=2)
+SMALL = Plan(
+    seed=0,
+    members=4,
+    n=2,
+    sites="aabb",
+    clients=2,
+    partitions=4,
+    cold_keys=2,
+    seconds=3.0,
+    aftermath=False,
+)
 
 
-def test_some_seeds_find_nothing() -> None:
-    happened = sum((replay(draw(seed)).happened for seed in range(3)), Counter[str]())
-    for level in ("LOCAL_QUORUM", "EACH_QUORUM", "QUORUM"):
-        assert happened[f"reads checked at {level}"]
-    assert happened["regional calls in a cut"]
-
-
-def test_a_plan_prints_as_the_source_that_replays_it() -> None:
-    assert eval(str(draw(7)), {"RegionPlan": RegionPlan}) == draw(7)  # noqa: S307
+def happened_in(plan: Plan) -> Counter[str]:
+    outcome = play(plan)
+    assert not outcome.findings, outcome.findings[0]
+    return outcome.happened
 
 
 def test_a_region_that_is_dropped_in_a_cut_loses_no_write() -> None:
-    faults = (("long site cut", 1.0), ("dropped site", 0.7))
-    replay(replace(SMALL, n=2, sizes=(2, 2), seconds=4.0, site_families=faults))
+    faults = (("long site cut", 1.0), ("dropped region", 0.7))
+    happened = happened_in(replace(SMALL, workers=1, families=faults))
+    assert happened["regions dropped"]
+    for level in ("LOCAL_QUORUM", "EACH_QUORUM", "QUORUM"):
+        assert happened[f"reads checked at {level}"]
 
 
 def test_a_regional_write_waits_for_no_lease_in_another_region() -> None:
-    leased = replace(SMALL, read_lease=0.5, read_loans=True, applications={"local reads": 1})
-    replay(replace(leased, sizes=(3, 3), seconds=3.0, site_families=(("partial cut", 2.0),)))
+    leased = replace(
+        SMALL,
+        members=6,
+        n=3,
+        sites="aaabbb",
+        read_lease=0.5,
+        read_loans=True,
+        begins_with_leases=True,
+        applications={"local reads": 1},
+        families=(("partial cut", 2.0),),
+    )
+    assert happened_in(leased)["regional calls in a cut"]

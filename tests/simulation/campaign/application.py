@@ -75,7 +75,9 @@ class Host:
             except StopIteration as done:
                 return done.value
             record = self._world.workload.recorder(self.process, request)
+            observe = self._world.workload.observed(self.process, request)
             reply = yield request
+            observe(reply)
             record(reply)
 
     def tick(self, action: Callable[[], None]) -> None:

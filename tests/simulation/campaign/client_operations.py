@@ -42,6 +42,7 @@ class ClientOperations:
         happened: what users did, and what they were told.
         together: what is asked now is one of many calls that a process makes at this moment.
         on_answer: gets each caller, its request, when that began, and the answer.
+        observers: each gets a caller and its request, and returns what is to get the answer.
         open: requests by process and ticket.
     """
 
@@ -54,6 +55,7 @@ class ClientOperations:
         self.together = False
         self.open: dict[tuple[Process, int], Open] = {}
         self.on_answer: Callable[[Process, Message, int, Message], None] = lambda *_: None
+        self.observers: list[Callable[[Process, Message], Callable[[Message], None]]] = []
         self._asking: Process | None = None
         self._early: list[tuple[int, Message]] = []
 
@@ -72,8 +74,10 @@ class ClientOperations:
         self.happened["requests"] += 1
         began_ns = self.world.now_ns
         until_ns = began_ns + self.world.plan.budget_ms * MILLISECOND
+        observe = self.observed(user, request)
 
         def on_reply(reply: Message) -> None:
+            observe(reply)
             self.on_answer(user, request, began_ns, reply)
             done(reply)
 
@@ -91,6 +95,16 @@ class ClientOperations:
             # Many at once, so that something is under way; some late.
             wait = dice.random() ** 6 * self.world.plan.budget_ms / 1_000
             self.world.after(wait, lambda: self._forget(user, ticket))
+
+    def observed(self, user: Process, request: Message) -> Callable[[Message], None]:
+        """Show the observers a request that begins now. Returns what shows them its answer."""
+        waiting = [observer(user, request) for observer in self.observers]
+
+        def observe(reply: Message) -> None:
+            for on_answer in waiting:
+                on_answer(reply)
+
+        return observe
 
     def manage(
         self, user: Process, request: ManageRequest, done: Callable[[Message], None]

@@ -35,6 +35,7 @@ class Family:
         wrong_clocks: stamps may be of the future, as far as a clock may be wrong.
         changes_ring: members come or go for good.
         stalls: a disk hangs, or is slow enough to count as stalled.
+        spares_sites: it restarts no member, and disturbs no disk and no link within a site.
         needs, shuns: attributes of ``Plan`` that have to be set for it, and those that must not.
         beside: faults without which it has no target.
         clashes: faults beside which no protocol could keep its promises.
@@ -55,6 +56,7 @@ class Family:
     wrong_clocks: ClassVar[bool] = False
     changes_ring: ClassVar[bool] = False
     stalls: ClassVar[bool] = False
+    spares_sites: ClassVar[bool] = False
     needs: ClassVar[tuple[str, ...]] = ()
     shuns: ClassVar[tuple[str, ...]] = ()
     beside: ClassVar[tuple[str, ...]] = ()
@@ -73,6 +75,8 @@ class Family:
         """Whether it can strike in this layout."""
         if cls.lossy and plan.remove_after:
             return False  # a voter that forgets may help to choose two records
+        if plan.in_memory and not cls.spares_sites:
+            return False  # such a member loses all with its process, or is soon removed
         is_set = partial(getattr, plan)
         return all(map(is_set, cls.needs)) and not any(map(is_set, cls.shuns))
 

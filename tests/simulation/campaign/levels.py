@@ -19,7 +19,8 @@ class Level(NamedTuple):
     region: str = ""
 
     def __str__(self) -> str:
-        return Consistency(self.level).name + (f" in {self.region}" if self.region else "")
+        name = Consistency(self.level).name if self.level in set(Consistency) else str(self.level)
+        return name + (f" in {self.region}" if self.region else "")
 
     def sees(self, write: Level) -> bool:
         """Whether a read at this level has to see an earlier write that was not sloppy."""
@@ -46,6 +47,8 @@ class Level(NamedTuple):
                 return _most(votes.get(self.region, []))
             case Consistency.EACH_QUORUM:
                 return all(map(_most, votes.values()))
+            case count if Consistency.ONE < count < Consistency.ANY:
+                return sum(everybody) >= count
         first = votes[regions[owners[0]]]
         return _most(everybody) or (2 * len(first) == len(owners) and all(first))
 

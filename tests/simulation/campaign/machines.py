@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable
+from itertools import combinations
 from random import Random
 
 from dynamokv.ring.record import MemberState, RingRecord
@@ -29,7 +30,8 @@ class Machines:
         coming: names of members that are still to come.
         clients: processes that own nothing.
         workers: processes that share the member of a machine.
-        regions: their names, of one letter each; empty in a ring without regions.
+        sites: their names, of one letter each; ``regions``: the same, unless they are zones.
+        dropped: the regions that the operator has begun to drop.
         region_of: by the id of each member that there ever was; "" without regions.
         suspended: machines that sleep, on which nobody reads a clock.
         wanted: the names of the keys that all borrowers want (``borrowers.py``).
@@ -43,16 +45,22 @@ class Machines:
         self.cluster = Cluster(plan.seed, memory=not plan.has_files)
         self.network = self.cluster.network
         self.history = History(lambda: self.cluster.now_ns)
+        self.history.has_regions = plan.has_regions
         self.happened: Counter[str] = Counter()
         self.chaos = False
         self.machines: list[Machine] = []
         self.coming: list[str] = [f"n{number + 1}" for number in range(plan.members)]
         self.clients: list[Process] = []
         self.workers: list[Process] = []
-        self.regions = ""
+        self.sites = "".join(dict.fromkeys(plan.sites))
+        self.regions = self.sites if plan.has_regions else ""
+        self.dropped: list[str] = []
+        self._site_by_name = dict(zip(self.coming, plan.sites, strict=False))
         self.region_of: dict[NodeId, str] = defaultdict(str)
         self.suspended: set[Machine] = set()
         self.wanted: deque[bytes] = deque(maxlen=WANTED_KEYS)
+        for pair, ms in zip(combinations(self.sites, 2), plan.round_trips_ms, strict=False):
+            self.network.set_round_trip(ms / 1_000, pair)
 
     @property
     def now_ns(self) -> int:
@@ -74,8 +82,28 @@ class Machines:
 
     def site_of(self, where: Process | Machine) -> str:
         """Its region or zone; "" in a layout without sites. A worker has that of its member."""
-        place = self.network.places.get((getattr(where, "host", None) or where).address)
-        return place.site if place else ""
+        return self._site_by_name.get((getattr(where, "host", None) or where).name, "")
+
+    def place(self, machine: Machine, site: str) -> None:
+        """Put a machine, with its present address, into a site, if the layout has any."""
+        if site:
+            self._site_by_name[machine.name] = site
+            self.network.place(machine.address, region=site)
+
+    def machines_in(self, site: str) -> list[Machine]:
+        """Those of members."""
+        return [machine for machine in self.machines if self.site_of(machine) == site]
+
+    def addresses_in(self, site: str) -> list[str]:
+        """All that it has had so far, and those of its members that are still to come."""
+        had = [address for address, place in self.network.places.items() if place.site == site]
+        return had + [f"{name}:1" for name in self.coming if self._site_by_name[name] == site]
+
+    def serves(self, region: str, record: RingRecord | None) -> bool:
+        """Whether a region has a copy of each partition in this record."""
+        return record is not None and all(
+            region in (self.region_of[owner] for owner in owners) for owners in record.owners
+        )
 
     def level_of(self, caller: Process, level: int) -> Level:
         """What a level means in this process."""

@@ -32,6 +32,10 @@ class Plan:
         newcomers: machines that may join beside the members.
         grows: the ring begins with one member, the others join it one by one; otherwise all found
             it together.
+        sites: a letter for each member, in order, such as "aabb". Clients take the sites in turn.
+        zones_alone: the sites are zones. Otherwise they are regions, each with ``n`` copies.
+        round_trips_ms: between the sites a and b, a and c, and b and c.
+        in_memory: the members have no data directories.
         latency_us: of a frame, at least and at most.
         disk_us: until a batch of writes is on the disk.
         cold_share: of the rows that requests need, those that have to be read from the disk.
@@ -67,6 +71,10 @@ class Plan:
     newcomers: int = 0
     n: int = 3
     grows: bool = False
+    sites: str = ""
+    zones_alone: bool = False
+    round_trips_ms: tuple[int, int, int] = (60, 60, 60)
+    in_memory: bool = False
     clients: int = 1
     partitions: int = 8
     sibling_cap: int = 64
@@ -115,6 +123,20 @@ class Plan:
     def kinds(self) -> list[type[Family]]:
         """What goes wrong, as classes."""
         return [FAMILIES[name] for name, _ in self.families]
+
+    @property
+    def has_regions(self) -> bool:
+        """Whether each site has copies of its own."""
+        return bool(self.sites) and not self.zones_alone
+
+    @property
+    def copies(self) -> int:
+        """Of a key, in all regions together."""
+        return self.n * len({*self.sites}) if self.has_regions else self.n
+
+    def round_trips(self, count: int) -> float:
+        """The most seconds that the distance between sites adds to so many round trips."""
+        return count * max(self.round_trips_ms) / 1_000 if self.sites else 0.0
 
     @property
     def has_files(self) -> bool:

@@ -1,7 +1,9 @@
 """The presets. ``campaign`` has all layouts, faults and applications. Each other one narrows them
 to one subject, and so plays many more histories of that subject in the same time."""
 
+from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from random import Random
 from typing import Any, Final
 
@@ -10,6 +12,7 @@ from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
 from tests.simulation.campaign import coverage, stalls
 from tests.simulation.campaign.applications import APPLICATIONS
+from tests.simulation.campaign.checkers import regions
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS
 from tests.simulation.campaign.preset import Preset
@@ -43,6 +46,37 @@ def small_store(random: Random) -> LSMOptions:
         stop_tables=merge_tables + random.choice((18, 40)),
         scrub_seconds=random.choice((0.0, 1.0, 100.0)),
     )
+
+
+SMALL_REGIONS: Final = (
+    *[(2, "aabb")] * 3,
+    *[(1, "ab"), (1, "aab"), (1, "abb"), (1, "abc"), (2, "aaabb"), (2, "aabbb"), (3, "aaabbb")],
+)
+"""Choices of ``n``, and of the sites of the members, as in the next two."""
+
+LARGER_REGIONS: Final = (
+    *[(1, "aabcc"), (2, "aaabbb"), (2, "aabbcc"), (2, "aaabbcc")],
+    *[(3, "aaabbb"), (3, "aaaabbb"), (3, "aaabbbb"), (3, "aaabbbccc")],
+)
+ZONES: Final = ((3, "abc"), (3, "aabbc"), (3, "aabb"), (2, "aabc"))
+
+
+def in_sites(random: Random, shapes: Sequence[tuple[int, str]] = SMALL_REGIONS) -> dict[str, Any]:
+    """Regions or zones, each with a client."""
+    zones_alone = random.random() < 0.15
+    n, sites = random.choice(ZONES if zones_alone else shapes)
+    return {
+        "members": len(sites),
+        "n": n,
+        "grows": False,
+        "sites": sites,
+        "zones_alone": zones_alone,
+        "round_trips_ms": tuple(random.choices((20, 40, 60, 100, 150), k=3)),
+        "clients": len({*sites}),
+        "remove_after": random.choice(one_in(5, 3.0, 0.0)),
+        "budget_ms": 1_500,
+        "earlier_releases": 0,  # all members are upgraded before a region is added
+    }
 
 
 NEAR_OR_FAR: Final = [(100, 1_000), (100, 20_000)]
@@ -117,6 +151,7 @@ CAMPAIGN: Final = Preset(
         "seconds": 4.0,
         "aftermath": one_in(8),
         "both_paths": one_in(24),
+        "distance": one_in(12, in_sites, {}),
     },
     faults={name: it.usual_share() for name, it in FAMILIES.items()} | {"calm round": 0.3},
     scales=(0.5, 1.0, 1.5),
@@ -294,6 +329,45 @@ HOT_KEYS: Final = Preset(
     rare_states=coverage.HOT_KEY_STATES,
 )
 
+REGIONS: Final = Preset(
+    layout=SMALL
+    | {
+        "distance": partial(in_sites, shapes=SMALL_REGIONS + LARGER_REGIONS),
+        "newcomers": 2,
+        "workers": one_in(4, 1, 0),
+        "engine": ["lsm", "memory"],
+        "latency_us": (100, 500),
+        "disk_us": one_in(3, 2_000, 300),
+        "read_lease": [0.0, 0.0, 0.5, 1.0],
+        "read_loans": one_in(2),
+        "operations_per_second": 24.0,
+        "seconds": 5.0,
+        "aftermath": one_in(2),
+        # The aftermath restarts a member, and expects all others to have noticed within a second.
+        "late notice": one_in(4, {"notice_us": 1_000_000, "aftermath": False}, {}),
+        "no directories": one_in(
+            16, {"in_memory": True, "engine": "memory", "remove_after": 0.0, "aftermath": False}, {}
+        ),
+    },
+    faults={
+        "long site cut": 1.0,
+        **dict.fromkeys(("site cut", "one-way site cut", "partial cut", "added region"), 0.35),
+        **dict.fromkeys(("join", "leave", "lost member", "dropped region"), 0.2),
+        **dict.fromkeys(("kill", "power cut", "dying relay", "site outage"), 0.2),
+        **dict.fromkeys(("clean restart", "one-way cut", "partition", "takeover"), 0.1),
+        **dict.fromkeys(("loss", "reordering", "very late", "duplication", "pause"), 0.05),
+    },
+    scales=(0.5, 1.0, 1.5),
+    strengths=(0.7, 1.0, 2.0),
+    featured=("site cut", "partial cut", "site cut", "one-way site cut", "added region"),
+    applications={
+        "atomic keys": one_in(3, 1, 0),
+        "locks": one_in(8, 2, 0),
+        "local reads": one_in(8, 1, 0),
+    },
+    rare_states=regions.RARE_STATES,
+)
+
 PRESETS: Final = {
     "campaign": CAMPAIGN,
     "marathon": MARATHON,
@@ -311,4 +385,5 @@ PRESETS: Final = {
     "bounded": BOUNDED,
     "disks": DISKS,
     "hot-keys": HOT_KEYS,
+    "regions": REGIONS,
 }

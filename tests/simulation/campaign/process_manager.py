@@ -78,6 +78,7 @@ class ProcessManager(Machines):
         """Boot what is on a machine; ``None`` when its store cannot be opened."""
         self.happened["starts"] += 1
         machine.settings["seeds"] = self.seeds()
+        self.place(machine, self.site_of(machine))
         if self.plan.cold_share:
             machine.cold_disk = cold_disk(self, machine)
         if self.chaos and self._upgrades.random() < UPGRADE_SHARE:
@@ -99,7 +100,7 @@ class ProcessManager(Machines):
         if level < FEATURE_LEVEL:
             make_earlier(process, partial(self.history.report, Rule.LIVENESS, b""), level)
         make_eager(process, self.wanted, lambda: self.chaos)
-        self.process_manager.append(process)
+        self.has_started(process)
         self.workload.meet(process)
         process.committer.may_hang = self.plan.has_stalls
         if self.plan.tree_journal_bytes and process.alive:
@@ -114,6 +115,11 @@ class ProcessManager(Machines):
         if engine.forgot:
             self.happened["opened with less than there was"] += 1
         return process
+
+    def has_started(self, member: Process) -> None:
+        """Note one more life."""
+        self.process_manager.append(member)
+        self.region_of[member.state.node_id] = self.site_of(member) if self.regions else ""
 
     def _check_loaded_trees(self, process: Process) -> None:
         self.happened["trees replayed from their journal"] += len(process.state.saved_trees._behind)
@@ -215,12 +221,13 @@ class ProcessManager(Machines):
         self.happened["clones"] += 1
         name = f"copy{self.happened['clones']}"
         copy = self.cluster.clone(process.machine, name)
+        self.place(copy, self.site_of(process))
         copy.commit_latency.set(self.plan.disk_us * 1_000, self.plan.disk_us * 1_000)
         try:
             twin = self.cluster.start(copy)
         except StorageError:
             return False
-        self.process_manager.append(twin)
+        self.has_started(twin)
         self.twins.append(twin)
         self.after(CLONE_SECONDS, lambda: self._end_clone(twin))
         return True

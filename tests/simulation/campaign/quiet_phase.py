@@ -186,6 +186,8 @@ class QuietPhase:
         else:
             workload.read(user, [name], Consistency.QUORUM, done)
         self.world.cluster.run(seconds)
+        # It may be forwarded to another site first.
+        self.world.cluster.wait(lambda: bool(replies), self.world.plan.round_trips(2))
         return bool(replies)
 
     def _wait(self) -> None:

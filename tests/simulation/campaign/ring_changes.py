@@ -59,6 +59,8 @@ class RingChanges(ProcessManager):
         lost: members that do not come back, by their machines.
         leaving: members that were told to leave.
         visitors: members in memory.
+        founders: the number of members that found the ring.
+        unnamed: the region whose processes name none, as before a second one is added.
         formed: there is a ring, and no process is to found another one.
     """
 
@@ -68,10 +70,12 @@ class RingChanges(ProcessManager):
         self.lost: dict[Machine, Going] = {}
         self.leaving: dict[Machine, Going] = {}
         self.visitors: dict[Machine, Process] = {}
+        self.founders = 1 if plan.grows else plan.members
+        self.unnamed = ""
         self.formed = False
         self._asked_ns: dict[NodeId, int] = {}
 
-    def join(self, *, replace: str = "") -> Machine | None:
+    def join(self, *, replace: str = "", site: str = "") -> Machine | None:
         """The next newcomer comes, if there is one left."""
         names = self.coming or self.spare
         if not names:
@@ -82,26 +86,35 @@ class RingChanges(ProcessManager):
             machine.bytes_max = plan.bounds[len(self.machines) % len(plan.bounds)]
             machine.other_bytes = 0 if "crowded disk" in dict(plan.families) else None
         machine.commit_latency.set(plan.disk_us * 1_000, plan.disk_us * 1_000)
-        machine.settings = {**self._settings(), "replace": replace}
+        machine.settings = {**self._settings(), **self._locate(machine, site), "replace": replace}
         self.machines.append(machine)
         self.start(machine)
         return machine
 
-    def comes_instead(self, *, replace: str = "") -> None:
-        """A new machine comes for one that is lost."""
+    def comes_instead(self, lost: Process, *, replace: str = "") -> None:
+        """A new machine comes for one that is lost, in its site."""
         # Whose address is the least one founds rings, so this sorts after the first members'.
         self.spare.insert(0, f"other{len(self.cluster.machines)}")
         coming, self.coming = self.coming, []
-        self.join(replace=replace)
+        self.join(replace=replace, site=self.site_of(lost))
         self.coming = coming
+
+    def _locate(self, machine: Machine, site: str = "") -> dict[str, str]:
+        """Put a machine into its site, or else into any. Returns the setting that names it."""
+        if not self.sites:
+            return {}
+        present = [it for it in self.sites if self.machines_in(it) and it not in self.dropped]
+        site = self.site_of(machine) or site or self.random.choice(present)
+        self.place(machine, site)
+        return {} if site == self.unnamed else {"region" if self.regions else "zone": site}
 
     def _settings(self) -> dict[str, Any]:
         plan = self.plan
-        founders = 1 if plan.grows else plan.members
         return {
             "partitions": plan.partitions,
             "n": plan.members if plan.grows else min(plan.n, plan.members),
-            "expect_members": NEVER_FOUNDS if self.formed else founders,
+            "expect_members": NEVER_FOUNDS if self.formed else self.founders,
+            "durable": not plan.in_memory,
             "hedge_after": plan.hedge_after,
             "read_lease": plan.read_lease,
             "remove_after": plan.remove_after,
@@ -132,8 +145,8 @@ class RingChanges(ProcessManager):
         name = f"visitor{self.happened['visits']}"
         machine = self.cluster.machine(name, disk=MemoryDisk())
         machine.settings = {**self._settings(), "durable": False, "seeds": self.seeds()}
-        process = self.visitors[machine] = self.cluster.start(machine)
-        self.process_manager.append(process)
+        process = self.visitors[machine] = self.cluster.start(machine, **self._locate(machine))
+        self.has_started(process)
         self.workload.meet(process)
         self.during_chaos(seconds, lambda: self._end_visit(machine, clean=clean))
 
@@ -165,12 +178,30 @@ class RingChanges(ProcessManager):
         record = self.record()
         if record is None or process.machine in self.lent or self.is_short():
             return False
-        return all(len(o) > 1 for o in record.owners if process.state.node_id in o)
+        # A write may have been acknowledged within its region alone.
+        node_id, region = process.state.node_id, self.region_of[process.state.node_id]
+        groups = [*record.owners, *(it.next_owners for it in record.moves if it and self.regions)]
+        return all(
+            sum(self.region_of[owner] == region for owner in owners) > 1
+            for owners in groups
+            if node_id in owners
+        )
+
+    def region_needs(self, member: Process) -> bool:
+        """Whether it is the last one of its region, or that region is being added or dropped."""
+        if not self.regions:
+            return False
+        region, record = self.site_of(member), self.record()
+        staying = [it for it in self.machines_in(region) if it not in self.leaving]
+        others = [it for it in staying if it in self.ids and it is not member.machine]
+        return not others or region in self.dropped or not self.serves(region, record)
 
     def is_short(self) -> bool:
         """Whether a member is lost whose copies have not been replaced, or is about to go."""
         record = self.record()
         if record is None or self.leaving or self.lacks_a_member():
+            return True
+        if any(map(self.machines_in, self.dropped)):
             return True
         if any(member.core.life.changes.attendance.presence().pausing for member in self.members()):
             return True
@@ -230,7 +261,7 @@ class RingChanges(ProcessManager):
 
     def tend(self) -> None:
         """Remove who is lost, and close who has left."""
-        if self.plan.remove_after:
+        if self.plan.remove_after or self.plan.in_memory:
             self._set_data_aside()
         record = self.record()
         if record is None:

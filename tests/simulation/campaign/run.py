@@ -29,6 +29,7 @@ from dynamokv.wire.messages import Message
 from tests.simulation.campaign.checkers import all_checkers
 from tests.simulation.campaign.checkers.changes import ChangeChecks
 from tests.simulation.campaign.checkers.membership import MembersAgree
+from tests.simulation.campaign.checkers.regions import RegionChecks
 from tests.simulation.campaign.checkers.removals import RemovalChecks
 from tests.simulation.campaign.coverage import Coverage
 from tests.simulation.campaign.detector_checks import DetectorChecks, doubts
@@ -111,7 +112,9 @@ class _Run:
         """From now on, checkers watch all members."""
         plan = world.plan
         repeats = any(kind.repeats for kind in plan.kinds)
-        history.checkers = all_checkers(history.report, durable=plan.durable, repeats=repeats)
+        history.checkers = all_checkers(
+            history.report, durable=plan.durable, repeats=repeats, has_regions=plan.has_regions
+        )
         lossy = any(kind.lossy for kind in plan.kinds)
         forgets = lossy or any(kind.damages for kind in plan.kinds)
         detector_checks = DetectorChecks(
@@ -131,6 +134,7 @@ class _Run:
         writes = Writes(history, wrong_clocks=wrong_clocks)
         world.cluster.watchers += [writes.watch, members.watch, changes.watch, _deadline_check()]
         world.cluster.watchers += [Coverage(world.happened).watch, detector_checks.watch]
+        self._regions = RegionChecks(world) if plan.has_regions else None
         if plan.remove_after:
             removals = RemovalChecks(
                 lambda text: self._report(Rule.MEMBERSHIP, text), world.happened
@@ -235,6 +239,8 @@ class _Run:
         self._work_off()
         world.stalls.check()
         self._calm_down()
+        if self._regions:
+            self._regions.check()
         world.sharing.check()
         for application in world.applications:
             application.check()
@@ -365,7 +371,7 @@ class _Run:
             unanswered.add(name)
             self._read(users[at % len(users)], name, unanswered)
             if at % together == together - 1:
-                world.cluster.run(PACE_SECONDS)
+                world.cluster.run(PACE_SECONDS + world.plan.round_trips(1))
         world.cluster.wait(lambda: not unanswered, world.plan.budget_ms / 1_000 + 1.0)
 
     def _read(self, user: Process, name: bytes, unanswered: set[bytes]) -> None:

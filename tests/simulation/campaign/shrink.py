@@ -73,6 +73,10 @@ def _changes(plan: Plan, first: Finding) -> Iterator[Change]:
 
 
 def _fits(plan: Plan) -> bool:
+    if plan.sites and len(plan.sites) != plan.members:
+        return False
+    if plan.has_regions and plan.n > min(map(plan.sites.count, plan.sites)):
+        return False
     return all(it.fits(plan) for it in plan.kinds) and not (plan.bounds and plan.has_files)
 
 

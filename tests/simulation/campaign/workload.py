@@ -35,6 +35,9 @@ LEVELS: Final = (
     *[Consistency.ONE] * 2,
     *[Consistency.ALL] * 2,
 )
+REGIONAL_LEVELS: Final = (*[Consistency.LOCAL_QUORUM] * 11, *[Consistency.EACH_QUORUM] * 3)
+"""Beside those, in a layout with sites."""
+
 COUNTED_SHARE: Final = 0.1
 """Of the requests, so many ask for a number of replicas."""
 
@@ -128,7 +131,7 @@ class Workload(ClientOperations):
 
     def _level(self) -> int:
         """A named one, or a number of replicas."""
-        named = self.random.choice(LEVELS)
+        named = self.random.choice(LEVELS + REGIONAL_LEVELS * bool(self.world.sites))
         plan = self.world.plan
         if self._extras.random() < COUNTED_SHARE:
             return self._extras.randint(1, min(plan.n, plan.members))

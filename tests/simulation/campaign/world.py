@@ -5,10 +5,12 @@ Knows: what a plan says of a ring. What families asked for later is not done onc
 
 from __future__ import annotations
 
+from itertools import cycle
 from typing import Any, Final
 
 from dynamokv.protocol.base.effects import SeedResolved
 from dynamokv.testing.simulation.machine import Machine
+from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import NodeId
@@ -19,12 +21,12 @@ from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.process_manager import CLONE_SECONDS
+from tests.simulation.campaign.region_changes import RegionChanges
 from tests.simulation.campaign.ring_changes import (
     LEASE_TIME_SCALE,
     NEVER_FOUNDS,
     TEND_SECONDS,
     Going,
-    RingChanges,
 )
 from tests.simulation.campaign.stalls import StallChecks
 from tests.simulation.campaign.trees import differing_owners
@@ -44,7 +46,7 @@ LATE_SECONDS: Final = 10.0
 """For a message that is very late: a process that is gone may still get a place."""
 
 
-class World(RingChanges):
+class World(RegionChanges):
     """Everything of one run.
 
     Attributes:
@@ -84,14 +86,21 @@ class World(RingChanges):
         plan = self.plan
         joins = plan.grows and any(name == "join" for name, _ in plan.families)
         first = self.random.choice((1, 1, 2))
-        while self.coming and not (joins and len(self.machines) == first):
+        if not joins:
+            first = plan.members if plan.grows else self.founders
+        while self.coming and len(self.machines) < first:
             self.join()
             if plan.grows:
                 self.cluster.run_until(self.all_ready, FORM_SECONDS)
-        for number in range(plan.clients):
-            self.start_client(f"c{number + 1}")
+        for number, site in zip(range(plan.clients), cycle(self.sites or [""])):
+            machine = self.cluster.machine(f"c{number + 1}", disk=MemoryDisk())
+            self.place(machine, site)
+            if self.machines_in(site):
+                self.start_client(machine.name)
+            else:
+                self._start_late_client(machine)
         self.cluster.run_until(self.all_ready, FORM_SECONDS)
-        self.cluster.run(0.2)
+        self.cluster.run(0.2 + plan.round_trips(8))
         self.remember_ids()
         self.formed = True
         for machine in self.machines:
@@ -101,6 +110,14 @@ class World(RingChanges):
         network.latency.set(low_us * 1_000, high_us * 1_000)
         network.notice_ns = plan.notice_us * 1_000
 
+    def _start_late_client(self, machine: Machine) -> None:
+        """While the first region has no name, a name that no member has means the first region. So
+        the client of a new region waits until the ring knows that."""
+        if self.is_known(self.site_of(machine)):
+            self.start_client(machine.name)
+        elif self.site_of(machine) not in self.dropped:
+            self.after(0.1, lambda: self._start_late_client(machine))
+
     def start_client(self, name: str) -> Process:
         client = self.cluster.client(
             name,
@@ -108,6 +125,7 @@ class World(RingChanges):
             read_loans=self.plan.has_loans,
             lease_reads_min=1,
             lease_time_scale=LEASE_TIME_SCALE,
+            **(self._locate(self.cluster.machines[name]) if self.sites else {}),
         )
         client.direct = ClientCalls(client) if self.plan.direct_calls else None
         make_eager(client, self.wanted, lambda: self.chaos)
@@ -120,9 +138,10 @@ class World(RingChanges):
         self.happened["strays"] += 1
         machine = self.cluster.machine(f"stray{self.happened['strays']}")
         machine.settings = dict(process.machine.settings)
+        self.place(machine, self.site_of(process))
         stray = self.cluster.start(machine)
         stray.state.change_settings(address=process.address)
-        self.process_manager.append(stray)
+        self.has_started(stray)
         self.twins.append(stray)
 
         def end() -> None:
@@ -178,20 +197,28 @@ class World(RingChanges):
         # A twin that found its place free took it: the member asks for it when it starts.
         reopen = reopen or any(twin.ready for twin in self.twins)
         # After a stall, members have to return without a restart.
-        reopen = (self.random.random() < 0.5 and not self.plan.has_stalls) or reopen
+        may_restart = not (self.plan.has_stalls or self.plan.in_memory)
+        reopen = (self.random.random() < 0.5 and may_restart) or reopen
         for machine in self.machines:
             machine.clock.jump(-machine.clock.offset_ms)
             machine.commit_latency.set(MILLISECOND // 5, MILLISECOND // 5)
             here = self.process_on(machine)
             is_upgraded = machine.name in self.not_upgraded
             self.not_upgraded.discard(machine.name)
-            if here is not None and (reopen or is_upgraded):
+            if here is not None and (reopen or is_upgraded or self._lacks_seeds(here)):
                 self.kill(here)
             for _ in range(STARTS_MAX):
                 if self.process_on(machine) is None:
                     self.start(machine)
         while self.coming:
             self.join()
+
+    def _lacks_seeds(self, member: Process) -> bool:
+        """Whether all its seeds have left before it could join. It is given the present ones."""
+        present = {it.address for it in self.machines if it in self.ids}
+        return member.state.ring.topology is None and present.isdisjoint(
+            member.state.settings.seeds
+        )
 
     def _give_up_strays(self) -> None:
         """A stray may have joined at an address that was free: its member had left, or a clone of
@@ -209,7 +236,7 @@ class World(RingChanges):
         if self.lost:
             self.cluster.run(LATE_SECONDS)
         ends_ns = self.now_ns + round(SETTLE_SECONDS * 1e9)
-        while self._down() or not (self.nobody_goes() and self.all_whole()):
+        while self._down() or not (self.nobody_goes() and self.all_whole() and self.regions_rest()):
             if self.now_ns >= ends_ns:
                 return False
             self.tend()

@@ -196,7 +196,7 @@ class CacheUsers(Application):
         for key in POPULAR:
             for is_atomic in (False, True):
                 self._read(self._host(), key, is_atomic=is_atomic)
-        cluster.run(0.2)
+        cluster.run(0.2 + world.plan.round_trips(3))
         for key, calls in self._calls.items() if world.plan.durable else ():
             try:
                 wrong = evictions.why_no_cache(filter(None, calls))

@@ -204,10 +204,11 @@ class Subscribers(Application):
                 it for it in self._users if not it.got or it.got[-1].value != values[it.channel]
             ]
 
-        self.world.cluster.wait(lambda: not behind(), PROMPT_SECONDS)
+        seconds = PROMPT_SECONDS + self.world.plan.round_trips(3)
+        self.world.cluster.wait(lambda: not behind(), seconds)
         late = behind()
         for user in self._users:
             if user in late:
-                user.report(f"has not got a message after {PROMPT_SECONDS} s, though all is healed")
+                user.report(f"has not got a message after {seconds} s, though all is healed")
             elif user.got[-1].missed and not may_be_marked:
                 user.report("gets a mark, though all is healed")

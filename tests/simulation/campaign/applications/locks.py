@@ -127,7 +127,8 @@ class LockUsers(Application):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self.ttls: tuple[float, ...] = TTLS
+        # A term has to outlast the round trips in which the lock is taken.
+        self.ttls = [ttl + world.plan.round_trips(6) for ttl in TTLS]
         self.checkers = {name: OneHolder(name, self._report) for name in NAMES}
         drift = dict(world.plan.families).get("clock drift", 0.0)
         self._promised = world.plan.durable and drift <= DRIFT_STRENGTH_MAX

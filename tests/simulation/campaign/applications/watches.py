@@ -114,7 +114,7 @@ class Ordinary:
         known = history.known(shown.context or {}) & ~history.collected
         owners = world.owners_of(self.name)[1]
         lacking = [it.name for it in owners if known & ~history.seen(stored(it, self.row)).known]
-        return f"shows a state that {lacking} lack" if len(lacking) > world.plan.n // 2 else ""
+        return f"shows a state that {lacking} lack" if len(lacking) > world.plan.copies // 2 else ""
 
     def write(self, host: Host) -> None:
         """Any write."""
@@ -341,7 +341,7 @@ class Watchers(Application):
         if not any(kind.damages for kind in self.world.plan.kinds):
             self._demand(LAST_VALUE, RECOVERY_SECONDS)
             if self.world.plan.durable:
-                self._demand(None, PROMPT_SECONDS)
+                self._demand(None, PROMPT_SECONDS + self.world.plan.round_trips(4))
         for user in self._users:
             user.stop()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from tests.simulation.campaign.checkers.acknowledged import AcknowledgedStays
 from tests.simulation.campaign.checkers.answers import AnswersAreTrue, RefusedIsNotMade
@@ -20,7 +21,11 @@ from tests.simulation.campaign.history import Checker
 
 
 def all_checkers(
-    report: Callable[[Rule, bytes, str], None], *, durable: bool, repeats: bool = False
+    report: Callable[[Rule, bytes, str], None],
+    *,
+    durable: bool,
+    repeats: bool = False,
+    has_regions: bool = False,
 ) -> list[Checker]:
     """One of each. Not ``durable``: what was acknowledged may be lost, so that rule (a) and the
     reads of rule (c) are not held. ``repeats``: a request may come twice."""
@@ -34,7 +39,7 @@ def all_checkers(
             AcknowledgedStays,
             OnlyTheSeenIsErased,
             QuorumsMeet,
-            StandInsAreTold,
+            partial(StandInsAreTold, has_regions=has_regions),
             ReplacedStaysAway,
             PlainWritesReplace,
             CopiesAreEqual,

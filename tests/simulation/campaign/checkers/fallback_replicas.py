@@ -7,6 +7,8 @@ are gone. That they do go is looked at by ``quiet_phase.py``.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from dynamokv.ring.record import replicas_of
 from dynamokv.types import SLOPPY, Consistency, NodeId
 from dynamokv.wire.messages import GetDone
@@ -16,7 +18,14 @@ from tests.simulation.campaign.key_history import KeyHistory, Seen
 
 
 class StandInsAreTold(Checker):
-    """Held at every receipt whose owners are known."""
+    """Held at every receipt whose owners are known. With regions, a stand-in may be needed in one
+    of them however many owners answer in the others."""
+
+    def __init__(
+        self, report: Callable[[Rule, bytes, str], None], *, durable: bool, has_regions: bool
+    ) -> None:
+        super().__init__(report, durable=durable)
+        self._has_regions = has_regions
 
     def on_acknowledged(self, told: Acknowledged) -> None:
         """Owners first; the others are as many as owners that miss the write, at most."""
@@ -36,7 +45,7 @@ class StandInsAreTold(Checker):
             self._report(told, "counts stand-ins where owners were asked for")
         elif asked.level in SLOPPY:
             return  # These count the first members that they reach alike, owners or not.
-        elif len(owners) >= done.needed and holders == told.owners:
+        elif len(owners) >= done.needed and holders == told.owners and not self._has_regions:
             self._report(told, "is called sloppy, and needs no stand-in")
         elif others > len(away):
             self._report(told, f"counts {others} stand-ins for {len(away)} owners that are away")

@@ -139,7 +139,7 @@ class LostWrites:
                 self._history.report(Rule.ERASURE, row, text)
 
     def _on_read(self, worker: Process, put: Put, done: m.GetDone) -> None:
-        put.all_answered = len(done.replicas) == self._world.plan.n
+        put.all_answered = len(done.replicas) == self._world.plan.copies
         for name, record, seal in zip(put.asked, done.records, done.seals, strict=False):
             history = self._history.of(worker.state.ring.locate(name)[0])
             seen = history.seen(record)
@@ -165,7 +165,7 @@ class LostWrites:
             receipts.append(found if is_promised else 0)
             held = self._held(worker, name, stored).values()
             lacking = sum(not (known | self._history.of(row).collected) & found for known in held)
-            if is_promised and 2 * lacking >= self._world.plan.n:
+            if is_promised and 2 * lacking >= self._world.plan.copies:
                 text = f"{worker.name} acknowledges {request.values[at]!r}, which {lacking} lack"
                 self._history.report(Rule.ACKNOWLEDGED, row, text)
 

@@ -13,6 +13,8 @@ Rules:
     - What was acknowledged at QUORUM is held by a majority of the owners, also of new ones.
     - In a joint move, a quorum is one of the owners and one of the next owners.
     - A member has not moved while it answers where it was.
+
+With several regions, ``regional_levels.py`` counts the quorums.
 """
 
 from __future__ import annotations
@@ -137,7 +139,7 @@ class MembersAgree(Checker):
 
     def _count(self, key: bytes, level: int, done: m.PutDone | m.GetDone) -> None:
         record = self._records.get(done.epoch)
-        if record is None:
+        if record is None or len(record.regions) > 1:
             return
         partition = row_keys.partition_of(key)
         move = record.moves[partition]
@@ -200,7 +202,7 @@ class MembersAgree(Checker):
                 # No other replica may have what one alone had acknowledged.
                 history.excused = (1 << len(history.minted)) - 1
             must_know = history.quorum & ~history.collected
-            if not self.durable or not must_know:
+            if not self.durable or not must_know or len(before.regions) > 1:
                 continue
             lacking = [
                 must_know & ~history.seen(stored(running[owner], key)).known

@@ -15,6 +15,7 @@ from tests.simulation.campaign.faults import (
     process,
     removals,
     ring,
+    sites,
     stalls,
     takeovers,
 )
@@ -91,6 +92,14 @@ _ALL: Final[tuple[type[Family], ...]] = (
     stalls.PowerCutInStall,
     takeovers.Takeover,
     CalmRound,
+    sites.SiteCut,
+    sites.OneWaySiteCut,
+    sites.PartialCut,
+    sites.LongSiteCut,
+    sites.SiteOutage,
+    sites.DyingRelay,
+    sites.AddedRegion,
+    sites.DroppedRegion,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

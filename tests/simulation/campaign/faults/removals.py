@@ -111,5 +111,5 @@ class DestroyedHost(LostMember):
         if process is None or any(it.is_busy or it.acceptor.state.value for it in votes):
             return False
         self.world.lose(process, removed=False)
-        self.world.comes_instead()
+        self.world.comes_instead(process)
         return True

@@ -34,6 +34,7 @@ class Join(Change):
     """Members that join while everything else goes wrong, also more than n."""
 
     name = "join"
+    spares_sites = True
     period_seconds = 1.5
 
     def strike(self) -> bool:
@@ -55,7 +56,7 @@ class LostNewcomer(Change):
         if newcomer is None or self.struck == LOST_MAX or not world.may_lose(newcomer):
             return False
         world.lose(newcomer)
-        world.comes_instead()
+        world.comes_instead(newcomer)
         return True
 
 
@@ -79,6 +80,7 @@ class Leave(Change):
     """A member leaves for good, as it should be."""
 
     name = "leave"
+    spares_sites = True
     period_seconds = 2.5
 
     def strike(self) -> bool:
@@ -88,6 +90,8 @@ class Leave(Change):
         if process is None or not process.ready or process.paused or world.is_short():
             return False
         if len(world.machines) <= SOME_STAY or process.machine in world.lent:
+            return False
+        if world.region_needs(process):
             return False
         world.leave(process)
         return True
@@ -107,7 +111,7 @@ class OrderlyStop(Change):
             return False
         if process.machine in world.lent or process.machine in world.leaving:
             return False
-        if len(world.machines) - len(world.leaving) > SOME_STAY:
+        if len(world.machines) - len(world.leaving) > SOME_STAY and not world.region_needs(process):
             world.leave(process, Management.HAND_OVER)
         else:
             world.step_aside(process)
@@ -118,6 +122,7 @@ class LostMember(Change):
     """A member is gone for good, with its disk, and an operator removes it."""
 
     name = "lost member"
+    spares_sites = True
     shuns = ("remove_after",)
     period_seconds = 2.0
 
@@ -133,7 +138,8 @@ class LostMember(Change):
         world = self.world
         process = world.pick(self.random)
         fits = process is not None and len(world.machines) > SOME_STAY and world.all_whole()
-        return process if fits and process is not None and world.may_lose(process) else None
+        fits = fits and world.may_lose(process) and not world.region_needs(process)
+        return process if fits else None
 
 
 class ReplacedMember(LostMember):
@@ -148,7 +154,7 @@ class ReplacedMember(LostMember):
             return False
         self.world.lose(process, removed=False)
         name = self.random.choice((process.state.node_id.hex(), process.address))
-        self.world.comes_instead(replace=name)
+        self.world.comes_instead(process, replace=name)
         return True
 
 
