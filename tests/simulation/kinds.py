@@ -155,7 +155,6 @@ KINDS: Final = {
     "marathon": replace(of_preset(PRESETS["marathon"]), seconds_max=600.0, is_long=True),
     "collecting": Kind(_collecting),
     "floors": Kind(_floors),
-    "sloppy": _of_trials(sloppy.SloppyTrial, sloppy.RARE_STATES),
     "ordered": _of_trials(ordered.OrderedTrial, ordered.RARE_STATES),
     "sequential": Kind(_sequential, _sequential_traces),
     "platform": Kind(_platform, _platform_traces, seconds_max=600.0),

@@ -144,6 +144,8 @@ class Coverage:
         happened = self.happened
         self._look(process.state.ring.topology)
         kind = type(event)
+        if kind is e.StandIn and e.Write in map(type, effects):
+            happened["coordinated by a fallback member"] += 1
         if kind is e.Received:
             self._received(process, event)  # type: ignore[arg-type]
             if type(event.message) is LoanGranted:

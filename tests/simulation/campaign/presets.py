@@ -11,7 +11,7 @@ from dynamokv.limits import SCAN_PAGE_ITEMS, KiB, MiB
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
 from tests.simulation.campaign import coverage, stalls
-from tests.simulation.campaign.applications import APPLICATIONS
+from tests.simulation.campaign.applications import APPLICATIONS, sloppy_levels
 from tests.simulation.campaign.checkers import regions
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS
@@ -368,6 +368,38 @@ REGIONS: Final = Preset(
     rare_states=regions.RARE_STATES,
 )
 
+SPLITS: Final = (
+    *("flapping fallback", "delayed hints", "settled split", "split from the owners"),
+    *("change behind a cut", "removal behind a cut", "visitor behind a cut"),
+)
+
+SLOPPY: Final = Preset(
+    layout=SMALL
+    | {
+        "ring": rings(*[(5, 3)] * 8, *[(4, 3), (6, 3)] * 3, (4, 2), (7, 3), (9, 3)),
+        "distance": one_in(8, partial(in_sites, shapes=[(2, "aaaabb"), (3, "aaaaabbb")]), {}),
+        "workers": one_in(5, 1, 0),
+        "partitions": [1, 1, 2, 4],
+        "store": small_store,
+        "hint_bytes": [0, 200, 600, *[4 * MiB] * 9],
+        "remove_after": one_in(4, 1.0, 0.0),
+        "tombstone_grace": 0.3,
+        "read_lease": one_in(3, 0.25, 0.0),
+        "operations_per_second": 2.0,
+        "seconds": 5.0,
+    },
+    faults={
+        **dict.fromkeys((*SPLITS, "kill", "clean restart", "power cut", "clock offset"), 0.2),
+        **dict.fromkeys(("partition", "join", "leave", "replaced member", "calm round"), 0.1),
+        **dict.fromkeys(("loss", "duplication", "very late"), 0.1),
+    },
+    scales=(0.5, 1.0),
+    strengths=(1.0, 3.0),
+    featured=SPLITS,
+    applications={"sloppy levels": [3], "sets": [2]},
+    rare_states=sloppy_levels.RARE_STATES,
+)
+
 PRESETS: Final = {
     "campaign": CAMPAIGN,
     "marathon": MARATHON,
@@ -386,4 +418,5 @@ PRESETS: Final = {
     "disks": DISKS,
     "hot-keys": HOT_KEYS,
     "regions": REGIONS,
+    "sloppy": SLOPPY,
 }

@@ -139,7 +139,7 @@ class RingChanges(ProcessManager):
         offers = size_bytes and dice.random() < 0.8
         return {"stream_rows_min": 1 if offers else 1 << 30, "stream_block_bytes": size_bytes or 1}
 
-    def visit(self, seconds: float, *, clean: bool) -> None:
+    def visit(self, seconds: float, *, clean: bool) -> Process:
         """A member in memory comes, and goes when so much time has passed, or later."""
         self.happened["visits"] += 1
         name = f"visitor{self.happened['visits']}"
@@ -149,6 +149,7 @@ class RingChanges(ProcessManager):
         self.has_started(process)
         self.workload.meet(process)
         self.during_chaos(seconds, lambda: self._end_visit(machine, clean=clean))
+        return process
 
     def _end_visit(self, machine: Machine, *, clean: bool) -> None:
         """It goes, unless a copy of it would be missed."""
@@ -213,9 +214,17 @@ class RingChanges(ProcessManager):
 
     def lose(self, process: Process, *, removed: bool = True) -> None:
         """It ends for ever, with all that it holds; ``removed``: an operator says so."""
-        machine = process.machine
-        self.lost[machine] = Going(process.state.node_id, self._epoch(), removed)
-        self.kill(process)
+        self.give_up(process, removed=removed)
+        self.take_away(process.machine)
+
+    def give_up(self, process: Process, *, removed: bool) -> None:
+        """Operators take it for lost, though it may still run."""
+        self.lost[process.machine] = Going(process.state.node_id, self._epoch(), removed)
+
+    def take_away(self, machine: Machine) -> None:
+        """The machine of a member that was given up is gone."""
+        if process := self.process_on(machine):
+            self.kill(process)
         self.machines.remove(machine)
         self.forget(machine)
 

@@ -27,9 +27,11 @@ class Round(Family):
 
     Attributes:
         target: the application at which the present round aims.
+        begun: how often. The rounds of a plan take turns, so that none crowds out another.
     """
 
     period_seconds = 1.0
+    begun = 0
     target: Application
 
     def script(self) -> Script:
@@ -38,7 +40,9 @@ class Round(Family):
         raise NotImplementedError
 
     def strike(self) -> bool:
-        if self.world.round is None:
+        rounds = [it for it in self.world.families if isinstance(it, Round)]
+        if self.world.round is None and self is min(rounds, key=lambda it: it.begun):
+            self.begun += 1
             keys, *others = (it for it in self.world.applications if it.busiest())
             self.target = self.random.choice([keys, *others * 4])
             self.world.round, self._script = self, self.script()

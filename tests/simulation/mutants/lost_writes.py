@@ -165,6 +165,16 @@ LOST_WRITES = (
         "sloppy",
     ),
     Mutant(
+        "a fallback actor is used again after a restart",
+        Edit(
+            "dynamokv.protocol.coordinator.new_versions:make_as_fallback",
+            "new_fallback_actor(state.rng)",
+            "new_fallback_actor(state.rng)[:2] + (new_fallback_actor(state.rng) "
+            "if state.counters['hints_kept'] else state.node_id)[2:8]",
+        ),
+        "sloppy",
+    ),
+    Mutant(
         "a horizon passes a hint",
         Edit(
             "dynamokv.protocol.repair.tombstone_gc.collector:TombstoneCollector._settle",

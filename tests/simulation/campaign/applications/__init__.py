@@ -17,6 +17,7 @@ from tests.simulation.campaign.applications import (
     locks,
     sessions,
     sets,
+    sloppy_levels,
     touches,
     watches,
 )
@@ -32,6 +33,7 @@ _ALL: Final[tuple[type[Application], ...]] = (
     watches.Watchers,
     local_copies.CopyReaders,
     clears.ClearUsers,
+    sloppy_levels.SloppyUsers,
     sets.SetUsers,
     cache.CacheUsers,
     crowds.Crowds,

@@ -1,22 +1,24 @@
 """Applications that change and read one set, each call in another process.
 
 ``checkers/sets.py`` judges each ``get``, in runs whose faults spare acknowledged writes. Changes at
-``ONE`` go on at both sides of a cut.
+``ONE`` and at the sloppy levels go on at both sides of a cut. In a settled split, a sloppy add has
+to succeed like a put (``sloppy_levels.py``).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, Final
 from unittest.mock import patch
 
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.sets import calls
-from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
+from dynamokv.errors import DynamoKVError, Overloaded, QuorumError, UpgradeRequired
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from tests.simulation.campaign.application import Application, Host
+from tests.simulation.campaign.applications.sloppy_levels import demand_success
 from tests.simulation.campaign.checkers.sets import Change, why_wrong
 from tests.simulation.campaign.findings import Rule
 
@@ -25,7 +27,11 @@ if TYPE_CHECKING:
 
 KEY: Final = "cart"
 ITEMS: Final = ("bread", "milk", "tea")
-LEVELS: Final = (Consistency.QUORUM, Consistency.QUORUM, Consistency.ONE)
+LEVELS: Final = (
+    *[Consistency.QUORUM, Consistency.SLOPPY_QUORUM] * 2,
+    Consistency.ONE,
+    Consistency.ANY,
+)
 
 TURN_SECONDS: Final = 0.4
 """The mean time between two turns. In each, all users change the set at once."""
@@ -44,7 +50,7 @@ class SetUsers(Application):
         self._changes: list[tuple[bytes, Change]] = []
 
     def begin(self) -> None:
-        self._row = self.world.owners_of(_scope(Scope()).name(KEY))[0]
+        self._row = self.world.owners_of(self.busiest())[0]
         self._history = self.world.history.of(self._row)
         self._history.values_repeat = True
         self.repeat(TURN_SECONDS, self._turn)
@@ -63,24 +69,45 @@ class SetUsers(Application):
         for _ in range(self.random.randint(1, self.count)):
             self.change(self.some_host() or host)
 
+    def busiest(self) -> bytes:
+        return _scope(Scope()).name(KEY)
+
     def write(self, at: Process, level: int = Consistency.QUORUM) -> None:
-        self.change(self.host(at))
+        self._change(self.host(at), level, self.random.sample(ITEMS, 1), ())
+
+    def delete(self, at: Process, level: int = Consistency.QUORUM) -> None:
+        self._change(self.host(at), level, (), None)
+
+    def read(self, at: Process, level: int = Consistency.QUORUM) -> None:
+        self._get(self.host(at), level)
 
     def change(self, host: Host) -> None:
         """Begin an add, a discard or a delete."""
         items = self.random.sample(ITEMS, self.random.choice((1, 1, 2)))
         added, removed = self.random.choice([(items, ()), ((), items)] * 3 + [((), None)])
-        level, saw = self.random.choice(LEVELS), 0
+        self._change(host, self.random.choice(LEVELS), added, removed)
+
+    def _change(
+        self, host: Host, level: int, added: Collection[str], removed: Collection[str] | None
+    ) -> None:
+        # A change that begins after a removal was collected has no excuse for undoing it.
+        saw = collected = self._history.collected
+        judge = demand_success(self.world, host.process, level, "add")
+
+        def done(result: Any) -> None:
+            self._on_result(result)
+            if added:
+                judge(result if isinstance(result, DynamoKVError) else None)
 
         def on_message(message: Any) -> None:
             nonlocal saw
             if type(message) is m.GetDone:
-                saw = self._history.seen(message.records[0]).known
+                saw = self._history.seen(message.records[0]).known | collected
             elif type(message) is m.PutRequest:
                 self._changes.append((message.values[0], Change(0, saw, added, removed)))
 
         change = calls.Change(_scope(host.scope), KEY, added, removed, None, level, None)
-        host.run(self._observed(change.run(), on_message), self._on_result)
+        host.run(self._observed(change.run(), on_message), done)
 
     def _get(self, host: Host, level: int) -> None:
         replies: list[Any] = []
@@ -116,6 +143,8 @@ class SetUsers(Application):
             on_message(reply)
 
     def _on_result(self, result: Any) -> None:
+        if isinstance(result, UpgradeRequired) and self.world.plan.earlier_releases:
+            return
         if isinstance(result, DynamoKVError) and not isinstance(result, (QuorumError, Overloaded)):
             self._report(f"raises {result!r}")
 

@@ -30,6 +30,10 @@ class ReplacedStaysAway(Checker):
             if minted.bit & seen.present & ~seen.removed and minted.version.alive(latest_ms):
                 self.report(Rule.DELETES, key, f"collected, and not dead: {minted.label}")
 
+    def on_stored(self, key: bytes, history: KeyHistory, before: Seen, after: Seen) -> None:
+        """What a replica merges."""
+        self._check(key, history, after, buried=0)
+
     def on_read(self, read: Read, history: KeyHistory, seen: Seen, done: GetDone) -> None:
         """What a user is shown."""
         self._check(read.key, history, seen, read.buried)

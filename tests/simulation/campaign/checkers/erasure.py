@@ -24,6 +24,10 @@ class OnlyTheSeenIsErased(Checker):
             self.report(Rule.ERASURE, mint.key, text)
         self._check(mint.key, mint.history, mint.after)
 
+    def on_stored(self, key: bytes, history: KeyHistory, before: Seen, after: Seen) -> None:
+        """What a replica merges."""
+        self._check(key, history, after)
+
     def on_read(self, read: Read, history: KeyHistory, seen: Seen, done: GetDone) -> None:
         """What a user is shown."""
         self._check(read.key, history, seen)

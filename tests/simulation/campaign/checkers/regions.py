@@ -63,6 +63,7 @@ class RegionChecks:
         if plan.remove_after and not all(kind.spares_sites for kind in plan.kinds):
             return  # it may have been out of reach within its region
         lost = {it.node_id for it in record.members if it.state is MemberState.LOST}
+        lost -= {it.node_id for it in world.lost.values()}  # An operator has given them up.
         for machine in world.machines:
             if world.ids.get(machine) in lost and machine not in world.leaving:
                 self._report(f"epoch {record.epoch} gives up {machine.name}, which runs")

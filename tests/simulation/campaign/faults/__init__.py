@@ -16,6 +16,7 @@ from tests.simulation.campaign.faults import (
     removals,
     ring,
     sites,
+    splits,
     stalls,
     takeovers,
 )
@@ -100,6 +101,13 @@ _ALL: Final[tuple[type[Family], ...]] = (
     sites.DyingRelay,
     sites.AddedRegion,
     sites.DroppedRegion,
+    splits.SplitFromOwners,
+    splits.SettledSplit,
+    splits.FlappingFallback,
+    splits.DelayedHints,
+    splits.ChangeBehindCut,
+    splits.RemovalBehindCut,
+    splits.VisitorBehindCut,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}
