@@ -382,6 +382,19 @@ def test_a_shared_write_that_a_busy_set_has_forgotten_is_indeterminate(simulated
     assert merged(simulated, key) == {*range(RECENT_ADDS_MAX)}
 
 
+@pytest.mark.parametrize("shows_more", [False, True])
+def test_a_refused_change_pauses_until_a_read_shows_more_siblings(simulated, key, shows_more):
+    """While they waited for a slow disk, it read and wrote in a busy loop until its timeout."""
+    carts, session = simulated[0].sets("carts"), session_of(simulated[0])
+    carts.add(key, "a")
+    call = Change(scope_of(carts), key, ["b"], (), None, None, None).run()
+    call.send(session.call(next(call)))
+    read = call.send(PutDone(0, 1, 2, [], False, [], [b""], [PutError.SIBLINGS]))
+    if shows_more:
+        carts.add(key, "c")
+    assert (call.send(session.call(read)) == POLL_SECONDS) != shows_more
+
+
 def test_a_refused_repetition_does_not_become_a_second_add(simulated, key):
     shared = SharedWrite(simulated[0], key)
     shared.first.close()

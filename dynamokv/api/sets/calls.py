@@ -69,7 +69,8 @@ BUDGET_STEPS: Final = 50
 """Only requests with equal timeouts share a message, so those of a change fall in steps."""
 
 POLL_SECONDS: Final = 0.005
-"""Between two checks whether another caller has the answer to a shared write."""
+"""Between two checks whether another caller has the answer to a shared write, or whether the
+siblings for which a write was refused can be read."""
 
 RETRIES_MAX: Final = 4
 """Of a write at a sloppy level: enough to lose each of three owners and a fallback member as its
@@ -301,6 +302,9 @@ class Change:
                 if put is not None and not read.record:
                     # The next write replaces no sibling either, so another caller's has to.
                     yield min(limits.QUEUE_SECONDS, self._seconds_left())
+                elif put is not None and [read.context] == put.request.contexts:
+                    # The siblings are not durable yet, and no read shows them before that.
+                    yield min(POLL_SECONDS, self._seconds_left())
                 self._prepare(read, others)
                 continue
             if put.uncertain and put.recent:
