@@ -41,7 +41,6 @@ class ClientOperations:
         habits: bad ones of users, and how often.
         happened: what users did, and what they were told.
         together: what is asked now is one of many calls that a process makes at this moment.
-        on_answer: gets each caller, its request, when that began, and the answer.
         observers: each gets a caller and its request, and returns what is to get the answer.
         open: requests by process and ticket.
     """
@@ -54,7 +53,6 @@ class ClientOperations:
         self.happened: Counter[str] = Counter()
         self.together = False
         self.open: dict[tuple[Process, int], Open] = {}
-        self.on_answer: Callable[[Process, Message, int, Message], None] = lambda *_: None
         self.observers: list[Callable[[Process, Message], Callable[[Message], None]]] = []
         self._asking: Process | None = None
         self._early: list[tuple[int, Message]] = []
@@ -72,13 +70,11 @@ class ClientOperations:
     ) -> None:
         """Have a user ask; ``done`` hears the answer. ``dice`` decides whether it stops waiting."""
         self.happened["requests"] += 1
-        began_ns = self.world.now_ns
-        until_ns = began_ns + self.world.plan.budget_ms * MILLISECOND
+        until_ns = self.world.now_ns + self.world.plan.budget_ms * MILLISECOND
         observe = self.observed(user, request)
 
         def on_reply(reply: Message) -> None:
             observe(reply)
-            self.on_answer(user, request, began_ns, reply)
             done(reply)
 
         # An answer may come before the ticket is known: within the very step that takes it.

@@ -72,7 +72,7 @@ class RegionChanges(RingChanges):
     def _close(self, region: str) -> None:
         self.happened["regions dropped"] += bool(self.machines_in(region))
         for machine in self.machines_in(region):
-            # One that was wiped, and has not joined since, has no id.
+            # One that has never been ready has no id here.
             self.leaving[machine] = Going(self.ids.get(machine, b""), 0)
         for client in [it for it in self.clients if self.site_of(it) == region]:
             self.clients.remove(client)

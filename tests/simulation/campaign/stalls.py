@@ -10,6 +10,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final
 
@@ -61,7 +62,7 @@ class StallChecks:
         """Watch all members and calls, if the plan has stalls."""
         if self.world.plan.has_stalls:
             self.world.cluster.watchers.append(self._count_withdrawals)
-            self.world.workload.on_answer = self._on_answer
+            self.world.workload.observers.append(self._observe)
             self.world.application("atomic keys").on_end = self._judge
 
     def demand_service(
@@ -81,6 +82,9 @@ class StallChecks:
             self._fault = fault
             self._served_from_ns = self.world.now_ns + nanoseconds(after_seconds)
         return end
+
+    def _observe(self, user: Process, asked: m.Message) -> Callable[[m.Message], None]:
+        return partial(self._on_answer, user, asked, self.world.now_ns)
 
     def _on_answer(self, user: Process, asked: m.Message, began_ns: int, reply: m.Message) -> None:
         # An atomic call may repeat its request, so it is judged as a whole.

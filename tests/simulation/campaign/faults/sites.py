@@ -153,7 +153,7 @@ class AddedRegion(Change):
 
 
 class DroppedRegion(Change):
-    """A region is dropped in order. It may be the first one."""
+    """A region is dropped in order. It may be the first one, or one that still copies."""
 
     name = "dropped region"
     needs = ("has_regions",)
@@ -168,7 +168,8 @@ class DroppedRegion(Change):
         if not any(world.serves(other, record) for other in world.regions if other != region):
             return False
         known = {it.node_id for it in record.members if it.state is not MemberState.LOST}
-        if not known.issuperset(map(world.ids.get, world.machines_in(region))):
+        ids = world.ids | {it.machine: it.state.node_id for it in world.members()}
+        if not known.issuperset(map(ids.get, world.machines_in(region))):
             return False
         world.drop(region)
         return True
