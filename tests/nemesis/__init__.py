@@ -25,7 +25,7 @@ Nothing is imported here: a process sets its clock before it imports dynamokv.
 Besides a workload's check, a run fails if:
 
 - a process crashes, or a write that was reported as not applied becomes visible;
-- the ring does not serve within two minutes of the last repair;
+- the ring does not serve within two minutes of the last repair, or keeps a hint for two more;
 - a mere cut between regions fails a call at ``LOCAL_QUORUM``;
 - one hanging disk alone fails a get or put at ``QUORUM`` that begins five seconds later;
 - too few calls succeeded to check a promise;

@@ -67,12 +67,17 @@ class Application:
 
     async def run(self, commands):
         """An error in any task ends the process, and the run reports that."""
+        actions = {
+            "leave": self._leave,
+            "lull": self._lull,
+            "finish": self._finish,
+            "read": self._read_all,
+        }
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(self._work(group))]
             async for line in commands:
                 command, arguments = json.loads(line)
-                action = {"leave": self._leave, "finish": self._finish, "lull": self._lull}[command]
-                tasks.append(group.create_task(action(**arguments)))
+                tasks.append(group.create_task(actions[command](**arguments)))
             self._stopping.set()
             for task in tasks:
                 task.cancel()
@@ -145,6 +150,7 @@ class Application:
                 members=sorted(status["members"]),
                 changes=status["changes"],
                 ready=status["ready"],
+                has_hints=bool(status["hints"]),
                 in_touch=all(map(_takes_part, status["members"].values())),
                 reads={kind: counted[kind] for kind in ("local", "other")},
                 evicted=counted["evicted"],
@@ -162,18 +168,23 @@ class Application:
             else:
                 return say(stage="left")
 
-    async def _finish(self, keys):
-        """End the workloads, show that the ring serves each again, and read these keys."""
+    async def _finish(self):
+        """End the workloads, and show that the ring serves each again."""
         self._stopping.set()
         await asyncio.gather(*self._turns)
         for workload in self._workloads:
             caller = self._caller(workload, f"{self._name} at the end", asyncio.Event())
             while not await workload.probe(caller, f"probe of {self._name}"):
                 await caller.rest(RETRY_SECONDS)
+        say(stage="finished")
+
+    async def _read_all(self, keys):
+        for workload in self._workloads:
+            caller = self._caller(workload, f"{self._name} as the last reader", asyncio.Event())
             left = iter(keys.get(workload.name, ()))
             readers = (self._read(workload, caller, left) for _ in range(LAST_READS_AT_ONCE))
             await asyncio.gather(*readers)
-        say(stage="finished")
+        say(stage="done reading")
 
     async def _read(self, workload, caller, keys):
         for key in keys:

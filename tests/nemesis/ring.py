@@ -28,7 +28,8 @@ THREAD_SHARE = 0.4
 """Of the calls of a process, which use the blocking API."""
 
 SCRIPT_WORKLOADS = (
-    "named counters", "quorum keys", "regional keys", "local copies", "hot keys", "hot registers"
+    "named counters", "merging counters", "quorum keys", "regional keys", "local copies",
+    "hot keys", "hot registers",
 )  # fmt: skip
 """Those with few calls at once."""
 
@@ -298,6 +299,16 @@ class Ring:
         self.wait(
             lambda: all(said.get("ready") and said["in_touch"] for said in reports),
             "all members are ready",
+        )
+
+    def wait_for_hints(self):
+        """No member keeps a write for another one."""
+        reports = [self.running[machine].said for machine in self.members]
+        for said in reports:
+            said.pop("has_hints", None)  # Only a new report counts.
+        self.wait(
+            lambda: all(said.get("has_hints") is False for said in reports),
+            "all hints are delivered",
         )
 
     def _check_processes(self):

@@ -146,15 +146,16 @@ def _have_loans(ring):
 
 
 def _finish(ring, folder):
-    """Each process has to be served again. The client is the last, and reads all keys."""
+    """Each process has to be served again. Once no hint is left, the client reads all keys."""
     ring.note("finish")
-    others = [machine for machine in ring.machines if machine != ring.client]
-    for machine in others:
-        ring.running[machine].tell(["finish", {"keys": {}}])
-    ring.wait_for_stage("finished", others)
+    for machine in ring.machines:
+        ring.running[machine].tell(["finish", {}])
+    ring.wait_for_stage("finished", ring.machines)
+    ring.wait_for_hints()
+    ring.note("last reads")
     by_workload = history.grouped(history.load(folder), lambda call: call.workload)
     keys = {name: sorted({call.key for call in calls}) for name, calls in by_workload.items()}
-    ring.running[ring.client].tell(["finish", {"keys": keys}])
-    ring.wait_for_stage("finished", [ring.client])
+    ring.running[ring.client].tell(["read", {"keys": keys}])
+    ring.wait_for_stage("done reading", [ring.client])
     for machine in reversed(ring.machines):
         ring.stop(machine)

@@ -16,8 +16,9 @@ from tests.nemesis.caller import outcome_of
 from tests.nemesis.clock import gain
 from tests.nemesis.history import Call, Outcome, Recorder, Repeats
 from tests.nemesis.verdict import CALM, Verdict
-from tests.nemesis.workloads import WORKLOADS
+from tests.nemesis.workloads import USUAL, WORKLOADS
 from tests.nemesis.workloads.locks import TTL_SECONDS
+from tests.nemesis.workloads.merging_counters import BASE, DIGITS
 from tests.nemesis.workloads.watches import QUIET_POLLS
 from tests.simulation import linearizability
 
@@ -77,6 +78,126 @@ def test_counter_that_applies_each_call_at_some_moment_passes():
             result = {"incr": value, "get": value, "refused": REFUSED}.get(kind, UNKNOWN)
             calls.append((get if kind == "get" else incr)(begin, end, result))
         assert not found("counters", calls), seed
+
+
+AT_ALL, AT_QUORUM, SLOPPY, AT_ANY, OTHER_AT_QUORUM, NEGATIVE, _ = DIGITS
+
+
+def merge(begin, end, digit, result=None):
+    return call(begin, end, "incr", list(digit), result)
+
+
+def last_get(*digits):
+    return call(8, 9, "last get", None, sum(digit.amount for digit in digits))
+
+
+EACH_DIGIT = [merge(0, 1, digit) for digit in DIGITS]
+MERGING_COUNTERS = {
+    "all add up": ([*EACH_DIGIT * 2, last_get(*DIGITS * 2)], None),
+    "back during an increment": ([merge(0, 7, AT_ALL), get(1, 2, 1), get(3, 4, 0)], None),
+    "begun during the read": ([get(0, 3, 1), merge(1, 2, AT_ALL)], None),
+    "in a hint for a while": ([merge(0, 1, AT_QUORUM), get(2, 3, 0), last_get(AT_QUORUM)], None),
+    "lost with its only disk": ([merge(0, 1, AT_ANY), last_get()], None),
+    "unknown call late": ([merge(0, 1, AT_ALL, UNKNOWN), get(2, 3, 0), last_get(AT_ALL)], None),
+    "unknown call never": ([merge(0, 1, AT_ALL, UNKNOWN), last_get()], None),
+    "failed read": ([merge(0, 1, AT_ALL), get(2, 3, REFUSED)], None),
+    "too many to judge": ([*[merge(0, 1, AT_ALL)] * BASE, get(2, 3, BASE)], None),
+    "stale read": ([merge(0, 1, AT_ALL), get(2, 3, 0)], "ALL is lost"),
+    "concurrent one lost": ([*[merge(0, 1, AT_QUORUM)] * 2, last_get(AT_QUORUM)], "lost"),
+    "hint lost": ([merge(0, 1, SLOPPY), last_get()], "SLOPPY_QUORUM is lost"),
+    "decrement lost": ([merge(0, 1, NEGATIVE), last_get()], "lost"),
+    "lost beside an unknown call": (
+        [merge(0, 1, AT_QUORUM), merge(0, 1, OTHER_AT_QUORUM, UNKNOWN), last_get(OTHER_AT_QUORUM)],
+        "lost",
+    ),
+    "twice": ([*EACH_DIGIT, last_get(*DIGITS, AT_ANY)], "ANY counts twice"),
+    "decrement twice": ([merge(0, 1, NEGATIVE), last_get(NEGATIVE, NEGATIVE)], "twice"),
+    "unknown call twice": ([merge(0, 1, AT_ALL, UNKNOWN), get(2, 3, 2)], "twice"),
+    "refused call applied": ([merge(0, 1, AT_ALL, REFUSED), get(2, 3, 1)], "not applied"),
+    "applied before it began": ([get(0, 1, 1), merge(2, 3, AT_ALL)], "not applied"),
+    "beyond all digits": ([get(0, 1, BASE ** len(DIGITS))], "add up"),
+}
+
+
+@pytest.mark.parametrize(("calls", "expected"), MERGING_COUNTERS.values(), ids=MERGING_COUNTERS)
+def test_history_of_a_merging_counter_is_judged(calls, expected):
+    assert_found("merging counters", calls, expected)
+
+
+def put_item(begin, end, key, value="new", result=None):
+    return call(begin, end, "put", [key, value], result)
+
+
+def delete_item(begin, end, key, result=None):
+    return call(begin, end, "delete", [key], result)
+
+
+def keys(shown, **options):
+    return call(6, 8, "keys", options, list(shown))
+
+
+def items(**changed):
+    shown = dict.fromkeys("abc", "old") | changed
+    return call(6, 8, "items", {}, [list(pair) for pair in shown.items()])
+
+
+THREE_ITEMS = [put_item(0, 1, key, "old") for key in "abc"]
+"""What each history of ``RANGES`` begins with."""
+RANGES = {
+    "whole": ([keys("abc"), items(), keys("cba", reverse=True)], None),
+    "bounds": ([keys("b", start="b", stop="c"), keys("b", prefix="b")], None),
+    "pages": ([keys("ab", limit=2), keys("c", limit=2, after="b")], None),
+    "reverse pages": (
+        [keys("cb", limit=2, reverse=True), keys("a", after="b", reverse=True)],
+        None,
+    ),
+    "deleted": ([delete_item(2, 3, "b"), keys("ac", limit=2)], None),
+    "deleted during the range": ([delete_item(7, 9, "b"), keys("ac"), keys("abc")], None),
+    "put during the range": ([put_item(5, 7, "d"), items(), items(d="new")], None),
+    "put beside a delete": ([delete_item(0.5, 2, "b"), keys("ac"), keys("abc")], None),
+    "unknown delete late or never": (
+        [delete_item(2, 3, "b", UNKNOWN), put_item(4, 5, "b"), keys("ac"), keys("abc")],
+        None,
+    ),
+    "failed range": ([call(6, 8, "keys", {}, REFUSED)], None),
+    "unsorted": ([keys("acb")], "order"),
+    "not reversed": ([keys("abc", reverse=True)], "order"),
+    "key twice": ([keys("abbc")], "order"),
+    "below the start": ([keys("abc", start="b")], "bounds"),
+    "at the stop": ([keys("abc", stop="c")], "bounds"),
+    "cursor again": ([keys("bc", after="b")], "bounds"),
+    "other prefix": ([keys("bc", prefix="b")], "bounds"),
+    "over the limit": ([keys("abc", limit=2)], "limit"),
+    "empty": ([keys("")], "skips"),
+    "gap in a full page": ([keys("ac", limit=2)], "skips"),
+    "reverse page begins late": ([keys("ba", limit=2, reverse=True)], "skips"),
+    "short page after a delete": ([delete_item(2, 3, "b"), keys("a", limit=2)], "skips"),
+    "missing while overwritten": ([put_item(5, 9, "b"), keys("ac")], "skips"),
+    "second put lost": ([delete_item(2, 3, "b"), put_item(4, 5, "b"), keys("ac")], "skips"),
+    "refused delete applied": ([delete_item(2, 3, "b", REFUSED), keys("ac")], "skips"),
+    "deleted key is back": ([delete_item(2, 3, "b"), keys("abc")], "is back"),
+    "stale value": ([put_item(2, 3, "b"), items()], "is back"),
+    "invented key": ([keys("abcd")], "no call had put"),
+    "value of another item": ([put_item(2, 3, "a"), items(a="new", b="new")], "no call had put"),
+    "value of the future": ([items(b="new"), put_item(9, 10, "b")], "no call had put"),
+    "refused put applied": ([put_item(2, 3, "b", result=REFUSED), items(b="new")], "refused"),
+}
+
+
+@pytest.mark.parametrize(("calls", "expected"), RANGES.values(), ids=RANGES)
+def test_range_history_is_judged(calls, expected):
+    assert_found("ranges", [*THREE_ITEMS, *calls], expected)
+
+
+def test_range_counts_only_the_items_whose_state_was_certain():
+    calls = [*THREE_ITEMS, delete_item(2, 3, "a"), delete_item(5, 9, "b"), keys("bc")]
+    counts = Counter()
+    assert not list(WORKLOADS["ranges"].check(calls, counts))
+    assert counts["items that had to be shown"] == counts["items that had to be gone"] == 1
+
+
+def test_ranges_and_both_kinds_of_counters_run_by_default():
+    assert {"ranges", "counters", "merging counters"} <= set(USUAL)
 
 
 def put(begin, end, value, result=1):

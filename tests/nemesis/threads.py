@@ -14,7 +14,7 @@ from functools import partial
 THREADS = ThreadPoolExecutor(128)
 """More than the calls that the workloads make at once."""
 
-VIEWS = ("atomic", "bucket", "sets")
+VIEWS = ("atomic", "bucket", "counters", "ordered", "sets")
 """The methods that make another handle, and send nothing."""
 
 
@@ -35,7 +35,14 @@ class InThreads:
             return lambda *arguments, **options: InThreads(method(*arguments, **options))
         if name in ("watch", "subscribe"):
             return partial(_opened, method)
+        if name in ("keys", "items"):
+            return partial(_iterated, method)
         return partial(in_thread, method)
+
+
+async def _iterated(method, **options):
+    for one in await in_thread(lambda: list(method(**options))):
+        yield one
 
 
 @asynccontextmanager

@@ -7,7 +7,9 @@ from tests.nemesis.workloads.copies import LocalCopies
 from tests.nemesis.workloads.counters import Counters, NamedCounters
 from tests.nemesis.workloads.hot_keys import HotKeys, HotRegisters, HotSets
 from tests.nemesis.workloads.locks import Elections, Locks
+from tests.nemesis.workloads.merging_counters import MergingCounters
 from tests.nemesis.workloads.quorum_keys import QuorumKeys, QuorumSets
+from tests.nemesis.workloads.ranges import Ranges
 from tests.nemesis.workloads.regional_keys import RegionalKeys, RegionalSets
 from tests.nemesis.workloads.registers import Registers
 from tests.nemesis.workloads.sets import Sets
@@ -28,6 +30,8 @@ WORKLOADS = {
         LocalCopies(),
         Channels(),
         Sets(),
+        Ranges(),
+        MergingCounters(),
         HotKeys(),
         HotRegisters(),
         HotSets(),

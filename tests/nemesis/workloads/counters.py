@@ -1,4 +1,4 @@
-"""Counters: each increment gets a number of its own, none is lost, and none is invented.
+"""Atomic counters: each increment gets a number of its own, none is lost, and none is invented.
 
 There are many counters, and each gets its increments in bursts. So after each fault, many keys meet
 their new first owner with several calls at once.
