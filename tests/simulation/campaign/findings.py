@@ -40,6 +40,8 @@ class Rule(Enum):
     HINTS = "hints"
     """A receipt names fallback replicas and their owners. After healing, each owner has its
     hints."""
+    CUSTODY = "custody"
+    """No member deletes the last copy of a write, and none is lost unseen when members go."""
     MEMBERSHIP = "membership"
     """An epoch names one ring, and an identity one member."""
     LIVENESS = "liveness"

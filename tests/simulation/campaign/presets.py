@@ -12,7 +12,7 @@ from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
 from tests.simulation.campaign import coverage, stalls
 from tests.simulation.campaign.applications import APPLICATIONS, sloppy_levels
-from tests.simulation.campaign.checkers import regions
+from tests.simulation.campaign.checkers import regions, survival
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS
 from tests.simulation.campaign.preset import Preset
@@ -397,7 +397,7 @@ SLOPPY: Final = Preset(
     strengths=(1.0, 3.0),
     featured=SPLITS,
     applications={"sloppy levels": [3], "sets": [2]},
-    rare_states=sloppy_levels.RARE_STATES,
+    rare_states=(*sloppy_levels.RARE_STATES, *survival.RARE_STATES),
 )
 
 PRESETS: Final = {

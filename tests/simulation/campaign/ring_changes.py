@@ -57,6 +57,7 @@ class RingChanges(ProcessManager):
     Attributes:
         spare: names of machines that may join when all members are there.
         lost: members that do not come back, by their machines.
+        destroyed: the ids of the members whose disks are gone.
         leaving: members that were told to leave.
         visitors: members in memory.
         founders: the number of members that found the ring.
@@ -68,6 +69,7 @@ class RingChanges(ProcessManager):
         super().__init__(plan)
         self.spare = [f"newcomer{number + 1}" for number in range(plan.newcomers)]
         self.lost: dict[Machine, Going] = {}
+        self.destroyed: set[NodeId] = set()
         self.leaving: dict[Machine, Going] = {}
         self.visitors: dict[Machine, Process] = {}
         self.founders = 1 if plan.grows else plan.members
@@ -215,6 +217,7 @@ class RingChanges(ProcessManager):
     def lose(self, process: Process, *, removed: bool = True) -> None:
         """It ends for ever, with all that it holds; ``removed``: an operator says so."""
         self.give_up(process, removed=removed)
+        self.destroyed.add(process.state.node_id)
         self.take_away(process.machine)
 
     def give_up(self, process: Process, *, removed: bool) -> None:
@@ -234,6 +237,7 @@ class RingChanges(ProcessManager):
         # If it was to leave, the next member stays.
         self.leaving.pop(machine, None)
         self.lost[machine] = Going(process.state.node_id, self._epoch(), removed=False)
+        self.destroyed.add(process.state.node_id)
         self.kill(process)
         old = machine.snapshot()
         machine.wipe()

@@ -14,6 +14,7 @@ from __future__ import annotations
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from itertools import count
 from typing import TypeAlias
@@ -31,6 +32,7 @@ from tests.simulation.campaign.checkers.changes import ChangeChecks
 from tests.simulation.campaign.checkers.membership import MembersAgree
 from tests.simulation.campaign.checkers.regions import RegionChecks
 from tests.simulation.campaign.checkers.removals import RemovalChecks
+from tests.simulation.campaign.checkers.survival import Survival
 from tests.simulation.campaign.coverage import Coverage
 from tests.simulation.campaign.detector_checks import DetectorChecks, doubts
 from tests.simulation.campaign.findings import Finding, Rule
@@ -134,6 +136,9 @@ class _Run:
         writes = Writes(history, wrong_clocks=wrong_clocks)
         world.cluster.watchers += [writes.watch, members.watch, changes.watch, _deadline_check()]
         world.cluster.watchers += [Coverage(world.happened).watch, detector_checks.watch]
+        self._custody = Survival(history, world.happened, world.destroyed, durable=plan.durable)
+        history.checkers.append(self._custody)
+        world.cluster.watchers.append(self._custody.watch)
         self._regions = RegionChecks(world) if plan.has_regions else None
         if plan.remove_after:
             removals = RemovalChecks(
@@ -246,6 +251,9 @@ class _Run:
             application.check()
         for host in world.hosts.values():
             host.scheduler.post(host.scheduler.close)
+        with suppress(TimeoutError):
+            world.cluster.run_until(self._custody.is_delivered, HEAL_SECONDS, every=SLICE_SECONDS)
+        self._custody.check()
         if not world.plan.aftermath:
             self._read_everything()  # shows any write that is lost
             return

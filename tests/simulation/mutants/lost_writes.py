@@ -200,7 +200,7 @@ LOST_WRITES = (
             "self.state.custody.owes(it)",
             "False",
         ),
-        "protocol/repair/range_transfer/test_handoff.py::test_the_rows_stay_until_an_owner_has_them",
+        "sloppy",
     ),
     Mutant(
         "the records of a removed member are taken",
@@ -228,7 +228,7 @@ LOST_WRITES = (
             "return effects + self.calls",
             "return [*effects, Write(hints.forget(page.rows))] + self.calls",
         ),
-        "protocol/repair/hinted_handoff/test_delivery.py::test_only_the_target_acknowledges",
+        "sloppy",
     ),
     Mutant(
         "a page that is refused counts as delivered",
