@@ -8,7 +8,6 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from tests.simulation import collecting_trial, floor_trial
 from tests.simulation.campaign import run as campaign
 from tests.simulation.campaign.pairs import Pair, met_in
 from tests.simulation.campaign.preset import Preset
@@ -90,16 +89,6 @@ def _text(played: object, lines: list[str], findings: Collection[object]) -> str
     return "\n".join([*map(str, findings), f"replay({played})", "", *lines, ""])
 
 
-def _collecting(seed: int) -> Result:
-    trial = collecting_trial.Trial(seed)
-    return Result(trial.play(), trial.done)
-
-
-def _floors(seed: int) -> Result:
-    seen, wrong = floor_trial.played(seed)
-    return Result(wrong, seen)
-
-
 def _sequential(seed: int) -> Result:
     run = SequentialRun(seed)
     return Result(run.play(), run.seen)
@@ -153,8 +142,6 @@ def _year(seed: int) -> Result:
 KINDS: Final = {
     **{name: of_preset(preset) for name, preset in PRESETS.items()},
     "marathon": replace(of_preset(PRESETS["marathon"]), seconds_max=600.0, is_long=True),
-    "collecting": Kind(_collecting),
-    "floors": Kind(_floors),
     "ordered": _of_trials(ordered.OrderedTrial, ordered.RARE_STATES),
     "sequential": Kind(_sequential, _sequential_traces),
     "platform": Kind(_platform, _platform_traces, seconds_max=600.0),

@@ -4,27 +4,19 @@ from __future__ import annotations
 
 import pytest
 
-from tests.simulation.collecting_trial import Trial
-from tests.simulation.floor_trial import played as played_with_floors
+from tests.simulation.kinds import KINDS
 from tests.simulation.reads_across_rounds import EPISODES, Race
 from tests.simulation.stale_copy import a_read_repairs
 
 
 @pytest.mark.slow
-def test_nothing_deleted_returns() -> None:
-    trials = [Trial(seed) for seed in range(3)]
-    assert [trial.play() for trial in trials] == [[], [], []]
-    assert {action for trial in trials for action in trial.done} >= {
-        *("write", "wait", "lose_frames", "delay_frames", "cut", "end_one", "return_all"),
-        *("copy_a_disk", "fall_back", "forget_a_row", "replace"),
-    }
-
-
-@pytest.mark.slow
-def test_floors_leave_the_siblings_of_exact_histories() -> None:
-    seen, wrong = zip(*map(played_with_floors, range(2)), strict=True)
-    assert not any(wrong)
-    assert sum(it["with a floor"] for it in seen) > 10
+@pytest.mark.parametrize(
+    ("kind", "state"), [("collecting", "collected"), ("floors", "floors raised")]
+)
+def test_horizons_advance_between_the_faults(kind: str, state: str) -> None:
+    results = [KINDS[kind].play(seed) for seed in range(2)]
+    assert [it.findings for it in results] == [[], []]
+    assert sum(it.happened[state] for it in results) > 1
 
 
 def test_reads_bring_copies_up_to_date() -> None:

@@ -125,7 +125,7 @@ class Checker:
         """A member evicts values, or frees expired ones."""
 
     def on_stored(self, key: bytes, history: KeyHistory, before: Seen, after: Seen) -> None:
-        """A store replaces its record of a row that has an eviction, or a write without owners."""
+        """A store replaces a row that has an eviction, a floor, or a write without owners."""
 
     def on_answer(self, rows: list[bytes], done: PutDone | GetDone) -> None:
         """A user got an answer for these rows; of each of them it is told next."""
@@ -265,7 +265,8 @@ class History:
 
     def stored(self, key: bytes, before: bytes | None, after: bytes | None) -> None:
         """A store replaces a row."""
-        if (history := self.keys.get(key)) and (history.evicted or history.in_hints):
+        history = self.keys.get(key)
+        if history and (history.evicted or history.in_hints or history.floors):
             for checker in self.checkers:
                 checker.on_stored(key, history, history.seen(before), history.seen(after))
 

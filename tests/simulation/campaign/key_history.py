@@ -84,6 +84,7 @@ class KeyHistory:
         in_hints: acknowledged without an owner, so no read has to know them until hints are gone.
         everywhere: what all replicas had, by the epoch of the answer that said so.
         collected: what a row knew that an owner forgot; ``buried``: but for what was in it.
+        floors: by each floor, the writes that it stands for.
         handed: contexts that some user was given, as they are.
         parted: the receipts of writes whose batch has come to have several sets of owners.
         promised: writes that a receipt names a member for, which will be given them.
@@ -119,7 +120,7 @@ class KeyHistory:
         self.marked = self.removed = self.evicted = self.evicted_everywhere = 0
         self.evicted_at: list[tuple[int, int]] = []
         self._lines: dict[Actor, _Line] = {}
-        self._floors: dict[int, int] = {}
+        self.floors: dict[int, int] = {}
         self._given: dict[bytes, int] = {}
         self._seen: dict[bytes, Seen] = {}
 
@@ -142,12 +143,12 @@ class KeyHistory:
     def raise_floor(self, floor: int, known: int) -> None:
         """A write has this floor, and its makers knew these writes."""
         below = sum(it.bit for it in self.minted if it.version.dot.time <= floor)
-        self._floors[floor] = self._floors.get(floor, 0) | known & below
+        self.floors[floor] = self.floors.get(floor, 0) | known & below
         self._seen.clear()
 
     def _below_floor(self, context: Context) -> int:
         floor = context.get(FLOOR, 0)
-        return reduce(or_, [bits for at, bits in self._floors.items() if at <= floor], 0)
+        return reduce(or_, [bits for at, bits in self.floors.items() if at <= floor], 0)
 
     def told_by(self, token: bytes) -> Context:
         """What a token has seen, without the write that it stands for."""

@@ -17,6 +17,7 @@ from typing import Any, Final
 from dynamokv.limits import SCAN_PAGE_ITEMS, MiB
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.types import Durability
+from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
 
@@ -42,6 +43,7 @@ class Plan:
         cold_read_ms: the longest that such a read takes.
         tree_journal_bytes: unless 0, even small trees are saved, with a journal of this size.
         tombstone_grace: seconds before a delete may be forgotten.
+        floors_above: a context with more entries gets a floor. Short runs seldom reach the default.
         tree_check_interval: seconds between two partitions that a member compares with its store.
         engine: "lsm", on simulated files and with the options in ``store``, or "memory", a dict.
         workers: processes that share a member.
@@ -94,6 +96,7 @@ class Plan:
     cold_read_ms: int = 5
     tree_journal_bytes: int = 0
     tombstone_grace: float = NO_GRACE_SECONDS
+    floors_above: int = SHORT_ENTRIES
     tree_check_interval: float = 30.0
     engine: str = "lsm"
     store: LSMOptions = field(default_factory=LSMOptions)

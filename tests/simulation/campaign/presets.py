@@ -10,6 +10,7 @@ from typing import Any, Final
 from dynamokv.limits import SCAN_PAGE_ITEMS, KiB, MiB
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
+from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.simulation.campaign import coverage, stalls
 from tests.simulation.campaign.applications import APPLICATIONS, sloppy_levels
 from tests.simulation.campaign.checkers import regions, survival
@@ -95,6 +96,7 @@ SMALL: Final = {
     "notice_us": [500, 200_000],
     "disk_us": [50, 300, 3_000],
     "tombstone_grace": one_in(3, 1.0, NO_GRACE_SECONDS),
+    "floors_above": [1, 1, 3, SHORT_ENTRIES],
     "direct_calls": one_in(2),
     "read_loans": one_in(6, False, True),
     "begins_with_leases": True,
@@ -400,6 +402,40 @@ SLOPPY: Final = Preset(
     rare_states=(*sloppy_levels.RARE_STATES, *survival.RARE_STATES),
 )
 
+COLLECTING: Final = Preset(
+    layout=SMALL
+    | {
+        "ring": rings((3, 3), (3, 3), (4, 3), (5, 3), (5, 3)),
+        "partitions": [1, 2],
+        "scan_page_items": [1, SCAN_PAGE_ITEMS],
+        "hint_bytes": one_in(4, 0, 4 * MiB),
+        "tombstone_grace": 0.3,
+        "cold_keys": 2,
+        "operations_per_second": 2.0,  # with more, a deleted key is written before it is collected
+        "seconds": 12.0,
+        "aftermath": True,
+    },
+    faults=dict.fromkeys(
+        ("kill", "clean restart", "partition", "loss", "full disk", "clock offset", "calm round"),
+        0.25,
+    ),
+    strengths=(1.0, 3.0),
+    featured=(
+        *("copy behind fallbacks", "copy from before a collection", "frames after collection"),
+        *("replacement without horizons", "damaged log"),
+    ),
+    applications={},
+    rare_states=("collected", "below_horizon"),
+)
+
+FLOORS: Final = replace(
+    COLLECTING,
+    layout=COLLECTING.layout | {"operations_per_second": 10.0, "aftermath": one_in(3)},
+    faults=COLLECTING.faults | {"new actors": 1.0, "stale contexts": 1.0},
+    applications={"atomic keys": one_in(3, 1, 0), "sets": one_in(3, 1, 0)},
+    rare_states=("floors raised",),
+)
+
 PRESETS: Final = {
     "campaign": CAMPAIGN,
     "marathon": MARATHON,
@@ -418,5 +454,7 @@ PRESETS: Final = {
     "disks": DISKS,
     "hot-keys": HOT_KEYS,
     "regions": REGIONS,
+    "collecting": COLLECTING,
+    "floors": FLOORS,
     "sloppy": SLOPPY,
 }

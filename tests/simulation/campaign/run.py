@@ -14,19 +14,22 @@ from __future__ import annotations
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from itertools import count
 from typing import TypeAlias
+from unittest.mock import patch
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.protocol.coordinator import new_versions
 from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
+from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.checkers import all_checkers
 from tests.simulation.campaign.checkers.changes import ChangeChecks
 from tests.simulation.campaign.checkers.membership import MembersAgree
@@ -73,7 +76,7 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
     run = _Run(World(plan))
     if watcher is not None:
         run.world.cluster.watchers.append(watcher)
-    with small_trees_saved(plan.tree_journal_bytes):
+    with small_trees_saved(plan.tree_journal_bytes), _floors_above(plan.floors_above):
         run.play()
     return run.outcome()
 
@@ -87,6 +90,15 @@ def replay(plan: Plan) -> None:
     outcome = play(plan)
     assert outcome.writes or not plan.operations_per_second, "nothing was checked"
     assert not outcome.findings, "\n".join(map(str, outcome.findings))
+
+
+@contextmanager
+def _floors_above(entries: int) -> Iterator[None]:
+    with (
+        patch.multiple(records, SHORT_ENTRIES=entries, SHORT=entries.to_bytes(2)),
+        patch.object(new_versions, "SHORT", entries.to_bytes(2)),
+    ):
+        yield
 
 
 def _deadline_check(every: int = 7) -> Watcher:
@@ -118,7 +130,7 @@ class _Run:
             history.report, durable=plan.durable, repeats=repeats, has_regions=plan.has_regions
         )
         lossy = any(kind.lossy for kind in plan.kinds)
-        forgets = lossy or any(kind.damages for kind in plan.kinds)
+        forgets = lossy or any(kind.damages or kind.alone for kind in plan.kinds)
         detector_checks = DetectorChecks(
             lambda text: self._report(Rule.LIVENESS, text), durable=not forgets
         )
@@ -167,6 +179,7 @@ class _Run:
             happened["local reads"] += life.table.hits
         for process in (*world.clients, *world.workers):
             happened.update(process.direct.counters if process.direct else ())
+        happened["floors raised"] = sum(len(it.floors) for it in history.keys.values())
         happened["simulated seconds"] = round(world.now_ns / 1e9)
         return Outcome(
             plan=world.plan,

@@ -9,6 +9,7 @@ from tests.simulation.campaign.faults import (
     amnesia,
     client,
     clock,
+    collecting,
     disk,
     leases,
     network,
@@ -108,6 +109,11 @@ _ALL: Final[tuple[type[Family], ...]] = (
     splits.ChangeBehindCut,
     splits.RemovalBehindCut,
     splits.VisitorBehindCut,
+    collecting.FramesAfterCollection,
+    collecting.ReplacementWithoutHorizons,
+    collecting.CopyBeforeCollection,
+    collecting.CopyBehindFallbacks,
+    collecting.NewActors,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

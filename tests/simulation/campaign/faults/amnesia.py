@@ -38,13 +38,30 @@ class _Amnesia(Family):
         world, process = self.world, self.world.pick(self.random)
         if self.is_busy or process is None or len(world.members()) < 3 or not self._is_calm():
             return False
-        if not world.may_lose(process):
-            return False
-        self.is_busy, self.machine, self.epoch = True, process.machine, process.state.ring.epoch
-        self.votes = _votes(process)
-        world.stop(process)
-        self._begin()
+        if self._take(process):
+            self.is_busy = True
+            self._begin()
         return False
+
+    def _take(self, process: Process) -> bool:
+        """Stop the member that is to forget, if the ring can bear that."""
+        if not (self._is_calm() and self.world.may_lose(process)):
+            return False
+        self.machine, self.agreed = process.machine, (process.state.ring.epoch, _votes(process))
+        self.world.stop(process)
+        return True
+
+    def _forget(self) -> bool:
+        """End that member and take writes from it. A lost vote or topology is another fault."""
+        world, process = self.world, self.world.process_on(self.machine)
+        if process is None or (process.state.ring.epoch, _votes(process)) != self.agreed:
+            return False
+        if self.machine in world.lent or not self._lose(process):
+            return False
+        self.struck += 1
+        world.history.lost_a_copy()
+        world.history.forgot_ns[process.name] = world.now_ns
+        return True
 
     def _begin(self) -> None:
         raise NotImplementedError
@@ -75,17 +92,7 @@ class _Amnesia(Family):
         def go_on() -> None:
             world.network.reunite(*sides)
             self.is_busy = False
-            process = world.process_on(self.machine)
-            # A lost vote, or a lost topology, is another fault.
-            if process is None or (process.state.ring.epoch, _votes(process)) != (
-                self.epoch,
-                self.votes,
-            ):
-                return
-            if self.machine not in world.lent and self._lose(process):
-                self.struck += 1
-                world.history.lost_a_copy()
-                world.history.forgot_ns[process.name] = world.now_ns
+            if self._forget():
                 self._hide_the_others([self.machine.address, behind])
                 world.start(self.machine)
 
@@ -151,11 +158,14 @@ class OlderCopy(_Amnesia):
         super().begin()
 
     def _begin(self) -> None:
+        self._copy_and_restart()
+        self._when(self._is_remembered, self._leave_one_behind, LOOKS_MAX)
+
+    def _copy_and_restart(self) -> None:
         self.copy = self.machine.snapshot()
         self._restart()
         process = self.world.process_on(self.machine)
         self.told = {} if process is None else self._marks(process, of_others=False)
-        self._when(self._is_remembered, self._leave_one_behind, LOOKS_MAX)
 
     def _marks(self, process: Process, *, of_others: bool) -> dict[Machine, bytes]:
         """For each member that shares a partition, the mark that it or ``process`` has stored."""
