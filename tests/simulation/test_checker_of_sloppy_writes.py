@@ -3,6 +3,8 @@ nothing."""
 
 from __future__ import annotations
 
+import pytest
+
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from tests.simulation.campaign.findings import Rule
@@ -94,3 +96,29 @@ def test_what_was_noted_on_a_lost_disk_is_given_by_nobody() -> None:
     story.history.lost_a_copy()
     story.history.handed_over(ROW, {OWNERS[0]: record, OWNERS[2]: b""})
     assert story.broken == []
+
+
+@pytest.mark.parametrize("holder", [NODES[0], OTHER])
+def test_a_read_at_all_may_miss_only_what_no_owner_has(holder: bytes) -> None:
+    story = Story()
+    told(story, [holder, STRANGER], NODES[1:], level=Consistency.SLOPPY_QUORUM)
+    story.read(b"", Consistency.ALL, NODES)
+    assert story.broken == [Rule.QUORUM] * (holder in OWNERS)
+    story.end(None, None, None)
+    assert Rule.ACKNOWLEDGED in story.broken
+
+
+@pytest.mark.parametrize(
+    ("level", "replicas", "broken"),
+    [
+        (Consistency.SLOPPY_QUORUM, NODES[1:], [Rule.QUORUM]),
+        (Consistency.SLOPPY_QUORUM, [NODES[2], m.FALLBACKS_FOLLOW, STRANGER], []),
+        (Consistency.SLOPPY_QUORUM, [m.FALLBACKS_FOLLOW, STRANGER, OTHER], [Rule.HINTS]),
+        (Consistency.QUORUM, [NODES[2], m.FALLBACKS_FOLLOW, STRANGER], [Rule.HINTS]),
+    ],
+)
+def test_only_a_sloppy_read_with_an_owner_may_miss_a_key(level, replicas, broken) -> None:
+    story = Story()
+    told(story, NODES[:2], [], sloppy=False, level=Consistency.SLOPPY_QUORUM)
+    story.read(b"", level, replicas)
+    assert story.broken == broken

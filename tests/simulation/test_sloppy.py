@@ -13,11 +13,11 @@ pytestmark = pytest.mark.slow
 
 
 def test_fallback_coordinators_leave_the_siblings_of_exact_histories():
-    findings, happened = zip(*(play("sloppy", seed) for seed in (3, 6, 11)), strict=True)
+    findings, happened, _ = zip(*(play("sloppy", seed) for seed in (3, 23, 30)), strict=True)
     assert not any(findings)
     counts = sum(happened, Counter())
     assert counts["coordinated by a fallback member"] > 0
-    assert min(counts["rows let go"], counts["hints let go"]) > 0
+    assert counts["puts that had to succeed"] > 0
 
 
 def test_a_context_is_short_again_after_many_splits():

@@ -55,6 +55,7 @@ class Mint(NamedTuple):
     expires_ms: int
     first: Minted | None
     shown: int
+    is_of_former_member: bool = False
 
 
 class Acknowledged(NamedTuple):
@@ -157,6 +158,8 @@ class History:
         forgot_ns: by the name of a member, when a fault last took writes from its disk.
         unnoticed: by member and record, when it was last shown from an older copy of a directory
             that nobody could notice (``unnoticed.py``).
+        former: the members that are out of the ring. Tombstones are collected without them, so one
+            that is cut off, and has not heard of its removal, may still have what was deleted.
         has_regions: a majority in the caller's region is none of the ring.
     """
 
@@ -171,6 +174,7 @@ class History:
         self.forgot_ns: dict[str, int] = {}
         self.unnoticed: dict[tuple[bytes, bytes], int] = {}
         self.writes = self.reads = 0
+        self.former: set[NodeId] = set()
         self.has_regions = False
 
     def strict(self, level: int) -> int:
@@ -202,6 +206,7 @@ class History:
         first: Minted | None = None,
         shown: int = 0,
         position: int | None = None,
+        by: NodeId | None = None,
     ) -> Minted | None:
         """A coordinator turned ``held`` into ``record`` for one name of a request, at this time of
         its wall clock. ``first``: what it made of it before; ``shown``: what it has heard of since;
@@ -238,7 +243,8 @@ class History:
         expires_ms = wall_ms + request.ttl_ms if request.ttl_ms else request.expires_ms
         if first is not None:
             expires_ms = first.version.expires_ms
-        mint = Mint(key, history, minted, entitled, claimed, after, expires_ms, first, shown)
+        out = by in self.former
+        mint = Mint(key, history, minted, entitled, claimed, after, expires_ms, first, shown, out)
         for checker in self.checkers:
             checker.on_mint(mint)
         return minted
@@ -357,6 +363,8 @@ class History:
         alone = done.replicas[0] if len(done.replicas) == 1 or done.sloppy else b""
         if self.unnoticed.get((alone, record), -1) >= read.began_ns or not done.has_owner:
             read = read._replace(everywhere={})
+        if not self.former.isdisjoint(done.replicas):
+            read = read._replace(buried=0, evicted=0)
         if done.sloppy:
             read = read._replace(must_know=0, replaced=0, evicted=0)
         seen = history.seen(record)

@@ -333,8 +333,10 @@ def _copies(world: ProcessManager, asked: Asked, done: m.PutDone) -> list[tuple[
         if may_have_parted and not done.sloppy and member.state.node_id not in there:
             continue  # it owns others of these names, whose owners have parted meanwhile
         # At the sloppy levels, a receipt names only the targets of its coordinator's own hints.
+        # A next owner coordinates as a stand-in does.
         hinted = there if asked.level in SLOPPY else done.hinted
-        if not done.sloppy or member.state.node_id in there:
+        with_rows = record.owners[partition] if asked.level in SLOPPY else there
+        if not done.sloppy or member.state.node_id in with_rows:
             copies.append((member.name, stored(member, key)))
         elif by_id.keys() >= set(hinted):
             targets = [stored(by_id[NodeId(owner)], key) for owner in hinted]

@@ -26,7 +26,7 @@ from dynamokv.protocol.extensions.eviction.removal import FreeOp
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
 from dynamokv.testing.simulation.process import Process
-from dynamokv.types import Consistency
+from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.messages.regions import write_of
@@ -185,14 +185,14 @@ class Writes:
                 continue
             if first is not None and first.version.dot.actor.startswith(FALLBACK_PREFIX):
                 continue  # Its coordinator has become an owner, and stores the same version.
-            shown, wall_ms = 0, process.clock.wall_ms()
+            shown, wall_ms, by = 0, process.clock.wall_ms(), process.state.node_id
             if first is None and put.request.names.count(key[ROW_PREFIX_BYTES:]) > 1:
-                self._made_in_turn(put, key, record, there, wall_ms)
+                self._made_in_turn(put, key, record, there, wall_ms, by)
                 continue
             if first is not None:
-                shown = self._shown[process.state.node_id, key, first.version.dot]
+                shown = self._shown[by, key, first.version.dot]
             minted = self.history.minted(
-                put.request, key, record, there, wall_ms, first=first, shown=shown
+                put.request, key, record, there, wall_ms, first=first, shown=shown, by=by
             )
             if minted is not None:
                 put.made[key] = minted
@@ -206,7 +206,7 @@ class Writes:
             self.history.report(Rule.HINTS, key, f"a write ignores {history.labels(missed)}")
 
     def _made_in_turn(
-        self, put: Put, key: bytes, last: bytes, there: bytes | None, wall_ms: int
+        self, put: Put, key: bytes, last: bytes, there: bytes | None, wall_ms: int, by: NodeId
     ) -> None:
         """A request has several writes of one key, and only the last record is stored. No writer
         has seen another, so that has all their versions. The records between are worked out."""
@@ -231,7 +231,8 @@ class Writes:
                 record = records.encode(after)
             else:  # The receipt says that the write has replaced all.
                 record = records.encode(KeyState((version,), history.told_by(receipts[at])))
-            if minted := self.history.minted(request, key, record, there, wall_ms, position=at):
+            minted = self.history.minted(request, key, record, there, wall_ms, position=at, by=by)
+            if minted:
                 put.made[key] = minted
             there = record
 

@@ -177,6 +177,9 @@ class MembersAgree(Checker):
         before = self._latest
         if before is None or record.epoch > before.epoch:
             self._latest = record
+            former = self._history.former
+            former |= {it.node_id for it in (before or record).members}
+            former -= {it.node_id for it in record.members if it.state is not MemberState.LOST}
         if before is not None and before.cluster_id == record.cluster_id:
             self._owners_change(before, record)
 

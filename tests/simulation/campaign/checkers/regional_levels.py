@@ -91,7 +91,10 @@ class RegionalLevels:
                 self._count(row, level, reply)
                 if level.level in QUORUMS and not reply.sloppy and self._world.plan.durable:
                     replaced = 0 if request.contexts and request.contexts[at] else due.known
-                    self._promise(row, level, Due(minted.saw | minted.bit, replaced))
+                    # A dot entry replaces the write of a receipt, which only hints may have.
+                    history = self._history.of(row)
+                    saw = minted.saw & history.known(history.told_by(token))
+                    self._promise(row, level, Due(saw | minted.bit, replaced))
 
     def _promise(self, row: bytes, write: Level, due: Due) -> None:
         self._made[row][write] = self._made[row].get(write, Due()).plus(due)
