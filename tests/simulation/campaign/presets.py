@@ -344,7 +344,7 @@ REGIONS: Final = Preset(
         "read_loans": one_in(2),
         "operations_per_second": 24.0,
         "seconds": 5.0,
-        "aftermath": one_in(2),
+        "aftermath": True,
         # The aftermath restarts a member, and expects all others to have noticed within a second.
         "late notice": one_in(4, {"notice_us": 1_000_000, "aftermath": False}, {}),
         "no directories": one_in(

@@ -22,6 +22,7 @@ from unittest.mock import patch
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
+from dynamokv.limits import EXCHANGE_ROUND_SECONDS
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.coordinator import new_versions
 from dynamokv.protocol.node import MemberNode
@@ -318,7 +319,10 @@ class _Run:
     def _healed_unread(self) -> bool:
         """Whether all copies become equal in time without reads."""
         world = self.world
-        ends_ns = world.now_ns + round(HEAL_SECONDS * 1e9)
+        # A write that a relay has lost unnoticed waits for a routine comparison. When writes stop,
+        # these are saved up for a round, so two of one partition can be almost two rounds apart.
+        seconds = 2 * EXCHANGE_ROUND_SECONDS if world.regions else HEAL_SECONDS
+        ends_ns = world.now_ns + round(seconds * 1e9)
         while differing := list(differing_owners(world.members())):
             if world.now_ns >= ends_ns:
                 for text in differing:

@@ -55,7 +55,8 @@ class CopyReaders(Application):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._max_stale = self.random.choice(MAX_STALES)
+        # The guide asks for several times the round trip to the owners.
+        self._max_stale = max(self.random.choice(MAX_STALES), world.plan.round_trips(5))
         self._readers: list[Host] = []
         self._own_writes: defaultdict[Host, int] = defaultdict(int)
         self._returned: defaultdict[Host, int] = defaultdict(int)
