@@ -13,14 +13,12 @@ from tests.simulation.campaign.pairs import Pair, met_in
 from tests.simulation.campaign.preset import Preset
 from tests.simulation.campaign.presets import PRESETS
 from tests.simulation.campaign.shrink import shrink
-from tests.simulation.campaign.trace import Trace, trace_of
-from tests.simulation.ordered import run as ordered
+from tests.simulation.campaign.trace import trace_of
 from tests.simulation.platform import plan as platform_plan
 from tests.simulation.platform import run as platform
 from tests.simulation.platform.disasters import plan as disaster_plan
 from tests.simulation.platform.disasters import run as disasters
 from tests.simulation.sequential import SequentialRun
-from tests.simulation.sloppy import run as sloppy
 from tests.simulation.watchdog import TooLongError, limited
 from tests.simulation.year import run as year
 
@@ -99,21 +97,6 @@ def _sequential_traces(seed: int) -> Iterator[str]:
     yield "\n".join([*run.play(), "", *run.story, ""])
 
 
-def _of_trials(trial_of: type[sloppy.SloppyTrial], rare_states: Collection[str]) -> Kind:
-    def run(seed: int) -> Result:
-        trial = trial_of(seed)
-        return Result(trial.play(), trial.histories.seen)
-
-    def traces(seed: int) -> Iterator[str]:
-        trial = trial_of(seed)
-        trace = Trace(lambda: trial.cluster.now_ns)
-        trial.cluster.watchers.append(trace.watch)
-        trial.note = lambda text: trace.lines.append(f"--- {text}")
-        yield "\n".join([*trial.play(), "", *trace.lines, ""])
-
-    return Kind(run, traces, rare_states)
-
-
 def _play_platform(seed: int) -> platform.Result:
     """Even seeds play routines and accidents, odd ones disasters and drills."""
     if seed % 2:
@@ -142,7 +125,6 @@ def _year(seed: int) -> Result:
 KINDS: Final = {
     **{name: of_preset(preset) for name, preset in PRESETS.items()},
     "marathon": replace(of_preset(PRESETS["marathon"]), seconds_max=600.0, is_long=True),
-    "ordered": _of_trials(ordered.OrderedTrial, ordered.RARE_STATES),
     "sequential": Kind(_sequential, _sequential_traces),
     "platform": Kind(_platform, _platform_traces, seconds_max=600.0),
     "year": Kind(_year, seconds_max=3600.0, is_long=True),

@@ -13,7 +13,7 @@ from dynamokv.testing.simulation.network import Network
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, level_named_by
 
 
 class LocalSocket:
@@ -55,7 +55,8 @@ class LocalSocket:
             send(m.Features(FEATURE_LEVEL))
         elif type(message) is m.TopologyRequest:
             if not self._closing:
-                topology = cast(MemberNode, member.core).life.gossip.topology_for(route)
+                gossip = cast(MemberNode, member.core).life.gossip
+                topology = gossip.topology_for(route, level_named_by(message.id))
                 send(m.TopologyReply(message.id, topology))
         elif self._closing:
             send(m.Refused(message.id, m.RefusedReason.NOT_READY, m.CLOSING))

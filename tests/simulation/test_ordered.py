@@ -7,9 +7,14 @@ from collections import Counter
 import pytest
 
 from dynamokv.types import Consistency
+from tests.simulation.campaign.checkers.key_kinds import (
+    Ending,
+    IncrementLog,
+    Operation,
+    SortedDictionary,
+)
 from tests.simulation.campaign.levels import Level
 from tests.simulation.kinds import play
-from tests.simulation.ordered.promises import Ending, IncrementLog, Operation, SortedDictionary
 
 
 def call(began, value=None, level=Consistency.QUORUM, ending=Ending.ACKNOWLEDGED):
@@ -49,7 +54,7 @@ def test_a_count_has_the_acknowledged_increments_since_a_reset_and_perhaps_uncer
 
 @pytest.mark.slow
 def test_a_seed_keeps_the_promises_and_repeats_itself():
-    findings, happened = result = play("ordered", 3)
+    findings, happened, _ = result = play("ordered", 3)
     assert not findings
     assert min(happened["items that had to be shown"], happened["increments that had to count"]) > 9
     assert play("ordered", 3) == result

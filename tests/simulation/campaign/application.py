@@ -19,12 +19,13 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError
-from dynamokv.testing.session import LockedCluster, SimulatedScheduler
+from dynamokv.testing.session import LockedCluster
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, nanoseconds
 from dynamokv.types import Consistency
 from tests.simulation.campaign.faults.clock import WRONG_MS_MAX
+from tests.simulation.campaign.tasks import PausingScheduler
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.world import World
@@ -47,7 +48,7 @@ class Host:
 
     def __init__(self, world: World, process: Process) -> None:
         self.process = process
-        self.scheduler = SimulatedScheduler(LockedCluster(world.cluster), process)
+        self.scheduler = PausingScheduler(LockedCluster(world.cluster), process)
         self.scope = Scope(budget_ms=world.plan.budget_ms, clock=process.clock, copies={})
         self.awake_since_ns = world.now_ns
         self.on_tick: list[Callable[[], None]] = []
@@ -59,14 +60,14 @@ class Host:
 
         def steps() -> Call[None]:
             try:
-                result = yield from self._recorded(call)
+                result = yield from self.recorded(call)
             except DynamoKVError as error:
                 result = error
             then(result)
 
         self.scheduler.post(Task(self.scheduler, steps()).start)
 
-    def _recorded(self, call: Call[Any]) -> Call[Any]:
+    def recorded(self, call: Call[Any]) -> Call[Any]:
         """The call, whose reads and writes the checkers of all keys see as well."""
         reply = None
         while True:

@@ -32,6 +32,7 @@ class Family:
         loses_unsynced: it destroys what no fsync has made durable.
         needs_reopening: a store that it met takes no writes before it is opened again.
         repeats: a frame may come twice, and so a request.
+        delays: a frame may come long after its request has ended.
         wrong_clocks: stamps may be of the future, as far as a clock may be wrong.
         changes_ring: members come or go for good.
         stalls: a disk hangs, or is slow enough to count as stalled.
@@ -53,6 +54,7 @@ class Family:
     loses_unsynced: ClassVar[bool] = False
     needs_reopening: ClassVar[bool] = False
     repeats: ClassVar[bool] = False
+    delays: ClassVar[bool] = False
     wrong_clocks: ClassVar[bool] = False
     changes_ring: ClassVar[bool] = False
     stalls: ClassVar[bool] = False

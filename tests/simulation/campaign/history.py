@@ -155,6 +155,7 @@ class History:
         now_ns: to be called for the virtual time.
         found: receipts for which a worker has found a lost write, by row, value and context: the
             writes that a quorum has to have. Deletes of one batch may have equal receipts.
+        lost_ns: when a copy was last lost; -1 if none was.
         forgot_ns: by the name of a member, when a fault last took writes from its disk.
         unnoticed: by member and record, when it was last shown from an older copy of a directory
             that nobody could notice (``unnoticed.py``).
@@ -171,6 +172,7 @@ class History:
         self.checkers: list[Checker] = []
         self.findings: list[Finding] = []
         self.found: dict[tuple[bytes, bytes, bytes], list[int]] = {}
+        self.lost_ns = -1
         self.forgot_ns: dict[str, int] = {}
         self.unnoticed: dict[tuple[bytes, bytes], int] = {}
         self.writes = self.reads = 0
@@ -283,6 +285,7 @@ class History:
 
     def lost_a_copy(self) -> None:
         """A member's disk is gone, with all that it held."""
+        self.lost_ns = self.now_ns()
         for history in self.keys.values():
             history.excused = (1 << len(history.minted)) - 1
 

@@ -14,7 +14,8 @@ from dataclasses import dataclass, field, fields
 from enum import Enum
 from typing import Any, Final
 
-from dynamokv.limits import SCAN_PAGE_ITEMS, MiB
+from dynamokv.limits import RANGE_ROWS_MAX, SCAN_PAGE_ITEMS, MiB
+from dynamokv.protocol.coordinator.counters import REST_MAX_MS, REST_MIN_MS
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.types import Durability
 from dynamokv.wire.stored.record import SHORT_ENTRIES
@@ -61,6 +62,8 @@ class Plan:
             and has to be the same.
         values_bytes: the largest value.
         stream_block_bytes: of first copies; with 0, they are made row by row.
+        range_rows: that an owner examines for one page of a range.
+        share_rest_ms: until the share of a counter closes, at least and at most.
         hint_bytes: that a member keeps for another one.
         families: what goes wrong, and how much: 1.0 is the usual strength.
         applications: by name, the number of users of each.
@@ -83,6 +86,8 @@ class Plan:
     in_flight_max: int = 1024
     hint_bytes: int = 4 * MiB
     scan_page_items: int = SCAN_PAGE_ITEMS
+    range_rows: int = RANGE_ROWS_MAX
+    share_rest_ms: tuple[int, int] = (REST_MIN_MS, REST_MAX_MS)
     stream_block_bytes: int = 0
     hedge_after: float = 0.03
     fast_path: bool = True

@@ -7,12 +7,17 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from dynamokv.limits import SCAN_PAGE_ITEMS, KiB, MiB
+from dynamokv.limits import RANGE_ROWS_MAX, SCAN_PAGE_ITEMS, KiB, MiB
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
 from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.simulation.campaign import coverage, stalls
-from tests.simulation.campaign.applications import APPLICATIONS, sloppy_levels
+from tests.simulation.campaign.applications import (
+    APPLICATIONS,
+    counters,
+    ordered_buckets,
+    sloppy_levels,
+)
 from tests.simulation.campaign.checkers import regions, survival
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS
@@ -100,6 +105,8 @@ SMALL: Final = {
     "direct_calls": one_in(2),
     "read_loans": one_in(6, False, True),
     "begins_with_leases": True,
+    "range_rows": [2, 4, 7, RANGE_ROWS_MAX],
+    "share_rest_ms": [(it, 1_000) for it in (20, 200, 1_000)],
     "hot_keys": 2,
     "cold_keys": 8,
     "operations_per_second": 10.0,
@@ -436,6 +443,36 @@ FLOORS: Final = replace(
     rare_states=("floors raised",),
 )
 
+ORDERED: Final = Preset(
+    layout=SMALL
+    | {
+        "members": [3, 3, 4, 4, 5],
+        "workers": one_in(3, 1, 0),
+        "partitions": [1, 1, 2],
+        "engine": ["lsm", "memory"],
+        "store": small_store,
+        "latency_us": (100, 3_000),
+        "tombstone_grace": 0.3,
+        "read_lease": [0.0, 0.25],
+        "budget_ms": 700,
+        "operations_per_second": 4.0,
+        "seconds": 6.0,
+        "distance": one_in(8, in_sites, {}),
+    },
+    faults={
+        **dict.fromkeys(("calm round", "writes at a horizon", "stale owner", "takeover"), 0.2),
+        **dict.fromkeys(("partition", "kill", "join", "leave", "flapping fallback"), 0.25),
+        **dict.fromkeys(("one-way cut", "clean restart", "clock offset", "damaged log"), 0.1),
+    },
+    strengths=(1.0, 2.0),
+    featured=(
+        *("writes at a horizon", "stale owner", "slow holder", "oversleeping holder"),
+        *("older copy", "write beside deletes"),
+    ),
+    applications={"ordered buckets": [2], "counters": [3]},
+    rare_states=(*ordered_buckets.RARE_STATES, *counters.RARE_STATES),
+)
+
 PRESETS: Final = {
     "campaign": CAMPAIGN,
     "marathon": MARATHON,
@@ -452,6 +489,7 @@ PRESETS: Final = {
     "removals": REMOVALS,
     "bounded": BOUNDED,
     "disks": DISKS,
+    "ordered": ORDERED,
     "hot-keys": HOT_KEYS,
     "regions": REGIONS,
     "collecting": COLLECTING,

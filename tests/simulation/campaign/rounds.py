@@ -6,7 +6,9 @@ moments. So each round meets each application, and knows none of them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import product
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from dynamokv.testing.simulation.process import Process
@@ -22,17 +24,42 @@ Script: TypeAlias = Generator[float, None, Any]
 LOOK_SECONDS: Final = 0.05
 
 
-class Round(Family):
+class Aimed(Family):
+    """A fault that aims at one application at a time, its ``target``."""
+
+    target: Application
+    _aims = 0
+
+    def aim(self) -> None:
+        """Take the applications in turn. Ordinary keys are seldom among them."""
+        keys, *others = (it for it in self.world.applications if it.busiest())
+        targets = [keys, *others * 4]
+        self._aims += 1 if self._aims else self.random.randint(1, len(targets))
+        self.target = targets[self._aims % len(targets)]
+
+    def owners(self) -> list[Process]:
+        """Those of the target's busiest key that take calls."""
+        world = self.world
+        owners = world.owners_of(self.target.busiest())[1] if world.record() else ()
+        return [it for it in owners if it in world.callers()]
+
+    def ask(
+        self, call: Callable[[Process, int], None], at: Process, level: int = Consistency.QUORUM
+    ) -> None:
+        """Begin ``write``, ``delete`` or ``read`` of the target, if that process takes calls."""
+        if at in self.world.callers():
+            call(at, level)
+
+
+class Round(Aimed):
     """One round runs at a time. Other faults go on beside it, unless it sets ``world.is_calm``.
 
     Attributes:
-        target: the application at which the present round aims.
         begun: how often. The rounds of a plan take turns, so that none crowds out another.
     """
 
     period_seconds = 1.0
     begun = 0
-    target: Application
 
     def script(self) -> Script:
         """The steps. They count in ``struck`` once they have done harm. The end of the chaos
@@ -43,8 +70,7 @@ class Round(Family):
         rounds = [it for it in self.world.families if isinstance(it, Round)]
         if self.world.round is None and self is min(rounds, key=lambda it: it.begun):
             self.begun += 1
-            keys, *others = (it for it in self.world.applications if it.busiest())
-            self.target = self.random.choice([keys, *others * 4])
+            self.aim()
             self.world.round, self._script = self, self.script()
             self._go_on()
         return False
@@ -68,18 +94,21 @@ class Round(Family):
             yield LOOK_SECONDS
         return bool(holds())
 
-    def owners(self) -> list[Process]:
-        """Those of the target's busiest key that take calls."""
-        world = self.world
-        owners = world.owners_of(self.target.busiest())[1] if world.record() else ()
-        return [it for it in owners if it in world.callers()]
-
-    def ask(
-        self, call: Callable[[Process, int], None], at: Process, level: int = Consistency.QUORUM
-    ) -> None:
-        """Begin ``write``, ``delete`` or ``read`` of the target, if that process takes calls."""
-        if at in self.world.callers():
-            call(at, level)
+    @contextmanager
+    def cut(self, apart: Sequence[Process], *, one_way: bool = False) -> Iterator[None]:
+        """Meanwhile, these do not reach the others."""
+        world, here = self.world, [it.address for it in apart]
+        sides = [here, [it for it in world.addresses() if it not in here]]
+        if one_way:
+            for pair in product(*self.random.sample(sides, 2)):
+                world.network.cut_one_way(*pair)
+        else:
+            world.network.partition(*sides)
+        self.struck += all(sides)
+        try:
+            yield
+        finally:
+            world.network.reunite(here, [*sides[1], *world.addresses()])
 
     def calm(self, seconds: float) -> Script:
         """Hold all other faults back for the rest of this round, and end cuts and outages. Returns

@@ -20,11 +20,12 @@ from itertools import count
 from typing import TypeAlias
 from unittest.mock import patch
 
+from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.limits import EXCHANGE_ROUND_SECONDS
 from dynamokv.protocol.base.effects import Effect, Event
-from dynamokv.protocol.coordinator import new_versions
+from dynamokv.protocol.coordinator import counters, new_versions
 from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
@@ -77,7 +78,13 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
     run = _Run(World(plan))
     if watcher is not None:
         run.world.cluster.watchers.append(watcher)
-    with small_trees_saved(plan.tree_journal_bytes), _floors_above(plan.floors_above):
+    shortest_ms, longest_ms = plan.share_rest_ms
+    with (
+        small_trees_saved(plan.tree_journal_bytes),
+        _floors_above(plan.floors_above),
+        patch.object(limits, "RANGE_ROWS_MAX", plan.range_rows),
+        patch.multiple(counters, REST_MIN_MS=shortest_ms, REST_MAX_MS=longest_ms),
+    ):
         run.play()
     return run.outcome()
 

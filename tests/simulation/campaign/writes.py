@@ -33,6 +33,7 @@ from dynamokv.wire.messages.regions import write_of
 from dynamokv.wire.messages.submissions import SubmittedAccept
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import own_dot
+from dynamokv.wire.stored.counters import is_counter_row
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_row, is_data_row, partition_of
 from tests.simulation.campaign.faults.clock import WRONG_MS_MAX
 from tests.simulation.campaign.findings import Rule
@@ -55,6 +56,11 @@ class Put(NamedTuple):
     operation: PendingOperation | FastOperation | None
     request: m.PutRequest
     made: dict[bytes, Minted]
+
+
+def _is_plain(key: bytes) -> bool:
+    """Atomic keys and counters are judged by their applications."""
+    return not (is_atomic_row(key) or (is_data_row(key) and is_counter_row(key)))
 
 
 def _rows_of(process: Process, event: Event | None, write: e.Write) -> Iterable[Row]:
@@ -97,8 +103,7 @@ class Writes:
             after = after.answer if type(after) is e.Confirm else after
             if type(event) is e.Received and type(event.message) in PROPOSALS:
                 continue
-            # Atomic keys are looked at by themselves (``atomic_keys``).
-            rows = [row for row in _rows_of(process, event, effect) if not is_atomic_row(row[0])]
+            rows = [row for row in _rows_of(process, event, effect) if _is_plain(row[0])]
             if type(after) is e.Written:
                 # A put that starts again may write nothing but hints.
                 has_data = any(is_data_row(key) for key, _ in rows)
@@ -267,7 +272,7 @@ class Writes:
         for key, sent, context in zip(
             asked.keys, asked.records, answer.message.contexts, strict=True
         ):
-            if context:
+            if context and not is_counter_row(key):
                 history = self.history.of(key)
                 there = history.seen(rows.get(key) or held(process, key))
                 shown = there.known & history.known(records.decode_context(context))

@@ -17,6 +17,15 @@ KEY_KINDS: Final = (
         "ordered",
     ),
     Mutant(
+        "a page skips its read",
+        Edit(
+            "dynamokv.protocol.coordinator.range_listing:RangeAnswers.union",
+            "set.intersection(",
+            "set.union(",
+        ),
+        "ordered",
+    ),
+    Mutant(
         "a page ends with the longest answer",
         Edit(
             "dynamokv.protocol.coordinator.range_listing:RangeAnswers.union",
@@ -58,6 +67,15 @@ KEY_KINDS: Final = (
             "dynamokv.protocol.extensions.leases.dispatch:ReadLeases.may_list_alone",
             " and copies.seconds_left() > 0",
             "",
+        ),
+        "ordered",
+    ),
+    Mutant(
+        "a counter folds without a horizon",
+        Edit(
+            "dynamokv.protocol.coordinator.counters:CounterWrite._fold",
+            "self._horizon",
+            "self._next_time()",
         ),
         "ordered",
     ),

@@ -13,6 +13,7 @@ from tests.simulation.campaign.faults import (
     disk,
     leases,
     network,
+    owners,
     process,
     removals,
     ring,
@@ -114,6 +115,11 @@ _ALL: Final[tuple[type[Family], ...]] = (
     collecting.CopyBeforeCollection,
     collecting.CopyBehindFallbacks,
     collecting.NewActors,
+    owners.StaleOwner,
+    owners.WriteBesideDeletes,
+    owners.SlowHolder,
+    owners.OversleepingHolder,
+    owners.WritesAtHorizon,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

@@ -18,16 +18,16 @@ from dynamokv.storage.lsm.wal.synced_mark import decode_mark
 from dynamokv.testing.simulation.machine import DIRECTORY, Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.stored.keys import marks_row
-from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.inspection import disk_of
+from tests.simulation.campaign.rounds import Aimed
 from tests.simulation.campaign.unnoticed import UnnoticedCopies
 
 LOOK_SECONDS: Final = 0.05
 LOOKS_MAX: Final = 60
 
 
-class _Amnesia(Family):
-    """One member at a time, and the next only when the last one has caught up."""
+class _Amnesia(Aimed):
+    """One owner of a busy key at a time, and the next only when the last one has caught up."""
 
     spares_quorums = damages = alone = True
     period_seconds = 0.3
@@ -35,10 +35,11 @@ class _Amnesia(Family):
 
     def strike(self) -> bool:
         """Restart a member, which puts its identity and topology into a table. Then go on."""
-        world, process = self.world, self.world.pick(self.random)
-        if self.is_busy or process is None or len(world.members()) < 3 or not self._is_calm():
+        world = self.world
+        if self.is_busy or len(world.members()) < 3 or not self._is_calm():
             return False
-        if self._take(process):
+        self.aim()
+        if self._take(self.random.choice(self.owners() or world.members())):
             self.is_busy = True
             self._begin()
         return False
@@ -85,16 +86,25 @@ class _Amnesia(Family):
 
     def _leave_one_behind(self) -> None:
         world = self.world
-        behind = self.random.choice([it for it in world.machines if it is not self.machine]).address
-        sides = [behind], [one for one in world.addresses() if one != behind]
+        others = [it for it in world.machines if it is not self.machine]
+        owners = [it.machine for it in self.owners() if it.machine in others]
+        behind = self.random.choice(owners or others)
+        sides = [behind.address], [one for one in world.addresses() if one != behind.address]
         world.network.partition(*sides)
+        for call in (self.target.delete, self.target.write):
+            self.ask(call, world.process_on(self.machine))
+
+        def read() -> None:
+            self.ask(self.target.read, world.process_on(behind))
 
         def go_on() -> None:
             world.network.reunite(*sides)
             self.is_busy = False
             if self._forget():
-                self._hide_the_others([self.machine.address, behind])
+                self._hide_the_others([self.machine.address, behind.address])
                 world.start(self.machine)
+                for seconds in (0.1, 0.3, 0.5, 0.7):
+                    world.during_chaos(seconds, read)
 
         world.during_chaos(self.random.uniform(0.2, 0.8), go_on)
 

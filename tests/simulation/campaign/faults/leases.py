@@ -108,6 +108,7 @@ class HeldMessages(Family):
     holder soon finds an owner down and drops all copies, which hides most mistakes."""
 
     name = "held messages"
+    delays = True
     needs = ("read_lease",)
     period_seconds = 0.4
 

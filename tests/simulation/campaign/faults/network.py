@@ -39,6 +39,7 @@ class Duplication(_Share):
     """Frames arrive twice."""
 
     name = "duplication"
+    delays = True
     repeats = True
     share = 0.03
 
@@ -50,6 +51,7 @@ class Reordering(_Share):
     """Frames overtake each other."""
 
     name = "reordering"
+    delays = True
     share = 0.1
 
     def _chance(self) -> Chance:
@@ -60,6 +62,7 @@ class VeryLate(_Share):
     """Frames arrive when no request waits for them any more."""
 
     name = "very late"
+    delays = True
     share = 0.02
 
     def begin(self) -> None:
@@ -121,6 +124,7 @@ class SlowLinks(Family):
     """One way between two machines is slow."""
 
     name = "slow links"
+    delays = True
     period_seconds = 1.0
 
     def strike(self) -> bool:

@@ -3,9 +3,7 @@ and changes of the ring without members that are cut off and keep writing."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from itertools import product
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from dynamokv.protocol.base.effects import Effect, Send
@@ -45,22 +43,6 @@ class Split(Round):
         owners, share = self.owners(), self.random.choice((0.0, 0.0, 0.4))
         users = self.world.users()
         return [it for it in users if self.random.random() < (share if it in owners else 0.85)]
-
-    @contextmanager
-    def cut(self, apart: Sequence[Process], *, one_way: bool = False) -> Iterator[None]:
-        """Meanwhile, these do not reach the others."""
-        world, here = self.world, [it.address for it in apart]
-        sides = [here, [it for it in world.addresses() if it not in here]]
-        if one_way:
-            for pair in product(*self.random.sample(sides, 2)):
-                world.network.cut_one_way(*pair)
-        else:
-            world.network.partition(*sides)
-        self.struck += all(sides)
-        try:
-            yield
-        finally:
-            world.network.reunite(here, [*sides[1], *world.addresses()])
 
     def until_noticed(self) -> Script:
         """Wait until a new cut has broken its connections."""

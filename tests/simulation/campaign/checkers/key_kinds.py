@@ -37,7 +37,7 @@ class Operation:
     """A call, or its part for one key. Times are true ones, in seconds.
 
     Attributes:
-        level: None if the call was sloppy.
+        level: None if it is promised no overlap, as when it was sloppy.
         value: that of a put, or the amount of an increment; else None.
         ended: an uncertain write ends only when the ring is whole and idle.
         settled: when that was next the case.
@@ -78,6 +78,10 @@ class SortedDictionary:
     def __init__(self, skew, seen):
         self.writes, self._skew, self._seen = defaultdict(list), skew, seen
 
+    def add(self, keys, write):
+        for key in keys:
+            self.writes[key].append(write)
+
     def possible(self, key, read):
         """The values that a read may show; None stands for a missing key."""
         writes = _applied(self.writes[key])
@@ -91,7 +95,7 @@ class SortedDictionary:
                     found.add(None)
         return found
 
-    def why_wrong(self, read, shown, *, limit=None, reverse=False, **bounds):
+    def why_wrong(self, read, shown, excused=(), *, limit=None, reverse=False, **bounds):
         """Yield what is wrong with a range, which has shown these keys with lists of values."""
         keys = [key for key, _ in shown]
         wanted = [it for it in sorted(self.writes, reverse=reverse) if _in(it, reverse, **bounds)]
@@ -100,7 +104,7 @@ class SortedDictionary:
             return
         if len(keys) == limit or read.ending is not Ending.ACKNOWLEDGED:
             wanted = wanted[: wanted.index(keys[-1]) + 1] if keys else []
-        for key in wanted:
+        for key in (it for it in wanted if it not in excused):
             possible, values = self.possible(key, read), dict(shown).get(key, [None])
             self._seen["items that had to be shown"] += None not in possible
             self._seen["items that had to be gone"] += possible == {None}
@@ -124,8 +128,10 @@ class IncrementLog:
     def next_amount(self):
         return 3 ** len(self.increments)
 
-    def why_wrong(self, read, count, *, is_settled=False):
-        """Yield what is wrong with a count. ``is_settled``: the ring is whole and idle."""
+    def why_wrong(self, read, count):
+        """Yield what is wrong with a count."""
+        writes = _applied(self.increments + self.resets)
+        is_settled = read.level and all(it.settled <= read.began for it in writes)
         for number, it in enumerate(self.increments):
             times = count // it.value % 3
             count -= times * it.value
@@ -169,4 +175,4 @@ class IncrementLog:
             return "expired"
         if any(read.sees(reset) and reset.follows(it) for reset in self.resets):
             return "reset"
-        return "left out before" if it in self._gone else ""
+        return "left out before" if it in self._gone and read.follows(it) else ""

@@ -7,16 +7,14 @@ from __future__ import annotations
 
 from math import inf
 from types import coroutine
-from typing import Final
 
-from dynamokv.api.calls import Scope
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.scheduler import Task
+from dynamokv.api.sessions.turnstile import Turnstile
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing.handles import AsyncSimulatedClient
 from dynamokv.testing.session import SimulatedScheduler
-
-BUDGET_MS: Final = 700
+from dynamokv.wire.stored.key_kinds import COUNTERS
 
 
 @coroutine
@@ -34,6 +32,13 @@ class PausingScheduler(SimulatedScheduler):
         await pause(seconds)
 
 
+class NoQueue(Turnstile):
+    """A session with one task has nobody to wait for."""
+
+    async def wait(self, opening, lane=None):
+        await opening()
+
+
 class TaskSession(Access):
     """The session of one task.
 
@@ -42,11 +47,11 @@ class TaskSession(Access):
     """
 
     opened = True
+    turnstile = NoQueue()
 
-    def __init__(self, process, scheduler):
-        self.process, self._scheduler, self.replies = process, scheduler, []
-        scope = Scope(budget_ms=BUDGET_MS, clock=process.clock, copies={})
-        self.kv = AsyncSimulatedClient(self, scope, None)
+    def __init__(self, host):
+        self.process, self._host, self.replies = host.process, host, []
+        self.kv = AsyncSimulatedClient(self, host.scope, None)
         self.is_done = False
 
     def start(self, function):
@@ -56,14 +61,14 @@ class TaskSession(Access):
             yield from function(self).__await__()
             self.is_done = True
 
-        self._task = Task(self._scheduler, steps())
+        self._task = Task(self._host.scheduler, steps())
         self.process.later(0, self._task.start)
 
     def running(self):
         return self.process
 
     def scheduler(self):
-        return self._scheduler
+        return self._host.scheduler
 
     def call_all(self, messages):
         raise NotImplementedError("a task cannot block")
@@ -75,8 +80,11 @@ class TaskSession(Access):
             replies[position] = yield messages[position]
             self._task.wake()
 
-        for position in range(len(messages)):
-            Task(self._scheduler, ask(position)).start()
+        for position, message in enumerate(messages):
+            # The checkers of all keys know nothing of counters.
+            is_counter = any(COUNTERS in name for name in getattr(message, "names", ()))
+            steps = ask(position) if is_counter else self._host.recorded(ask(position))
+            Task(self._host.scheduler, steps).start()
         while None in replies:
             await pause(inf)
         self.replies += replies
