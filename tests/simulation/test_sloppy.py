@@ -6,8 +6,8 @@ from collections import Counter
 
 import pytest
 
+from tests.simulation import many_splits
 from tests.simulation.kinds import play
-from tests.simulation.sloppy import many_splits
 
 pytestmark = pytest.mark.slow
 

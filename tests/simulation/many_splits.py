@@ -1,6 +1,6 @@
 """Measure the context of a busy key while nine members are split six to three, again and again.
 
-    python -m tests.simulation.sloppy.many_splits [SPLITS] [--absent]
+    python -m tests.simulation.many_splits [SPLITS] [--absent]
 
 All owners are on one side, so each split adds the actor of a fallback member to the context, until
 a floor replaces it. Settings are the defaults, but for a single partition.
