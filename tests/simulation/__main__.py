@@ -61,7 +61,7 @@ def main(arguments: list[str]) -> int:
         missing.append("the pairs above")
     if missing:
         _say("FAILED: rare states that were never reached", *missing)
-    for kind, seed in failed[:TRACED_MAX] if options.seed is None else _seeds(options):
+    for kind, seed in failed[: options.traces] if options.seed is None else _seeds(options):
         _write_trace(kind, seed, options.folder)
     _say(f"{len(failed):,} of {played.total():,} seeds failed")
     return 1 if failed or missing or not played else 0
@@ -78,6 +78,7 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--first", type=int, default=0, help="the first of --seeds")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
     parser.add_argument("--folder", type=Path, default=Path("sim-findings"), help="for traces")
+    parser.add_argument("--traces", type=int, default=TRACED_MAX, help="failures to trace")
     options = parser.parse_args(arguments)
     if unknown := [it for it in options.kinds if it not in KINDS]:
         parser.error(f"no such kind: {', '.join(unknown)}; there are {names}")

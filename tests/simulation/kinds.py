@@ -65,15 +65,16 @@ def of_preset(preset: Preset) -> Kind:
     """The kind that plays a preset of the world in ``campaign/``."""
 
     def run(seed: int) -> Result:
-        outcome = campaign.play(preset.draw(seed))
-        checked = Counter({"writes checked": outcome.writes, "reads checked": outcome.reads})
-        struck = Counter({f"struck: {name}": times for name, times in outcome.struck.items()})
-        return Result(
-            [*map(str, outcome.findings)], outcome.happened + checked + struck, met_in(outcome)
-        )
+        happened, met = Counter[str](), frozenset[Pair]()
+        for outcome in preset.outcomes(seed):
+            happened.update(outcome.happened, runs=1)
+            happened.update({"writes checked": outcome.writes, "reads checked": outcome.reads})
+            happened.update({f"struck: {name}": times for name, times in outcome.struck.items()})
+            met |= met_in(outcome)
+        return Result([*map(str, outcome.findings)], +happened, met)
 
     def traces(seed: int) -> Iterator[str]:
-        whole = preset.draw(seed)
+        whole = next((it.plan for it in preset.outcomes(seed) if it.findings), preset.draw(seed))
         lines, findings = trace_of(whole)
         yield _text(whole, lines, findings)
         if findings:

@@ -15,6 +15,7 @@ from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.outcome import Outcome
 from tests.simulation.campaign.pairs import IMPOSSIBLE, met_in
 from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.preset import PASSES
 from tests.simulation.campaign.presets import CAMPAIGN
 from tests.simulation.campaign.run import play
 from tests.simulation.campaign.shrink import shrink
@@ -76,10 +77,12 @@ def test_shrinking_leaves_what_it_takes() -> None:
 
 
 @pytest.mark.slow
-def test_500_seeds_draw_all_pairs_and_layouts_of_all_sizes() -> None:
+def test_500_seeds_have_room_for_all_pairs_and_layouts_of_all_sizes() -> None:
     plans = [*map(CAMPAIGN.draw, range(500))]
     drawn = [product(("keys", *it.applications), dict(it.families)) for it in plans]
-    assert {*chain(*drawn)} == {*product(APPLICATIONS, FAMILIES)} - IMPOSSIBLE.keys()
+    assert {*chain(*drawn)} <= CAMPAIGN.pairs
+    assert CAMPAIGN.pairs | IMPOSSIBLE.keys() == {*product(APPLICATIONS, FAMILIES)}
+    assert PASSES * len(FAMILIES) <= len(plans)
     assert {it.members for it in plans} == {*range(1, 13)}
     assert {it.engine for it in plans} == {"lsm", "memory"}
     assert sum(it.members > it.n for it in plans) >= 250
@@ -88,5 +91,5 @@ def test_500_seeds_draw_all_pairs_and_layouts_of_all_sizes() -> None:
 
 def test_a_pair_has_met_only_if_the_fault_struck_and_the_application_was_answered() -> None:
     plan = Plan(seed=0, applications={"sets": 1, "locks": 1})
-    outcome = Outcome(plan, struck=Counter(kill=1, loss=0), happened=Counter({"sets read": 1}))
+    outcome = Outcome(plan, struck=Counter(kill=1, loss=0), served=["sets"])
     assert met_in(outcome) == {("sets", "kill")}

@@ -18,6 +18,9 @@ if TYPE_CHECKING:
     from tests.simulation.campaign.plan import Plan
     from tests.simulation.campaign.world import World
 
+LONG_SECONDS = 6.0
+"""A fault that needs more chaos than this doubles the cost of a run."""
+
 
 class Family:
     """One kind of fault.
@@ -93,9 +96,9 @@ class Family:
     @classmethod
     def usual_share(cls) -> float:
         """Of the campaign's runs. It is small if it excuses much, excludes others or takes long."""
-        if cls.lossy or cls.alone or cls.seconds_min:
-            return 0.03
-        return 0.1
+        if cls.seconds_min > LONG_SECONDS:
+            return 0.005
+        return 0.03 if cls.lossy or cls.alone or cls.seconds_min else 0.1
 
     def begin(self) -> None:
         """From now on things go wrong."""

@@ -17,6 +17,7 @@ class Outcome:
         fingerprint: of all that happened.
         struck: how often each family did harm.
         happened: events, rare states, requests.
+        served: the applications whose calls were answered during the chaos.
     """
 
     plan: Plan
@@ -24,5 +25,6 @@ class Outcome:
     fingerprint: str = ""
     struck: Counter[str] = field(default_factory=Counter)
     happened: Counter[str] = field(default_factory=Counter)
+    served: list[str] = field(default_factory=list)
     writes: int = 0
     reads: int = 0

@@ -1,13 +1,12 @@
 """Pairwise coverage: which applications have met which faults.
 
-A pair has met if, in one run, the fault has struck and calls of the application were judged.
+A pair has met if, in the chaos of one run, the fault has struck and the application had answers.
 """
 
 from collections.abc import Collection, Iterable
 from itertools import product
 from typing import Final, TypeAlias
 
-from tests.simulation.campaign.applications import APPLICATIONS
 from tests.simulation.campaign.outcome import Outcome
 
 Pair: TypeAlias = tuple[str, str]
@@ -26,9 +25,7 @@ def possible(applications: Iterable[str], faults: Iterable[str]) -> frozenset[Pa
 
 def met_in(outcome: Outcome) -> frozenset[Pair]:
     """The pairs that have met in a run."""
-    names = ("keys", *outcome.plan.applications)
-    judged = [name for name in names if outcome.happened[APPLICATIONS[name].evidence]]
-    return frozenset(product(judged, +outcome.struck))
+    return frozenset(product(outcome.served, +outcome.struck))
 
 
 def as_lines(pairs: Collection[Pair]) -> list[str]:

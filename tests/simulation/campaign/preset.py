@@ -5,22 +5,29 @@ Rules:
       applications, so that one does not hide what another would show.
     - Chance alone would take thousands of seeds to bring each rare fault to each application. So
       the seeds also take the *featured* faults in turn, with other applications in each pass.
+    - A fault may find no target, and an application no answer. The seed then plays those pairs
+      again, without other faults.
     - Each choice has a random stream of its own, so a new one leaves the others as they were.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, Final
 
 from tests.simulation.campaign import pairs
 from tests.simulation.campaign.faults import FAMILIES
+from tests.simulation.campaign.outcome import Outcome
 from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.run import play
 
 PASSES: Final = 5
 """After this many passes over the featured faults, each was drawn with each application."""
+
+REPEATS_MAX: Final = 8
+"""Further runs of a seed whose pairs have not met."""
 
 LAYOUTS_MAX: Final = 1_000
 """One of these has what the featured fault needs."""
@@ -56,17 +63,38 @@ class Preset:
 
     def draw(self, seed: int) -> Plan:
         """The plan of a seed."""
-        featured = [self.featured[seed % len(self.featured)]] if self.featured else []
+        featured, due = self._turn_of(seed)
         layouts = (self._layout(seed, attempt) for attempt in range(LAYOUTS_MAX))
         plan = next(it for it in layouts if all(FAMILIES[name].fits(it) for name in featured))
         plan = replace(plan, families=self._families(plan, featured))
         seconds = max([plan.seconds, *(it.seconds_min for it in plan.kinds)])
         return replace(
             plan,
-            applications=self._applications(plan),
+            applications=self._applications(plan, due),
             seconds=seconds,
             operations_per_second=round(plan.operations_per_second * plan.seconds / seconds, 1),
         )
+
+    def outcomes(self, seed: int) -> Iterator[Outcome]:
+        """Play a seed, until its featured fault has met the applications whose turn it is."""
+        featured, due = self._turn_of(seed)
+        plan, unmet = self.draw(seed), pairs.possible(("keys", *due), featured)
+        for number in range(1, REPEATS_MAX + 2):
+            yield (outcome := play(plan))
+            unmet -= pairs.met_in(outcome)
+            if outcome.findings or not unmet:
+                return
+            users = {it: [max(self.applications[it])] for it in due if it in dict(unmet)}
+            alone = replace(self, faults={}, featured=featured, applications=users)
+            plan = alone.draw(seed + number * 10**9)
+
+    def _turn_of(self, seed: int) -> tuple[list[str], list[str]]:
+        """The featured fault of a seed, if there is any, and the applications that it must meet."""
+        if not self.featured:
+            return [], []
+        number, place = divmod(seed, len(self.featured))
+        order = Random(place).sample([*self.applications], len(self.applications))
+        return [self.featured[place]], order[number % PASSES :: PASSES]
 
     def _layout(self, seed: int, attempt: int) -> Plan:
         chosen: dict[str, Any] = {}
@@ -94,12 +122,7 @@ class Preset:
                     kept[it.name] = Random(f"{plan.seed} much {it.name}").choice(self.strengths)
         return tuple(kept.items())
 
-    def _applications(self, plan: Plan) -> dict[str, int]:
-        due: list[str] = []
-        if self.featured:
-            number, place = divmod(plan.seed, len(self.featured))
-            order = Random(place).sample([*self.applications], len(self.applications))
-            due = order[number % PASSES :: PASSES]
+    def _applications(self, plan: Plan, due: list[str]) -> dict[str, int]:
         users = {
             name: max(counts) if name in due else Random(f"{plan.seed} has {name}").choice(counts)
             for name, counts in self.applications.items()

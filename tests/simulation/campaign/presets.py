@@ -165,7 +165,7 @@ CAMPAIGN: Final = Preset(
     faults={name: it.usual_share() for name, it in FAMILIES.items()} | {"calm round": 0.3},
     scales=(0.5, 1.0, 1.5),
     featured=[*FAMILIES],
-    applications={name: one_in(12, it.users, 0) for name, it in APPLICATIONS.items() if it.users},
+    applications={name: one_in(20, it.users, 0) for name, it in APPLICATIONS.items() if it.users},
     rare_states=coverage.STATES,
 )
 

@@ -127,6 +127,7 @@ class _Run:
         self.world = world
         self._fingerprint = Fingerprint(world.cluster)
         self.history = history = world.history
+        self._served: list[str] = []
         if checked:
             self._check(world, history)
 
@@ -195,6 +196,7 @@ class _Run:
             fingerprint=self._fingerprint.text(),
             struck=Counter({family.name: family.struck for family in world.families}),
             happened=happened,
+            served=self._served,
             writes=history.writes,
             reads=history.reads,
         )
@@ -224,6 +226,8 @@ class _Run:
         while world.now_ns < ends_ns and not self.history.findings:
             world.cluster.run(min(SLICE_SECONDS, (ends_ns - world.now_ns) / 1e9))
             yield self._fingerprint.text()
+        happened = world.happened + world.workload.happened
+        self._served = [it.name for it in world.applications if happened[it.evidence]]
 
     def _play_without_fast_path(self) -> None:
         """The same chaos, up to the first slice in which a member did something else.
