@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
 from dataclasses import replace
 
 import pytest
 
+from tests.documents import ROOT
+from tests.simulation.campaign.applications import APPLICATIONS, atomic_keys
+from tests.simulation.campaign.pairs import met_in
 from tests.simulation.campaign.plan import Plan
-from tests.simulation.campaign.run import replay
+from tests.simulation.campaign.run import play, replay
 
 SHORT = Plan(
     seed=0,
@@ -59,3 +63,14 @@ PLANS = {
 @pytest.mark.parametrize("name", PLANS)
 def test_no_promise_is_broken(name: str) -> None:
     replay(PLANS[name])
+
+
+@pytest.mark.slow
+def test_the_application_of_the_manual_meets_a_fault(monkeypatch) -> None:
+    page = (ROOT / "docs/internals/fault-tests.md").read_text("utf-8")
+    names = vars(atomic_keys) | {"itertools": itertools}
+    exec(page.partition("```py\n")[2].partition("```")[0], names)  # noqa: S102
+    monkeypatch.setitem(APPLICATIONS, "tickets", names["Tickets"])
+    outcome = play(under({"kill": 1.0}, applications={"tickets": 1}, seconds=2.0))
+    assert not outcome.findings
+    assert ("tickets", "kill") in met_in(outcome)
