@@ -61,6 +61,13 @@ def test_the_clock_of_a_borrower_is_slow() -> None:
     ring.write(lender)
 
 
+def test_a_lender_that_restarts_without_leases_sleeps_until_its_loans_end() -> None:
+    ring, lender, *_ = _with_a_frozen_borrower()
+    leases = ring.cluster.start(ring.cluster.kill(lender), read_lease=0).state.leases
+    leases.loans.flush()  # as when a write begins to wait
+    assert leases.due == leases.term.assumed_until
+
+
 def test_a_grant_is_late() -> None:
     """Rule: a borrower counts a loan from when it asked."""
     ring, client, lender, _, _ = _with_a_loan()

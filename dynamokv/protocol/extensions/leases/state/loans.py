@@ -167,7 +167,8 @@ class Loans:
         effects, self.unsent[:] = self.unsent[:], ()
         self._note_own_stall(now := self._state.clock.monotonic())
         ends = [recall.loan.until for recall in self.recalls.values()]
-        look_at = now + self._lease_seconds * QUICK_SHARE / 2
+        # With leases turned off, there is only the end of the earlier run's loans to wait for.
+        look_at = now + (self._lease_seconds * QUICK_SHARE / 2 or inf)
         self.due = max(now, min(look_at, *ends)) if ends else inf
         self._state.deadlines.idle_until = min(self._state.deadlines.idle_until, self.due)
         return effects
