@@ -106,7 +106,7 @@ SMALL: Final = {
     "read_loans": one_in(6, False, True),
     "begins_with_leases": True,
     "range_rows": [2, 4, 7, RANGE_ROWS_MAX],
-    "share_rest_ms": [(it, 1_000) for it in (20, 200, 1_000)],
+    "share_rest_ms": [(20, 100), (200, 1_000), (1_000, 1_000)],
     "hot_keys": 2,
     "cold_keys": 8,
     "operations_per_second": 10.0,

@@ -47,16 +47,20 @@ class _OwnerBehind(Round):
 
 
 class StaleOwner(_OwnerBehind):
-    """It misses writes and deletes, and reads before its slow disk has caught up."""
+    """It misses writes and deletes, builds on its copy, and reads before it has caught up."""
 
     name = "stale owner"
 
     def _leave_behind(self, reader: Process, writer: Process) -> Script:
+        self.ask(self.target.write, reader)
+        yield 0.05
         with self.cut([reader]):
             for call in (self.target.delete, self.target.write) * 2:
                 self.ask(call, writer)
                 yield 0.05
             yield 0.1 + self.world.plan.read_lease
+            self.ask(self.target.write, reader, Consistency.ONE)
+            yield 0.02
         with self._slow_disk(reader):
             yield from self._reads(reader, 8, 0.03)
 
