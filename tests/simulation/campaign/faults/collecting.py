@@ -1,6 +1,6 @@
 """Rounds that bring the past back while tombstones are collected, and contexts get floors.
 
-Owners agree on a horizon only in a ring that is whole, so each round begins calm. None is lossy:
+Owners agree on a horizon only in a ring that is whole, so most rounds are calm. None is lossy:
 nothing that was deleted may return, and nothing else may go.
 """
 
@@ -37,6 +37,11 @@ class _Collecting(Round):
     @classmethod
     def fits(cls, plan: Plan) -> bool:
         return super().fits(plan) and plan.n > 1
+
+    def begin(self) -> None:
+        """The first round comes at once, as other faults may keep the ring from being whole."""
+        super().begin()
+        self.world.during_chaos(0.0, self.strike)
 
     def script(self) -> Script:
         yield from self.calm(1.0)
