@@ -153,6 +153,16 @@ def test_only_an_owner_collects_a_tombstone(story, is_owner):
     assert bool(story.found_in_the_end()) != is_owner
 
 
+@pytest.mark.parametrize("has_heard", [False, True])
+def test_an_older_copy_may_backdate_a_write_until_it_hears_from_a_peer(story, has_heard):
+    story.history.forgot_ns[story.owner.name] = 0
+    story.other_owner.state.horizons.promise(2)
+    story.owner.state.horizons.heard = {story.other_owner.state.node_id} if has_heard else set()
+    story.stores(story.owner, story.row(story.write()))
+    story.stores(story.owner, story.row(None))
+    assert bool(story.found()) == has_heard
+
+
 def test_an_expired_value_may_go(story):
     story.stores(story.fallback, story.hint(story.write(expires_ms=1)))
     story.stores(story.fallback, story.hint(None))

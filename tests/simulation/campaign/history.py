@@ -14,6 +14,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import product
 from typing import NamedTuple
 
 from dynamokv.causality.vector_clock import FLOOR, covers
@@ -55,7 +56,7 @@ class Mint(NamedTuple):
     expires_ms: int
     first: Minted | None
     shown: int
-    is_of_former_member: bool = False
+    has_missed_collections: bool = False
 
 
 class Acknowledged(NamedTuple):
@@ -159,6 +160,7 @@ class History:
         forgot_ns: by the name of a member, when a fault last took writes from its disk.
         unnoticed: by member and record, when it was last shown from an older copy of a directory
             that nobody could notice (``unnoticed.py``).
+        unwarned: the members that run on an older copy, and have not been told so.
         former: the members that are out of the ring. Tombstones are collected without them, so one
             that is cut off, and has not heard of its removal, may still have what was deleted.
         has_regions: a majority in the caller's region is none of the ring.
@@ -176,6 +178,7 @@ class History:
         self.forgot_ns: dict[str, int] = {}
         self.unnoticed: dict[tuple[bytes, bytes], int] = {}
         self.writes = self.reads = 0
+        self.unwarned: set[NodeId] = set()
         self.former: set[NodeId] = set()
         self.has_regions = False
 
@@ -245,7 +248,7 @@ class History:
         expires_ms = wall_ms + request.ttl_ms if request.ttl_ms else request.expires_ms
         if first is not None:
             expires_ms = first.version.expires_ms
-        out = by in self.former
+        out = by in self.former or by in self.unwarned
         mint = Mint(key, history, minted, entitled, claimed, after, expires_ms, first, shown, out)
         for checker in self.checkers:
             checker.on_mint(mint)
@@ -359,6 +362,14 @@ class History:
         buried, now_ns = history.buried, self.now_ns()
         return Read(key, level, must_know, here, buried, replaced, now_ns, evicted, may_be_sloppy)
 
+    def may_show_collected(self, done: GetDone) -> bool:
+        """Whether an answer is from a member that cannot know that it has missed a collection."""
+        is_alone = len(done.replicas) == 1 or done.sloppy
+        shown = product(done.replicas, done.records) if is_alone else ()
+        return not (
+            self.former.isdisjoint(done.replicas) and self.unnoticed.keys().isdisjoint(shown)
+        )
+
     def read_ends(self, read: Read, record: bytes, done: GetDone) -> None:
         """A user got this record."""
         self.reads += 1
@@ -366,7 +377,7 @@ class History:
         alone = done.replicas[0] if len(done.replicas) == 1 or done.sloppy else b""
         if self.unnoticed.get((alone, record), -1) >= read.began_ns or not done.has_owner:
             read = read._replace(everywhere={})
-        if not self.former.isdisjoint(done.replicas):
+        if self.may_show_collected(done):
             read = read._replace(buried=0, evicted=0)
         if done.sloppy:
             read = read._replace(must_know=0, replaced=0, evicted=0)

@@ -40,6 +40,8 @@ class UnnoticedCopies:
         started = self._started.setdefault(process, now)
         if type(event) is e.Received and type(event.message) is Marked:
             self._told.add(process)
+        unwarned = self._history.unwarned
+        (unwarned.discard if process in self._told else unwarned.add)(state.node_id)
         if process in self._told:
             if not state.peers.unheard and not state.health.doubt.partitions:
                 self.restored.remove(process.machine)

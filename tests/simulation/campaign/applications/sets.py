@@ -117,7 +117,7 @@ class SetUsers(Application):
             self._on_result(items)
             self.world.happened["sets read"] += isinstance(items, set)
             if isinstance(items, set) and self.world.plan.durable:
-                if not self.world.history.former.isdisjoint(replies[-1].replicas):
+                if self.world.history.may_show_collected(replies[-1]):
                     return  # It may show items whose removal was collected without it.
                 known = self._history.seen(replies[-1].records[0]).known | collected
                 self._report(why_wrong(items, self._written(), known, self._history.collected))

@@ -97,7 +97,9 @@ class SloppyUsers(Application):
         self._new_names = (name_of(b"", b"once%d" % number) for number in count())
         self._written: defaultdict[tuple[object, bytes], int] = defaultdict(int)  # by side and row
         faults = dict(world.plan.families)
-        self._has_exact_clocks = not any("clock" in it or it == "suspension" for it in faults)
+        self._has_exact_clocks = not (
+            self.wrong_clocks or {"clock rates", "suspension"} & {*faults}
+        )
 
     def begin(self) -> None:
         self.repeat(TURN_SECONDS, self._turn)

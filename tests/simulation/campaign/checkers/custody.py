@@ -15,6 +15,9 @@ cannot know better, or by a later one. The checker reads the stores, and believe
 Limits:
     - A store may lose a write after its receipt. So one from which a fault takes writes counts with
       all that it has ever written. In a lossy run, each store does.
+    - An older copy has lost its write watermark. Until it hears from a peer, a slow clock may date
+      its writes below that, and they count as collected. The manual asks for a ``tombstone_grace``
+      above any clock skew, which runs do not have.
     - Of a write that ``History`` does not follow, as a counter's, the vector clock is believed.
     - Atomic keys need no custody, because a majority has them (``protocol/replica/custody.py``).
 """
@@ -98,6 +101,16 @@ class Custody(Checker):
     def on_copy(self, store: Store, key: bytes, record: bytes) -> None:
         """A member writes a row or a hint."""
         store.written[key].add(record)
+        if self.has_forgotten(store) and not store.process.state.horizons.heard:
+            self._excuse_backdated(key, record)
+
+    def _excuse_backdated(self, key: bytes, record: bytes) -> None:
+        promised = max(it.process.state.horizons.watermark for it in self.stores.values())
+        if records.latest_time(record) < promised:
+            history = self.history.of(key)
+            self.collected[key].add(record)
+            history.collected |= history.seen(record).present
+            self.history.lost_a_copy()
 
     def on_acknowledged(self, told: Acknowledged) -> None:
         """A receipt may arrive after the last copy has gone."""

@@ -21,7 +21,7 @@ class ReplacedStaysAway(Checker):
 
     def on_mint(self, mint: Mint) -> None:
         """What a coordinator makes."""
-        buried = 0 if mint.is_of_former_member else mint.history.buried
+        buried = 0 if mint.has_missed_collections else mint.history.buried
         self._check(mint.key, mint.history, mint.after, buried)
 
     def on_collected(self, key: bytes, history: KeyHistory, seen: Seen, wall_ms: int) -> None:

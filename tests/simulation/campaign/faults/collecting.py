@@ -15,7 +15,7 @@ from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire.messages.rounds import Horizons
 from tests.simulation.campaign.faults.amnesia import OlderCopy
-from tests.simulation.campaign.rounds import Round, Script
+from tests.simulation.campaign.rounds import LOOK_SECONDS, Round, Script
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.plan import Plan
@@ -51,10 +51,18 @@ class _Collecting(Round):
     def _around(self, owner: Process) -> Script:
         raise NotImplementedError
 
+    def _start(self, machine: Machine) -> Process | None:
+        """Its process manager may have done so already."""
+        world = self.world
+        if machine in world.machines and not world.process_on(machine):
+            world.start(machine)
+        return world.process_on(machine)
+
     def _return_in_the_past(self, machine: Machine) -> Script:
         """Start a member with a slow clock, and write there as soon as it takes calls."""
         machine.clock.jump(-machine.clock.offset_ms - self.random.choice(SLOW_MS))
-        if member := self.world.start(machine):
+        yield self.world.plan.notice_us / 1e6
+        if member := self._start(machine):
             yield from self.until(lambda: member.ready, 2.0)
             for call in (self.target.read, self.target.write, self.target.read):
                 self.ask(call, member, self.random.choice(LEVELS))
@@ -127,6 +135,24 @@ class CopyBeforeCollection(_Collecting, OlderCopy):
             self._copy_and_restart()
             if (yield from self.until(self._is_remembered, 2.0)):
                 yield from self._fall_back(self.world.process_on(self.machine))
+
+    def _lose(self, process: Process) -> bool:
+        """Only members that share a partition can notice an older copy. Until they have, another
+        one would count it in its quorums (``unnoticed.py``), so those are kept away."""
+        world, machine = self.world, self.machine
+        others = [it.address for it in world.machines if it not in (machine, *self.told)]
+
+        def keep_away() -> None:
+            member = world.process_on(machine)
+            if member and not member.state.peers.unheard:
+                world.network.reunite([process.address], others)
+            else:
+                world.network.partition([process.address], others)
+                world.during_chaos(LOOK_SECONDS, keep_away)
+
+        super()._lose(process)
+        keep_away()
+        return True
 
     def _fall_back(self, owner: Process) -> Script:
         self.ask(self.target.delete, owner, Consistency.ALL)
