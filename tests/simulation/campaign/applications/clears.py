@@ -56,7 +56,7 @@ class ClearUsers(Application):
 
     name = "clears"
     users = 1
-    evidence = "caches cleared"
+    evidence = "answers beside clears"
     polls = True
 
     def __init__(self, world: World) -> None:
@@ -91,6 +91,7 @@ class ClearUsers(Application):
             if isinstance(reply, Unavailable | Overloaded):
                 calls[at] = None
             elif not isinstance(reply, DynamoKVError):
+                self.world.happened[self.evidence] += bool(self._clears)
                 shown = atomic.integer_in(reply.content) if reply.content else None
                 told = (False,) if kind == "add" and not reply.applied else (reply.applied, shown)
                 calls[at] = call._replace(end_ns=self.world.now_ns, told=told)
