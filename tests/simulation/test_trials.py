@@ -14,8 +14,8 @@ from tests.simulation.stale_copy import a_read_repairs
     ("kind", "state"), [("collecting", "collected"), ("floors", "floors raised")]
 )
 def test_horizons_advance_between_the_faults(kind: str, state: str) -> None:
-    results = [KINDS[kind].play(seed) for seed in range(2)]
-    assert [it.findings for it in results] == [[], []]
+    results = [KINDS[kind].play(seed) for seed in range(3)]
+    assert [it.findings for it in results] == [[], [], []]
     assert sum(it.happened[state] for it in results) > 1
 
 

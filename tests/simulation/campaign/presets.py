@@ -437,7 +437,8 @@ COLLECTING: Final = Preset(
 
 FLOORS: Final = replace(
     COLLECTING,
-    layout=COLLECTING.layout | {"operations_per_second": 10.0, "aftermath": one_in(3)},
+    layout=COLLECTING.layout
+    | {"floors_above": one_in(4, 3, 1), "operations_per_second": 10.0, "aftermath": one_in(3)},
     faults=COLLECTING.faults | {"new actors": 1.0, "stale contexts": 1.0},
     applications={"atomic keys": one_in(3, 1, 0), "sets": one_in(3, 1, 0)},
     rare_states=("floors raised",),

@@ -200,7 +200,7 @@ LOST_WRITES = (
             "self.state.custody.owes(it)",
             "False",
         ),
-        "sloppy",
+        "protocol/repair/range_transfer/test_handoff.py::test_the_rows_stay_until_an_owner_has_them",
     ),
     Mutant(
         "the records of a removed member are taken",

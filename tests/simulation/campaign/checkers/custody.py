@@ -100,16 +100,17 @@ class Custody(Checker):
 
     def on_copy(self, store: Store, key: bytes, record: bytes) -> None:
         """A member writes a row or a hint."""
-        store.written[key].add(record)
         if self.has_forgotten(store) and not store.process.state.horizons.heard:
-            self._excuse_backdated(key, record)
+            self._excuse_backdated(store, key, record)
+        store.written[key].add(record)
 
-    def _excuse_backdated(self, key: bytes, record: bytes) -> None:
+    def _excuse_backdated(self, store: Store, key: bytes, record: bytes) -> None:
         promised = max(it.process.state.horizons.watermark for it in self.stores.values())
-        if records.latest_time(record) < promised:
+        new = {*records.dots_of(record)}.difference(*map(records.dots_of, store.written[key]))
+        if backdated := {dot for dot in new if dot.time < promised}:
             history = self.history.of(key)
             self.collected[key].add(record)
-            history.collected |= history.seen(record).present
+            history.collected |= sum(it.bit for it in history.minted if it.version.dot in backdated)
             self.history.lost_a_copy()
 
     def on_acknowledged(self, told: Acknowledged) -> None:

@@ -32,8 +32,9 @@ class ReplacedStaysAway(Checker):
                 self.report(Rule.DELETES, key, f"collected, and not dead: {minted.label}")
 
     def on_stored(self, key: bytes, history: KeyHistory, before: Seen, after: Seen) -> None:
-        """What a replica merges."""
-        self._check(key, history, after, buried=0)
+        """What a replica merges. An older copy keeps what was collected, until its resync."""
+        stale = before.present & history.buried
+        self._check(key, history, after._replace(present=after.present & ~stale), buried=0)
 
     def on_read(self, read: Read, history: KeyHistory, seen: Seen, done: GetDone) -> None:
         """What a user is shown."""
