@@ -161,7 +161,7 @@ nogil-tests: $(PY)
 
 # Faults (docs/internals/fault-tests.md)
 
-sim: $(HAS)-library ## whole rings under virtual time and faults: KIND=atomic, SEEDS=50, SEED=7, MINUTES=5
+sim: $(HAS)-test ## whole rings under virtual time and faults: KIND=atomic, SEEDS=50, SEED=7, MINUTES=5
 	@$(PY) -m tests.simulation $(KIND) $(SEEDS:%=--seeds %) $(SEED:%=--seed %) $(MINUTES:%=--minutes %)
 
 mutants: $(HAS)-test ## take safeguards out one at a time: a checker or a test must miss each

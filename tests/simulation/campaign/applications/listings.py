@@ -7,7 +7,7 @@ Rules:
     - Each page is asked for by another process than the last, because a position is one everywhere.
     - A page that fails is asked for again: it has no effects.
     - A key stood still if all its writes were at their quorum when the listing began, and none was
-      made until its end. It has to be shown if its values do not expire.
+      made until its end. It has to be shown if its values neither expire nor were evicted.
     - Some pages are asked for as a backup does: a partition whose confirmed fingerprint is that of
       an earlier page is not read, and the keys of that page count as shown.
     - Everything is drawn from streams of their own: a plan without them is the run that it was.
@@ -159,7 +159,8 @@ class Lister:
         durable = self.world.plan.durable
         for key, writes in self.still.items():
             times = self.shown[key]
-            if times != 1 and len(history.of(key).minted) == writes and (durable or times):
+            may_be_gone = not durable or history.of(key).evicted
+            if len(history.of(key).minted) == writes and (times > 1 or not (times or may_be_gone)):
                 text = f"it stood still, and a listing showed it {times} times"
                 history.report(Rule.QUORUM, key, text)
             self.workload.happened["keys that stood still"] += 1
