@@ -1,8 +1,9 @@
 """Older copies that nobody can notice: the limit that docs/operate/operations.md names for doubt.
 
 Only a member that shares a partition can tell another that its directory is an older copy. If none
-answers within half a second of the start, the member serves reads at ONE from that copy. Larger
-quorums contain such a member, so they are never excused.
+answers within half a second of the start, the member serves reads at ONE from that copy. A larger
+quorum is never excused. It can be wrong only if its coordinator shares no partition with the
+member, and reaches an owner that the member does not. The faults avoid that case.
 """
 
 from __future__ import annotations

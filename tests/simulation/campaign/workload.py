@@ -286,7 +286,9 @@ class Workload(ClientOperations):
                 self.happened[reason.name] += 1
                 self.history.refused(one, reason.name, context=reason is m.PutError.CONTEXT)
                 continue
-            if done.contexts[at] == NOTHING_SEEN:
+            # A worker that has found its lost put beside siblings returns the put's own context.
+            was_found = self.history.found.get((one.key, one.value, NOTHING_SEEN))
+            if done.contexts[at] == NOTHING_SEEN and not was_found:
                 self.happened["puts coalesced"] += 1
                 self.history.coalesced(one)
                 continue
