@@ -30,7 +30,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
 from dynamokv.wire.messages import KnownEpoch
-from dynamokv.wire.messages.votes import NO_BALLOT, Outvoted, VoteAnswer, VoteRequest
+from dynamokv.wire.messages.votes import NO_BALLOT, Outvoted, RingPrepare, VoteAnswer, VoteRequest
 from dynamokv.wire.stored import keys as row_keys
 
 VOTES_VERSION: Final = 1
@@ -60,7 +60,8 @@ class Ballots:
         self.seeds: tuple[bytes, ...] = ()
         self.forgot = False
         self.due = math.inf
-        self._value: bytes | None = None
+        self._value = b""
+        self._prepare: RingPrepare | None = None
         self._proposer: RingProposer | None = None
         self._until = 0.0
         self._above = NO_BALLOT
@@ -68,7 +69,7 @@ class Ballots:
     @property
     def is_busy(self) -> bool:
         """Whether an attempt is in progress, or has to wait."""
-        return self._value is not None
+        return self.due < math.inf
 
     def adopt(self, epoch: int) -> None:
         """This node has the record of this epoch."""
@@ -82,8 +83,8 @@ class Ballots:
         self.due = self._until
         if self.forgot:
             self._above = max(self._above, self.state.dots.mint().to_bytes(8))
-        votes, prepare = self.acceptor.new_ballot(self.state.node_id, self._above)
-        stored = BallotStored(prepare)
+        votes, self._prepare = self.acceptor.new_ballot(self.state.node_id, self._above)
+        stored = BallotStored(self._prepare)
         return self.on_ballot_stored(stored) if self.forgot else [self._write(votes, stored)]
 
     def outlive_lost_votes(self) -> list[Effect]:
@@ -102,9 +103,10 @@ class Ballots:
         return _row(self.acceptor.state)
 
     def on_ballot_stored(self, event: BallotStored) -> list[Effect]:
-        """The ballot of an attempt is durable: ask the voters."""
+        """The ballot of an attempt is durable: ask the voters. On a slow disk, that attempt may
+        have been given up meanwhile."""
         topology = self.state.ring.topology
-        if self._value is None or event.prepare.epoch != self.state.ring.epoch:
+        if event.prepare != self._prepare or event.prepare.epoch != self.state.ring.epoch:
             return []
         voters = self.seeds if topology is None else topology.voters
         self._proposer = RingProposer(event.prepare, self._value, voters)
@@ -148,7 +150,6 @@ class Ballots:
             self._above = outcome.promised
             # No other attempt begins before that.
             now = self.state.clock.monotonic()
-            self._value = b""
             self._until = self.due = now + RIVAL_SECONDS * self.state.rng.random()
             return [], None
         # The voter answers with the newer topology.
@@ -167,7 +168,7 @@ class Ballots:
         return effects
 
     def _end(self) -> None:
-        self._value, self._proposer, self.due = None, None, math.inf
+        self._prepare, self._proposer, self.due = None, None, math.inf
 
     def _write(self, votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
         refused = TopologyStored(0) if self.state.ring.topology is not None else None

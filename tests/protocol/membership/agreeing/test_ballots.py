@@ -205,3 +205,17 @@ def test_moves_are_proposed_again_after_a_lost_ballot() -> None:
     again = ring.back(newcomer)
     ring.until(lambda: again.ready)
     ring.check()
+
+
+def test_the_ballot_of_an_abandoned_attempt_proposes_nothing() -> None:
+    """On a slow disk, it took the place of the next attempt's. If it was outvoted, that one then
+    had an empty record chosen, and the ring could never change again."""
+    ballots = (node := Voting()).ballots
+    (first,) = ballots.propose(b"first")
+    ballots.tick(ballots.due)
+    (second,) = ballots.propose(b"second")
+    assert ballots.on_ballot_stored(first.then) == []
+    assert sent(RingPrepare, ballots.on_ballot_stored(second.then))
+    ballots.on_answer(node.peers[0], Outvoted(*second.then.prepare, HIGH))
+    assert ballots.is_busy
+    assert ballots.on_ballot_stored(second.then) == []

@@ -108,7 +108,7 @@ def proposed(record: RingRecord, up: set[NodeId]) -> RingRecord | None:
         changes.hint_reports.handlers[HintsLeft](member, HintsLeft(record.epoch, 0))
     changes.due = 0.0
     changes.tick(1000.0)
-    return decode(codec.decode(ballots._value)) if ballots._value is not None else None
+    return decode(codec.decode(ballots._value)) if ballots._prepare else None
 
 
 def test_two_members_leave_while_the_third_is_down() -> None:
