@@ -40,7 +40,7 @@ class ClockDrift(Family):
 
     def end(self) -> None:
         """All at the right pace."""
-        for machine in self.world.machines:
+        for machine in self.world.cluster.machines.values():
             machine.clock.drift(0)
 
 
