@@ -135,6 +135,15 @@ def test_a_cut_moves_nothing():
     assert not is_cut_off(in_regions("eu"), "eu", set())
 
 
+def test_dead_members_in_memory_do_not_cut_off_a_region_of_durable_ones():
+    """They were half of it, so neither they nor any other member there was ever removed."""
+    record = TWO
+    for number in (13, 14, 15):
+        record = record.with_member(replace(newcomer(number), region="us", durable=False))
+    assert not is_cut_off(record, "us", {*EU, *US})
+    assert is_cut_off(record, "us", {*EU, *ids(10, 13, 14, 15)})
+
+
 def test_a_region_lets_the_move_of_another_end_unless_it_loses_an_owner():
     record = joined(TWO, "eu", 3)
     up = {*record.region_of, *ids(13)}
