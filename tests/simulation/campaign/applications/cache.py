@@ -20,6 +20,7 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.extensions.eviction.candidates import candidate_of
+from dynamokv.protocol.extensions.eviction.policy import BUSY_MS
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
@@ -224,6 +225,8 @@ class CacheUsers(Application):
         for number in range(PUSHING_MAX):
             if not any(self._is_held(name(b"", WATCHED)) for name in (name_of, atomic_name)):
                 break
+            if number == PUSHING_MAX // 2:
+                cluster.run(BUSY_MS / 1_000)  # the reads of its watch may have protected it
             if not self._demand(b"cached after %d" % number, is_atomic=bool(number % 2)):
                 return
         else:
