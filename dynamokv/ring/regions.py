@@ -89,10 +89,10 @@ def have_all_writes(record: RingRecord, owners: Owners, among: Container[NodeId]
 
 def is_cut_off(record: RingRecord, region: str, up: Container[NodeId]) -> bool:
     """Whether this is one of several regions with data, and at most half of its members are ``up``.
-    Their silence then says nothing about any one of them. Members in memory do not count beside
-    durable ones, or a few that have ended would block every removal, also their own."""
+    Their silence then says nothing about any one of them. Members in memory do not count in a
+    durable ring, or a few that have ended would block every removal, also their own."""
     members = [it for it in record.members if it.region == region and it.state != MemberState.LOST]
-    living = [it.node_id for it in members if it.durable] or [it.node_id for it in members]
+    living = [it.node_id for it in members if it.durable or not record.durable]
     is_one_of_several = region in record.regions and len(record.regions) > 1
     return is_one_of_several and 2 * sum([it in up for it in living]) <= len(living)
 
