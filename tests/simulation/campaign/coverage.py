@@ -248,5 +248,5 @@ class Coverage:
                     deleted = sum(version.tombstone for version in versions)
                     self.happened["delete beside a value"] += 0 < deleted < len(versions)
         elif type(message) is m.Failed and message.code == m.FailedCode.INDETERMINATE:
-            lost = message.detail.startswith("the coordinator was lost")
+            lost = "the coordinator was lost" in message.detail
             self.happened["forwarded write lost" if lost else "write without its level"] += 1

@@ -130,6 +130,8 @@ class _Run:
         self._served: list[str] = []
         if checked:
             self._check(world, history)
+        else:  # Applications cannot judge without a history, and must not end the chaos.
+            history.FINDINGS_MAX = 0
 
     def _check(self, world: World, history: History) -> None:
         """From now on, checkers watch all members."""

@@ -68,7 +68,12 @@ class ClearUsers(Application):
     def begin(self) -> None:
         for _ in range(self.count):
             self.repeat(TURN_SECONDS, self._turn)
-        self.repeat(CLEAR_SECONDS, self._clear)
+        self.repeat(CLEAR_SECONDS, self._clear_unless_forgetting)
+
+    def _clear_unless_forgetting(self, host: Host) -> None:
+        """Each clear is a vote, and no fault takes writes from a member that has voted since."""
+        if not (self.world.round and self.world.round.alone):
+            self._clear(host)
 
     def _turn(self, host: Host) -> None:
         kind = self.random.choice(("get", "get", "get", "set", "add", "incr", "touch"))

@@ -203,7 +203,7 @@ class SloppyUsers(Application):
 
     def _check_order(self, row: bytes, record: bytes) -> None:
         by_dot = self.world.history.of(row).by_dot
-        siblings = [by_dot[it.dot] for it in records.newest_first(record)]
+        siblings = [by_dot[it.dot] for it in records.newest_first(record) if it.dot in by_dot]
         for newer, older in combinations(siblings, 2):
             late_ns = older.at_ns - newer.at_ns
             self.world.happened["siblings in the order of time"] += late_ns < -ORDER_NS
