@@ -286,7 +286,7 @@ def repair_without_a_hint():
 
 @exactly("caching: for half of its timeout and [two seconds] at most")
 def a_wait_for_room():
-    cache = stuck(engine="memory", bounds=(BYTES_MAX,), n=1)
+    cache = stuck(bounds=(BYTES_MAX,), n=1)
     return call(cache.first, cache.writing("large", BYTES_MAX // 4))
 
 

@@ -151,7 +151,7 @@ def test_a_counter_is_never_lent():
 
 
 def test_hits_on_a_loan_protect_from_eviction():
-    cache = Cache(engine="memory", bounds=(BYTES_MAX, None, None), read_lease=0.5, read_loans=True)
+    cache = Cache(bounds=(BYTES_MAX, None, None), read_lease=0.5, read_loans=True)
     client = cache.cluster.client("client", cache.first.address, read_loans=True)
     old = cache.fill_to_start()
     for _ in range(100):

@@ -53,7 +53,7 @@ def played(monkeypatch):
             [(kind, seed) for seed in (0, 1) for kind in KINDS if not KINDS[kind].is_long],
         ),
         ("atomic --first 5 --seeds 2", [("atomic", 5), ("atomic", 6)]),
-        ("floors --seed 7", [("floors", 7)]),
+        ("year --seed 7", [("year", 7)]),
         ("year", [("year", 0)]),
     ],
 )
