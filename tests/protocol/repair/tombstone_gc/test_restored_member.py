@@ -19,6 +19,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import get_request, put_request
+from tests.simulation.campaign.faults.collecting import lose_horizons
 
 pytestmark = pytest.mark.unmeasured
 
@@ -40,7 +41,7 @@ class Restored:
         machine = self.cluster.stop(self.members[2])
         machine.restore(kept)
         machine.clock.jump(-BEHIND_MS)
-        self.started = self.cluster.start(machine, seeds=())  # so that it is ready at once
+        self.started = self.cluster.start(machine, seeds=())
 
     def put(self, process: Process, name: bytes, *, delete: bool = False) -> bool:
         """Whether it is acknowledged."""
@@ -52,7 +53,9 @@ class Restored:
         """Write as soon as the member is ready; the names whose write was acknowledged."""
         node = self.started.core
         assert isinstance(node, MemberNode)
+        self.cluster.watchers.append(lose_horizons)
         self.cluster.run_until(lambda: self.started.ready and ready())
+        self.cluster.watchers.remove(lose_horizons)
         assert not node.state.horizons.heard, "it knows no horizon of another member yet"
         return [name for name in NAMES if self.put(self.started, name)]
 

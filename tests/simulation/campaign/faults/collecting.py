@@ -109,14 +109,14 @@ class ReplacementWithoutHorizons(_Collecting):
             return
         self.struck += 1
         world.wipe(owner, replace=owner.address)
-        world.cluster.watchers.append(_lose_horizons)
+        world.cluster.watchers.append(lose_horizons)
         try:
             yield from self._return_in_the_past(owner.machine)
         finally:
-            world.cluster.watchers.remove(_lose_horizons)
+            world.cluster.watchers.remove(lose_horizons)
 
 
-def _lose_horizons(_process: Process, _event: object, effects: list[Effect]) -> None:
+def lose_horizons(_process: Process, _event: object, effects: list[Effect]) -> None:
     effects[:] = [it for it in effects if type(it) is not Send or type(it.message) is not Horizons]
 
 
