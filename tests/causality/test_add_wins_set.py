@@ -109,6 +109,8 @@ class History:
         state, operation.past = self.some_replicas()
         try:
             operation.request = operation.call.send(answer(state))
+            if isinstance(operation.request, float):  # a pause
+                operation.request = next(operation.call)
         except StopIteration:
             return
         shown, touched = visible(operation.past, self.now), operation.added | operation.removed

@@ -39,6 +39,8 @@ def test_a_full_list_keeps_the_rows_that_die_first() -> None:
 
 @pytest.mark.parametrize("key_bytes", [20, 1000])
 def test_the_list_takes_no_more_memory_than_its_room(key_bytes: int) -> None:
+    # Coverage takes memory for each line at its first run.
+    test_a_full_list_keeps_the_rows_that_die_first()
     index, sizes = ExpiryIndex(room=32_768), []
     tracemalloc.start()
     try:

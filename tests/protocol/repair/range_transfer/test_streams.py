@@ -26,6 +26,7 @@ from dynamokv.wire.stored.keys import partition_of, partition_range
 from tests.protocol.repair.range_transfer.streaming import NAMES, Streaming, lost
 from tests.protocol.single_node import ELSE, record
 from tests.simulation.campaign.trees import wrong_trees
+from tests.support.upgraded import founded_earlier
 
 
 def changed(**fields):
@@ -140,6 +141,7 @@ def test_after_some_failures_the_exchange_copies_the_partition():
 
 
 @pytest.mark.slow
+@founded_earlier()
 def test_owners_of_an_earlier_release_get_no_message_of_streams():
     def as_earlier(process, send):
         reply = m.TopologyReply(ASKS_FEATURES, encode(process.state.ring.topology))
