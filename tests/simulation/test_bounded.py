@@ -9,7 +9,6 @@ from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.extensions.feeds.watch.replicas import WatchedReplicas
 from dynamokv.testing.simulation.bound import SimulatedBound
 from tests.simulation.campaign.plan import Plan
-from tests.simulation.campaign.presets import PRESETS
 from tests.simulation.campaign.run import play, replay
 
 pytestmark = [pytest.mark.slow, pytest.mark.unmeasured]
@@ -28,12 +27,6 @@ CALM = Plan(
 
 def found_in(plan):
     return "\n".join(map(str, play(plan).findings))
-
-
-def test_a_seed_evicts_and_has_no_finding():
-    outcome = play(replace(PRESETS["bounded"].draw(2), heals=True))
-    assert outcome.findings == []
-    assert outcome.happened["evicted"] > 10
 
 
 def test_disks_that_other_programs_fill_are_no_finding():

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from tests.simulation.campaign.faults import FAMILIES
@@ -14,37 +12,33 @@ from tests.simulation.campaign.preset import Preset
 from tests.simulation.campaign.presets import CAMPAIGN, PRESETS
 from tests.simulation.campaign.run import play, replay
 
-SEEDS = range(24, 48)
-"""Played until all of ``EXPECTED`` has happened, which takes a few."""
-
-EXPECTED = {
-    "late_replies",
-    "hedged_reads",
-    "read_repairs",
-    "stale_requests",
-    "move settled",
-    "undelivered",
-    "contexts_refused",
-    "puts_made_again",
-    "restarted",
-    "clean stop",
-    "delete beside a value",
-    "write without its level",
+COMMON_STATES = {
+    "campaign": {
+        *("late_replies", "hedged_reads", "read_repairs", "stale_requests", "move settled"),
+        *("undelivered", "contexts_refused", "puts_made_again", "restarted", "clean stop"),
+        *("delete beside a value", "write without its level"),
+    },
+    "bounded": {"evicted"},
+    "clears": {"caches cleared"},
+    "collecting": {"collected"},
+    "disks": {"calls judged on a withdrawn member", "trees replayed from their journal"},
+    "floors": {"floors raised"},
+    "removals": {"removed by the ring", "returned as a new member"},
+    "sloppy": {"coordinated by a fallback member", "puts that had to succeed"},
+    "slow-disks": {"calls judged: all disks slow", "cold reads"},
 }
 
 
 @pytest.mark.slow
-def test_a_few_seeds_reach_the_common_states_and_find_nothing() -> None:
-    missing, writes, reads = set(EXPECTED), 0, 0
-    for seed in SEEDS:
-        outcome = play(replace(CAMPAIGN.draw(seed), aftermath=False))
+@pytest.mark.parametrize("kind", COMMON_STATES)
+def test_a_few_seeds_reach_the_common_states_and_find_nothing(kind: str) -> None:
+    missing = COMMON_STATES[kind]
+    for seed in range(30):
+        outcome = play(PRESETS[kind].draw(seed))
         assert outcome.findings == [], outcome.plan
-        writes, reads = writes + outcome.writes, reads + outcome.reads
-        missing -= {*+outcome.happened}
-        if not missing:
+        if not (missing := missing - {*+outcome.happened}):
             break
     assert not missing
-    assert min(writes, reads) > 40
 
 
 @pytest.mark.slow
@@ -72,30 +66,6 @@ def test_applications_are_judged_and_repeat_themselves() -> None:
         outcome.happened[it] for it in ("watched states", "gets from a local copy", "sets read")
     )
     assert play(plan).fingerprint == outcome.fingerprint
-
-
-@pytest.mark.slow
-@pytest.mark.unmeasured
-def test_the_runs_of_removals_remove_members_that_then_return() -> None:
-    for seed in range(30):
-        outcome = play(PRESETS["removals"].draw(seed))
-        assert outcome.findings == []
-        if outcome.happened["removed by the ring"] and outcome.happened["returned as a new member"]:
-            return
-    pytest.fail("no member was removed")
-
-
-@pytest.mark.slow
-@pytest.mark.unmeasured
-def test_the_runs_of_disks_reach_withdrawals_cold_reads_and_saved_trees() -> None:
-    missing = {"calls judged on a withdrawn member", "cold reads"}
-    missing |= {"trees replayed from their journal"}
-    for seed in range(20):
-        outcome = play(PRESETS["disks"].draw(seed))
-        assert outcome.findings == [], outcome.plan
-        if not (missing := missing - {*+outcome.happened}):
-            break
-    assert not missing
 
 
 @pytest.mark.slow

@@ -19,7 +19,7 @@ SECONDS = 1.0
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_both_ways_are_one_run(seed: int) -> None:
-    plan = replace(CAMPAIGN.draw(seed), seconds=SECONDS)
+    plan = replace(CAMPAIGN.draw(seed), seconds=SECONDS, operations_per_second=50.0)
     if seed % 2:
         # Most of the time nothing is usual in a ring under faults.
         plan = replace(plan, families=())

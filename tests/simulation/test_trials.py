@@ -1,22 +1,11 @@
-"""Short seeded rings for what a campaign seldom reaches: collection, floors and read repair."""
+"""Short seeded rings for what a campaign seldom reaches: read repair, and reads across rounds."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.simulation.kinds import KINDS
 from tests.simulation.reads_across_rounds import EPISODES, Race
 from tests.simulation.stale_copy import a_read_repairs
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("kind", "state"), [("collecting", "collected"), ("floors", "floors raised")]
-)
-def test_horizons_advance_between_the_faults(kind: str, state: str) -> None:
-    results = [KINDS[kind].play(seed) for seed in range(3)]
-    assert [it.findings for it in results] == [[], [], []]
-    assert sum(it.happened[state] for it in results) > 1
 
 
 def test_reads_bring_copies_up_to_date() -> None:

@@ -490,6 +490,12 @@ PRESETS: Final = {
     "removals": REMOVALS,
     "bounded": BOUNDED,
     "disks": DISKS,
+    "slow-disks": replace(
+        DISKS,
+        layout=DISKS.layout | {"budget_ms": stalls.PATIENT_MS},
+        featured=["all disks slow"],
+        rare_states=(),
+    ),
     "ordered": ORDERED,
     "hot-keys": HOT_KEYS,
     "regions": REGIONS,

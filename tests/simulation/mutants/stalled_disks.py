@@ -6,6 +6,8 @@ _WATCH = "dynamokv.protocol.membership.failure_detector.disk_watch:DiskWatch.upk
 
 STALLED_DISKS = (
     Mutant("a stalled member stays", Edit(_WATCH, "self._can_be_spared()", "False"), "disks"),
-    Mutant("all slow members withdraw", Edit(_WATCH, "self._can_be_spared()", "True"), "disks"),
+    Mutant(
+        "all slow members withdraw", Edit(_WATCH, "self._can_be_spared()", "True"), "slow-disks"
+    ),
     Mutant("a stall never ends", Edit(_WATCH, ">= QUICK_SECONDS", "< 0"), "disks"),
 )

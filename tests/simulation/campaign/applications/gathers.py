@@ -8,7 +8,6 @@ Rules:
       checkers look at it.
     - Most calls of a burst are alike. Some ask for another level, have a context, or come twice for
       one key.
-    - Everything is drawn from streams of their own: a plan without them is the run that it was.
 """
 
 from __future__ import annotations

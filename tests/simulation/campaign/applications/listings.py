@@ -10,7 +10,6 @@ Rules:
       made until its end. It has to be shown if its values neither expire nor were evicted.
     - Some pages are asked for as a backup does: a partition whose confirmed fingerprint is that of
       an earlier page is not read, and the keys of that page count as shown.
-    - Everything is drawn from streams of their own: a plan without them is the run that it was.
 """
 
 from __future__ import annotations

@@ -8,7 +8,6 @@ Rules:
       owners may not all have the last write yet. If no answer comes, the user goes on later.
     - No two users share a key, but for the last two, whose writes may be concurrent. No context
       writer shares any.
-    - Everything is drawn from streams of their own: a plan without sessions is the run that it was.
 """
 
 from __future__ import annotations

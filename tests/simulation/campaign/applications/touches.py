@@ -4,7 +4,6 @@ Knows: the keys of the workload. Must not know: what may be shown afterwards.
 
 Rules:
     - A touch may take effect whatever its answer says. Only what an answer has promised is held.
-    - Everything is drawn from streams of their own: a plan without them is the run that it was.
 """
 
 from __future__ import annotations
