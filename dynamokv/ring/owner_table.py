@@ -7,6 +7,8 @@ least excess is the lowest, the one with the most is the highest.
 Rules:
     - The number of copies of a partition in a zone is the zone's fair share for one partition,
       rounded down or up. So zones stay even, whatever is exchanged.
+    - Of choices that move equally many copies, those win that keep a member's partitions within its
+      team (``ring/copysets.py``).
     - The result depends on the arguments only: no set is iterated.
 
 Measured on one core: up to 0.7 s for 1,000 members and 4,096 partitions, and 10 to 25 ms for 100
@@ -17,7 +19,8 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections import Counter, deque
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import chain
 from math import ceil, floor
 from typing import Final
 
@@ -40,6 +43,7 @@ class OwnerTable:
     Attributes:
         held: partition -> its owners, in no particular order.
         shares: member -> its fair share, in units of ``COPY``.
+        zones: member -> the number of its zone.
     """
 
     def __init__(
@@ -52,7 +56,7 @@ class OwnerTable:
         self.held = held
         self.shares = [0] * len(members)
         self._replicas = replicas
-        self._zone = [0] * len(members)
+        self.zones = [0] * len(members)
         self._own_all: list[int] = []
         self._low: list[int] = []
         self._high: list[int] = []
@@ -61,7 +65,7 @@ class OwnerTable:
             self._low.append(floor(copies))
             self._high.append(ceil(copies))
             for member, share in zone.shares.items():
-                self._zone[member] = number
+                self.zones[member] = number
                 self.shares[member] = round(share * COPY)
                 if share == len(held):
                     self._own_all.append(member)
@@ -75,15 +79,24 @@ class OwnerTable:
     def repair(self) -> None:
         """Give each partition the right number of owners, in the right zones."""
         needed = [(zone, low) for zone, low in enumerate(self._low) if low]
+        teams = self._teams()
         for partition, mine in enumerate(self.held):
             for member in self._own_all:
                 if member not in mine:
                     self._add(partition, member)
             self._shrink(partition, self._high, 0)
             missing = sum([max(0, low - self._count(partition, zone)) for zone, low in needed])
-            self._grow(partition, self._low, len(mine) + missing)
+            self._grow(partition, self._low, len(mine) + missing, teams)
             self._shrink(partition, self._low, self._replicas)
-            self._grow(partition, self._high, self._replicas)
+            self._grow(partition, self._high, self._replicas, teams)
+
+    def assign(self, held: Iterable[Sequence[int]]) -> None:
+        """Give the partitions these owners, which are in the right zones."""
+        for partition, owners in enumerate(held):
+            for member in [it for it in self.held[partition] if it not in owners]:
+                self._remove(partition, member)
+            for member in [it for it in owners if it not in self.held[partition]]:
+                self._add(partition, member)
 
     def balance(self, leaders: Sequence[int | None]) -> None:
         """Exchange owners while two members differ by more than one copy from their shares, as far
@@ -102,25 +115,61 @@ class OwnerTable:
             if not any(self._relay(taker, excess + COPY) for excess, _, taker in order):
                 return
 
+    def rounded_shares(self, members: Iterable[int]) -> Counter[int]:
+        """Member -> its share in whole copies, by the largest remainders as far as zones allow.
+
+        No exchange makes these loads more even, so ``balance`` changes no table that has them.
+
+        Args:
+            members: all of them. Of those with equal remainders, the first are rounded up.
+        """
+        loads = Counter({member: self.shares[member] // COPY for member in members})
+        in_zone = Counter([self.zones[member] for member in loads.elements()])
+        left = self._replicas * len(self.held) - loads.total()
+        by_remainder = sorted(loads, key=lambda member: -(self.shares[member] % COPY))
+        for limits in (self._low, self._high):
+            for member in by_remainder:
+                zone, is_below = self.zones[member], loads[member] * COPY < self.shares[member]
+                if left and is_below and in_zone[zone] < limits[zone] * len(self.held):
+                    loads[member] += 1
+                    in_zone[zone] += 1
+                    left -= 1
+        return loads
+
     def _in_order_of_giving(self, leaders: Sequence[int | None]) -> list[deque[int]]:
         """Member -> its partitions, in the order in which it gives them away.
 
-        Only a partition that moves gets another first owner. So those go first whose first owner is
-        that too often, and last those of which the member itself should stay the first owner.
+        Those of its team go after all others. Only a partition that moves gets another first owner.
+        So within both kinds, those go first whose first owner is that too often, and last those of
+        which the member itself should stay the first owner.
         """
         excess = [-(share // self._replicas) for share in self.shares]
         for leader in leaders:
             if leader is not None:
                 excess[leader] += COPY
-        gives: list[list[tuple[bool, int, int]]] = [[] for _ in self.shares]
+        teams = self._teams()
+        gives: list[list[tuple[bool, bool, int, int]]] = [[] for _ in self.shares]
         for partition, (leader, mine) in enumerate(zip(leaders, self.held, strict=True)):
             surplus = 0
             if leader is not None:
                 surplus = excess[leader]
                 excess[leader] -= COPY
             for member in mine:
-                gives[member].append((member == leader and surplus <= 0, -surplus, partition))
-        return [deque([partition for _, _, partition in sorted(rows)]) for rows in gives]
+                in_team = teams.get(member) == tuple(sorted(mine))
+                gives[member].append(
+                    (in_team, member == leader and surplus <= 0, -surplus, partition)
+                )
+        return [deque([partition for *_, partition in sorted(rows)]) for rows in gives]
+
+    def _teams(self) -> dict[int, tuple[int, ...]]:
+        """Member -> its team, if it has one: the set of owners with over half of its share."""
+        sizes = Counter([tuple(sorted(mine)) for mine in self.held if len(mine) == self._replicas])
+        return {
+            member: owners
+            for owners, size in sizes.items()
+            for member in owners
+            if 2 * size * COPY > self.shares[member]
+        }
 
     def _take(self, taker: int, above: int) -> bool:
         """Let a member take a partition from the highest one that can give it one, among those with
@@ -158,7 +207,7 @@ class OwnerTable:
     def _given(self, giver: int, taker: int) -> int | None:
         """Take the first partition that a member can give to another one off its list; None if
         there is none."""
-        source, target = self._zone[giver], self._zone[taker]
+        source, target = self.zones[giver], self.zones[taker]
         same = source == target
         fixed = self._low[source] == self._high[source] or self._low[target] == self._high[target]
         if giver in self._own_all or (fixed and not same):  # Saves a search that would find none.
@@ -182,17 +231,22 @@ class OwnerTable:
         self._add(partition, taker)
         self._gives[taker].append(partition)
 
-    def _grow(self, partition: int, limits: Sequence[int], size: int) -> None:
-        """Add the lowest members of zones below their limits, until there are ``size`` owners."""
+    def _grow(
+        self, partition: int, limits: Sequence[int], size: int, teams: Mapping[int, Sequence[int]]
+    ) -> None:
+        """Add members of zones below their limits, until there are ``size`` owners: those of the
+        owners' teams that lack a copy, or else the lowest."""
         mine = self.held[partition]
         while len(mine) < size:
-            counts = Counter([self._zone[member] for member in mine])
+            counts = Counter([self.zones[member] for member in mine])
+            mates = [it for owner in mine for it in teams.get(owner, ())]
+            preferred = [self._rank(it) for it in mates if self._excess[it] <= -COPY]
             self._add(
                 partition,
                 next(
                     member
-                    for _, _, member in self._order
-                    if counts.get(self._zone[member], 0) < limits[self._zone[member]]
+                    for _, _, member in chain(preferred, self._order)
+                    if counts.get(self.zones[member], 0) < limits[self.zones[member]]
                     and member not in mine
                 ),
             )
@@ -204,7 +258,7 @@ class OwnerTable:
             removable = [
                 member
                 for member in mine
-                if self._count(partition, self._zone[member]) > limits[self._zone[member]]
+                if self._count(partition, self.zones[member]) > limits[self.zones[member]]
                 and member not in self._own_all
             ]
             if not removable:
@@ -213,7 +267,7 @@ class OwnerTable:
 
     def _count(self, partition: int, zone: int) -> int:
         """The copies of a partition in a zone."""
-        return sum([self._zone[member] == zone for member in self.held[partition]])
+        return sum([self.zones[member] == zone for member in self.held[partition]])
 
     def _add(self, partition: int, member: int) -> None:
         self.held[partition].append(member)

@@ -13,6 +13,8 @@ the first reasons go before the others:
    partition from the higher one. So a newcomer gets its share, and little else moves.
 4. A move adds as many owners as copies are missing, and otherwise one. So a request during the move
    asks at most one member more than usual. Later plans contain the partition's other changes.
+5. With ``regroup``, and when nothing else moves, the partitions gather in few sets of owners, in a
+   few rounds (``ring/copysets.py``). Such a move may replace several owners at once.
 
 Further rules:
     - The result depends on the arguments only: members are sorted by id, and no set is iterated.
@@ -33,6 +35,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import Enum
 
+from dynamokv.ring.copysets import gather
 from dynamokv.ring.owner_table import COPY, OwnerTable
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
@@ -86,6 +89,7 @@ def plan(
     *,
     moves_max: int,
     moving: Collection[int] = frozenset(),
+    regroup: bool = False,
 ) -> list[Move]:
     """The next moves towards the rules above; none if the ring meets them, or no member is ``UP``.
 
@@ -99,6 +103,8 @@ def plan(
         n: copies of each partition, if there are enough members.
         moves_max: the greatest number of moves to return.
         moving: partitions that cannot start another move yet, best as a set.
+        regroup: whether rule 5 applies. A round has to begin as a whole, or the loads would be
+            uneven. So it is left out if it has more than ``moves_max`` moves.
 
     Returns:
         At most one move for each partition. Those with the most copies missing come first, then
@@ -123,20 +129,18 @@ def plan(
         owning_all=residents if len(residents) < len(chosen) else (),
     )
     table.repair()
-    table.balance([heirs.get(present[0]) if present else None for present in owners])
+    leaders = [heirs.get(present[0]) if present else None for present in owners]
+    table.balance(leaders)
 
-    following: dict[int, list[NodeId]] = {}
-    urgency = []
-    for partition, (present, held) in enumerate(zip(owners, table.held, strict=True)):
-        target = [chosen[index].node_id for index in held]
-        if partition not in moving and set(target) != set(present):
-            alive = [o for o in present if o in known and known[o].state is not PlannedState.LOST]
-            following[partition] = _next_owners(alive, target, known)
-            copied = sum([owner not in present for owner in following[partition]])
-            urgency.append((min(0, len(alive) - replicas), copied, partition))
-    urgency.sort()
+    changes = _changes(table, chosen, owners)
+    if regroup and not changes and not moving and gather(table, leaders):
+        changes = _changes(table, chosen, owners)
+        following = changes if len(changes) <= moves_max else {}
+    else:
+        free = {partition: it for partition, it in changes.items() if partition not in moving}
+        following = dict(_steps(free, owners, known)[:moves_max])
     return _with_coordinators(
-        {partition: following[partition] for _, _, partition in urgency[:moves_max]},
+        following,
         owners,
         {m.node_id: share // replicas for m, share in zip(chosen, table.shares, strict=True)},
     )
@@ -166,6 +170,30 @@ def _heirs(
 def _holders(present: Sequence[NodeId], heirs: Mapping[NodeId, int]) -> list[int]:
     """The holders of a partition, each once: a replacement may own it besides its predecessor."""
     return list(dict.fromkeys([heirs[owner] for owner in present if owner in heirs]))
+
+
+def _changes(
+    table: OwnerTable, chosen: Sequence[PlannedMember], owners: Sequence[Sequence[NodeId]]
+) -> dict[int, list[NodeId]]:
+    """Partition -> its owners in the table, where they are not the present ones."""
+    targets = [[chosen[index].node_id for index in held] for held in table.held]
+    return {at: target for at, target in enumerate(targets) if set(target) != set(owners[at])}
+
+
+def _steps(
+    targets: Mapping[int, list[NodeId]],
+    owners: Sequence[Sequence[NodeId]],
+    known: Mapping[NodeId, PlannedMember],
+) -> list[tuple[int, list[NodeId]]]:
+    """Each partition with its owners after one move towards its target, the most urgent first."""
+    steps = []
+    for partition, target in targets.items():
+        present = owners[partition]
+        alive = [o for o in present if o in known and known[o].state is not PlannedState.LOST]
+        following = _next_owners(alive, target, known)
+        copied = sum([owner not in present for owner in following])
+        steps.append((min(0, len(alive) - len(target)), copied, partition, following))
+    return [(partition, following) for _, _, partition, following in sorted(steps)]
 
 
 def _next_owners(

@@ -45,9 +45,9 @@ def due_regions(record: RingRecord, up: Set[NodeId]) -> list[str]:
     return [name for name, count in counts.items() if count >= record.n][:room]
 
 
-def plan_moves(record: RingRecord, up: Set[NodeId]) -> Moves:
-    """The next owners of partitions that should move now."""
-    return in_each_region(record, lambda region: plan_region(region, up))
+def plan_moves(record: RingRecord, up: Set[NodeId], *, regroup: bool = False) -> Moves:
+    """The next owners of partitions that should move now. ``regroup``: see ``planner.plan``."""
+    return in_each_region(record, lambda region: plan_region(region, up, regroup=regroup))
 
 
 def in_each_region(record: RingRecord, plan: Callable[[Region], Moves]) -> Moves:
@@ -81,7 +81,11 @@ def in_each_region(record: RingRecord, plan: Callable[[Region], Moves]) -> Moves
 
 
 def plan_region(
-    region: Region, up: Set[NodeId], states: Mapping[NodeId, planner.PlannedState] | None = None
+    region: Region,
+    up: Set[NodeId],
+    states: Mapping[NodeId, planner.PlannedState] | None = None,
+    *,
+    regroup: bool = False,
 ) -> Moves:
     """The planner's moves within a region. A member that owns nothing yet gets partitions only
     while it can be reached. ``states``: in place of those in the record."""
@@ -96,7 +100,9 @@ def plan_region(
     moving = {partition for partition, move in enumerate(region.moves) if move is not None}
     pairs = zip(region.owners, region.moves, strict=True)
     owners = [owners if move is None else move.next_owners for owners, move in pairs]
-    moves = planner.plan(members, owners, region.n, moves_max=len(owners), moving=moving)
+    moves = planner.plan(
+        members, owners, region.n, moves_max=len(owners), moving=moving, regroup=regroup
+    )
     return {move.partition: move.owners for move in moves}
 
 

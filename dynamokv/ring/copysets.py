@@ -1,0 +1,183 @@
+"""Copysets: gathers the partitions in few sets of owners, and keeps zones and loads as they are.
+
+Keys share a request only if they have the same set of owners. With few sets, it is also rare that
+members which fail together own the same key.
+
+The sets are chosen greedily, the largest present one first. Each gets as many partitions as its
+members have room for, provided that the other partitions can still be placed. That fills a member,
+or makes a member or zone necessary in all further sets. So there are no more sets than members, and
+equal members form disjoint *teams* of n, of which the last one takes in those that are left over.
+
+Rules:
+    - A ring regroups if it then has disjoint teams, if that moves at most one member's share, or if
+      it has far more sets than necessary. Regrouping after every join would triple the join's cost,
+      whereas n newcomers in a row form a team almost by themselves.
+    - Each *round* ends in a balanced table. So no ordinary plan, of any release, undoes it.
+    - Each round adds to the pairs of partitions with the same owners. So regrouping ends.
+
+Sources: Cidon et al., "Copysets" (USENIX ATC 2013). The choice of sets is the greedy decomposition
+in the proof of the Birkhoff-von Neumann theorem.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable, Sequence, Set
+from fractions import Fraction
+from itertools import chain
+from math import ceil, comb
+from typing import Final, TypeAlias
+
+from dynamokv.ring.owner_table import COPY, OwnerTable
+
+Copyset: TypeAlias = tuple[int, ...]
+"""The owners of a partition, as indices of members in ascending order."""
+
+
+ROUNDS_FOR_ALL_COPIES: Final = 5
+"""A round moves about a fifth of all copies at most. Members need disk space for what they receive,
+because they delete what they give away only afterwards."""
+
+SCATTER_MAX: Final = 5
+"""A ring with this many times the sets that it could have regroups, whatever that moves. A single
+join leaves at most four times as many."""
+
+
+def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
+    """Make one round of regrouping in a balanced table. ``leaders``: see ``OwnerTable.balance``.
+
+    Returns:
+        Whether there is a round worth making. If not, the table is to be discarded.
+    """
+    present = [tuple(sorted(owners)) for owners in table.held]
+    target = _assigned(present, _sizes(table, present))
+    copied = sum([len(set(new) - set(old)) for old, new in zip(present, target, strict=True)])
+    moved = Fraction(copied, sum(map(len, present)))
+    if not _pays(set(present), set(target), shares_moved=moved * len(table.shares)):
+        return False
+    # An even sample of the sorted moves keeps the loads nearly even, and ``balance`` does the rest.
+    moves = sorted([(new, present[at], at) for at, new in enumerate(target) if new != present[at]])
+    for rounds in range(ceil(moved * ROUNDS_FOR_ALL_COPIES), 0, -1):
+        sample = {partition: new for new, _, partition in moves[::rounds]}
+        table.assign([sample.get(partition, old) for partition, old in enumerate(present)])
+        table.balance(leaders)
+        if _pairs_together(table.held) > _pairs_together(present):
+            return True
+    return False
+
+
+def _pays(present: Set[Copyset], target: Set[Copyset], *, shares_moved: Fraction) -> bool:
+    """Whether the target is worth its moves, given as a multiple of the mean member's share."""
+    if sum(map(len, target)) == len(set(chain(*target))):  # The sets are disjoint.
+        return True
+    return len(present) >= len(target) * (
+        1 + shares_moved / 2 if shares_moved <= 1 else SCATTER_MAX
+    )
+
+
+def _pairs_together(held: Iterable[Sequence[int]]) -> int:
+    """The pairs of partitions that have the same owners."""
+    return sum([comb(size, 2) for size in Counter(map(frozenset, held)).values()])
+
+
+def _sizes(table: OwnerTable, present: Sequence[Copyset]) -> Counter[Copyset]:
+    """Set -> the number of its partitions.
+
+    If the shares in one team were rounded differently, the odd copies would need sets of their own.
+    So a draft finds the teams. Then whole teams are rounded up, and the odd copies go to the last.
+    """
+    known = _largest_first(Counter(present))
+    draft = _largest_first(Unplaced(present, table.zones, Counter(chain(*present))).divide(known))
+    order = deque(dict.fromkeys(chain(*draft, range(len(table.shares)))))
+    order.rotate(-sum([share // COPY for share in table.shares]) % len(present[0]))
+    return Unplaced(present, table.zones, table.rounded_shares(order)).divide(draft + known)
+
+
+def _largest_first(sizes: Counter[Copyset]) -> list[Copyset]:
+    return [owners for owners, _ in sizes.most_common()]
+
+
+class Unplaced:
+    """The partitions that have no set yet, and the copies that members and zones have yet to get.
+
+    They can be placed as long as no member is due more copies than there are partitions, and each
+    set gives each zone its due copies per partition, rounded down or up.
+    """
+
+    def __init__(self, present: Sequence[Copyset], zones: Sequence[int], due: Counter[int]) -> None:
+        self._replicas = len(present[0])
+        self._partitions = len(present)
+        self._zones = zones
+        self._due = +due
+        self._zone_due = Counter([zones[member] for member in due.elements()])
+        self._shared: defaultdict[int, Counter[int]] = defaultdict(Counter)
+        for owners in present:
+            for member in owners:
+                self._shared[member].update(owners)
+
+    def divide(self, preferred: Iterable[Copyset]) -> Counter[Copyset]:
+        """Set -> the number of its partitions. The preferred sets are tried before new ones."""
+        sizes = Counter[Copyset]()
+        for owners in preferred:
+            if size := self._place(owners):
+                sizes[owners] = size
+        while self._partitions:
+            owners = self._new_set()
+            sizes[owners] = self._place(owners)
+            assert sizes[owners]
+        return sizes
+
+    def _place(self, owners: Copyset) -> int:
+        """Give a set as many partitions as possible, and return their number."""
+        if not all(member in self._due for member in owners):
+            return 0
+        demands = (
+            (self._due, Counter(owners)),
+            (self._zone_due, Counter([self._zones[member] for member in owners])),
+        )
+        size = min([self._room(due, copies) for due, copies in demands])
+        self._partitions -= size
+        for due, copies in demands:
+            for holder, count in copies.items():
+                due[holder] -= count * size
+                if not due[holder]:
+                    del due[holder]
+        return size
+
+    def _room(self, due: Counter[int], copies: Counter[int]) -> int:
+        """How many partitions can have these numbers of copies, by member or by zone."""
+        outside = max([count for holder, count in due.items() if holder not in copies], default=0)
+        off = [abs(due[holder] - count * self._partitions) for holder, count in copies.items()]
+        return max(0, self._partitions - max(outside, *off))
+
+    def _new_set(self) -> Copyset:
+        """A set that has room, of members that share many partitions already."""
+        owners = [member for member, due in self._due.items() if due == self._partitions]
+        while len(owners) < self._replicas:
+            lacking = dict(self._zone_due)
+            shared = Counter[int]()
+            for member in owners:
+                lacking[self._zones[member]] -= self._partitions
+                shared.update(self._shared[member])
+            needed = self._partitions if max(lacking.values()) >= self._partitions else 1
+            able = [m for m in self._due if lacking[self._zones[m]] >= needed and m not in owners]
+            owners.append(max(able, key=lambda member: (shared.get(member, 0), self._due[member])))
+        return tuple(sorted(owners))
+
+
+def _assigned(present: Sequence[Copyset], sizes: Counter[Copyset]) -> list[Copyset]:
+    """A set for each partition. Those that can keep the most owners choose first."""
+    sets_of = defaultdict(list)
+    for owners in sizes:
+        for member in owners:
+            sets_of[member].append(owners)
+    overlaps = {it: Counter(chain(*[sets_of[member] for member in it])) for it in present}
+    room, chosen = Counter(sizes), dict[int, Copyset]()
+    for kept in range(len(present[0]), 0, -1):
+        for partition, owners in enumerate(present):
+            fitting = [it for it, count in overlaps[owners].items() if count == kept and room[it]]
+            if fitting and partition not in chosen:
+                chosen[partition] = max(fitting, key=room.__getitem__)
+                room[chosen[partition]] -= 1
+    rest = room.elements()
+    return [chosen.get(partition) or next(rest) for partition in range(len(present))]
