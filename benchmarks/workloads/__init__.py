@@ -7,6 +7,7 @@ from typing import Final
 
 SUMMARIES: Final = {
     "ycsb": "YCSB's workloads, against Redis, etcd and MongoDB with three synced copies",
+    "ycsb.sizes": "CPU time and messages of a call in rings of 3 to 12 members",
     "overload": "the latency of new calls during and after a spike of load",
     "overload.limited": "a client at its rate limit, and the effect on another client",
     "ring": "latency, throughput and CPU time of three members, against bare sockets",

@@ -9,6 +9,7 @@ import pytest
 from benchmarks.__main__ import main
 from benchmarks.harness import revisions, servers
 from benchmarks.harness.figures import Results
+from benchmarks.harness.machine import HAS_PROC
 from benchmarks.workloads import ycsb
 from dynamokv.bench.load import Outcomes
 
@@ -145,3 +146,19 @@ def test_the_layers_of_a_call_add_up_to_its_cpu_time(tmp_path):
         times = {it: found[f"ycsb.layers.{case}.layer.{it}"] for it in ycsb.layers.LABELS}
         whole = times.pop("all")
         assert 0 < times["threads"] < whole == pytest.approx(sum(times.values()), rel=0.01)
+
+
+@pytest.mark.program
+@pytest.mark.skipif(not HAS_PROC, reason="CPU time comes from /proc")
+@pytest.mark.parametrize(("size", "source"), [(6, "members"), (4, "workers"), (3, "clients")])
+def test_a_ring_size_has_its_costs_and_six_members_have_a_control(size, source, tmp_path):
+    output, group = tmp_path / "latest.json", f"sizes.{size}.{source}"
+    command = f"ycsb sizes --quick --members {size} --sources {source} --cases A even"
+    assert main([*command.split(), f"--output={output}"]) == 0
+    found = {row["name"]: row["median"] for row in json.loads(output.read_bytes())["rows"]}
+    assert found[f"{group}.A.dynamokv.messages"] > 0
+    assert 1 <= found[f"{group}.even.dynamokv.busiest"] < size
+    assert (found[f"{group}.even.dynamokv.sets"] == 1) == (size == 3)
+    if size == 6:
+        ratio = found[f"{group}.A.dynamokv.cpu"] / found[f"{group}.A.control.cpu"]
+        assert found[f"{group}.A.control.ratio"] == pytest.approx(ratio, rel=0.01)

@@ -1,4 +1,4 @@
-"""A store with the three instances that call it: its start, its records, and its turns."""
+"""A store with the instances that call it: its start, its records, and its turns."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ OURS: Final = "dynamokv"
 TITLES: Final = {
     OURS: "dynamokv",
     "revision": "other revision",
+    "control": "rings of three",
     "six": "six members",
     "secret": "with a secret",
 } | {name: peer.title for name, peer in PEERS.items()}
@@ -55,9 +56,9 @@ class Deployment:
 
     async def load(self, *, ordered: bool = False) -> None:
         """Write all records, or the ``ordered`` ones of workload E, a share from each instance."""
-        job = _load_ordered if ordered else _load
-        jobs = (it.run(job, n, self.records) for n, it in enumerate(self.instances))
-        await asyncio.gather(*jobs)
+        job, count = _load_ordered if ordered else _load, len(self.instances)
+        shares = {it: slice(n, None, count) for n, it in enumerate(self.instances)}
+        await asyncio.gather(*(it.run(job, share, self.records) for it, share in shares.items()))
         await background.wait_until_done(self.ring)
 
     async def peak(self, workload: str, seconds: float, callers: int) -> Outcomes:
@@ -66,7 +67,7 @@ class Deployment:
 
     async def offer(self, workload: str, seconds: float, rate: float) -> Outcomes:
         """Run an open loop, at this rate of all instances together."""
-        return await self._turn(workload, Load.offer, rate / INSTANCES, seconds)
+        return await self._turn(workload, Load.offer, rate / len(self.instances), seconds)
 
     async def _turn(self, workload: str, loop: Loop, *args: float) -> Outcomes:
         jobs = (it.run(_generate, workload, self.records, loop, *args) for it in self.instances)
@@ -117,14 +118,14 @@ async def _member(host: Mapping[str, Any], has_secret: bool) -> AsyncIterator[Me
         yield MemberBinding(node)
 
 
-async def _load(store: MemberBinding | PeerBinding, instance: int, records: int) -> None:
-    share = initial_records(range(instance, records, INSTANCES))
-    while batch := dict(itertools.islice(share, BATCH_RECORDS)):
+async def _load(store: MemberBinding | PeerBinding, share: slice, records: int) -> None:
+    left = initial_records(range(records)[share])
+    while batch := dict(itertools.islice(left, BATCH_RECORDS)):
         await store.insert_all(batch)
 
 
-async def _load_ordered(store: Binding, instance: int, records: int) -> None:
-    for first in range(0, records, BATCH_RECORDS)[instance::INSTANCES]:
+async def _load_ordered(store: Binding, share: slice, records: int) -> None:
+    for first in range(0, records, BATCH_RECORDS)[share]:
         await load_posts(store, range(records)[first : first + BATCH_RECORDS])
 
 
