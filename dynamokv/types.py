@@ -83,6 +83,10 @@ REGIONAL: Final = LOCAL_MAJORITIES | {int(Consistency.EACH_QUORUM)}
 MAJORITIES: Final = REGIONAL | {int(Consistency.QUORUM)}
 """The levels that mean a majority of the owners, if these are all in the caller's region."""
 
+OVERLAPPING: Final = MAJORITIES | {int(Consistency.ALL)}
+"""The levels at which a put replaces all that a quorum has acknowledged, whichever owner
+coordinates it. At the others, only the same coordinator is sure to replace the last put."""
+
 Level: TypeAlias = (
     Consistency
     | Literal[

@@ -146,7 +146,7 @@ def _read(
     for wanted in _parts(keys):
         if is_long:
             yield NEXT_ROUND_SECONDS  # a member that needs no other answers without any wait
-        groups = session.group([names[key] for key in wanted], [0] * len(wanted), writes=False)
+        groups = session.group([names[key] for key in wanted], [0] * len(wanted))
         at_once, is_large = len(groups), False
         while groups and (left_ms := _left_ms(scope, deadline)):
             asked, groups = groups[:at_once], groups[at_once:]
@@ -162,9 +162,7 @@ def _read(
                     refused += 1
                     continue
                 if _must_split(group, reply):
-                    groups += _regrouped(
-                        session, [names[key] for key in wanted], group, reply, writes=False
-                    )
+                    groups += _regrouped(session, [names[key] for key in wanted], group, reply)
                     at_once = at_once if is_large else max(at_once, len(groups))
                     continue
                 count = _collect([wanted[at] for at in group], reply, decode, result)
@@ -346,7 +344,7 @@ def _batch_write(
         keys = list(values)
         sizes = [len(value) + len(contexts[key]) for key, value in values.items()]
         written = [names[key] for key in keys]
-        groups = session.group(written, sizes, writes=True)
+        groups = session.group(written, sizes, options.level)
         if options.delete and options.level in SLOPPY:
             groups = _apart(groups, [bool(contexts[key]) for key in keys])
         replies: list[tuple[list[int], m.Message]] = []
@@ -362,7 +360,7 @@ def _batch_write(
             answers = yield from calls.write(scope, written, requests)
             for group, reply in zip(asked, answers, strict=True):
                 if _must_split(group, reply):
-                    groups += _regrouped(session, written, group, reply, writes=True)
+                    groups += _regrouped(session, written, group, reply, options.level)
                     is_split |= reply.code == m.FailedCode.NO_COPY
                 elif was_split and _is_shed(reply):
                     groups.append(group)
@@ -430,12 +428,16 @@ def _must_split(group: list[int], reply: m.Message) -> bool:
 
 
 def _regrouped(
-    session: CallingProcess, names: list[bytes], group: list[int], why: m.Failed, *, writes: bool
+    session: CallingProcess,
+    names: list[bytes],
+    group: list[int],
+    why: m.Failed,
+    put_level: int | None = None,
 ) -> list[list[int]]:
     """The positions of a group, in groups that share their owners now, or each alone."""
     if why.code == m.FailedCode.NO_COPY:
         return [[at] for at in group]
-    parts = session.group([names[at] for at in group], [0] * len(group), writes=writes)
+    parts = session.group([names[at] for at in group], [0] * len(group), put_level)
     return [[group[at] for at in part] for part in parts]
 
 

@@ -92,7 +92,9 @@ class CallingProcess(Protocol):
     def reads_locally_at(self, level: int) -> bool:
         """Whether this regional or sloppy level is known to allow local reads in this ring."""
 
-    def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
+    def group(
+        self, names: list[bytes], sizes: list[int], put_level: int | None = None
+    ) -> list[list[int]]:
         """The positions of the names, grouped by owners."""
 
 

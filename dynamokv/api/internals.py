@@ -118,9 +118,9 @@ class Internals:
             self._session, self.scope, names, level, sealed=sealed, partly=partly
         )
 
-    def write_batches(self, names: list[bytes], sizes: list[int]) -> list[list[bytes]]:
+    def write_batches(self, names: list[bytes], sizes: list[int], level: int) -> list[list[bytes]]:
         """Split names, whose values have these sizes, into batches for one write request each."""
-        return [[names[at] for at in it] for it in self._session.group(names, sizes, writes=True)]
+        return [[names[at] for at in it] for it in self._session.group(names, sizes, level)]
 
     def set_counter(self, name: bytes, count: Count | None, level: int) -> Call[None]:
         """Give a counter this count and expiry, or delete it, after ``require_key_kinds``. The call

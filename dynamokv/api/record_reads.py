@@ -31,7 +31,7 @@ def read_records(
     while left := [name for name in names if name not in found]:
         if scope.clock.monotonic() > until:
             raise ReadFailed(1, 0, (), "timed out reading a batch of records from the ring")
-        groups = session.group(left, [0] * len(left), writes=False)
+        groups = session.group(left, [0] * len(left))
         requests = [
             m.GetRequest(0, 0, scope.budget_ms, level, sealed, [left[at] for at in group])
             for group in groups

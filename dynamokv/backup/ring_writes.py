@@ -390,7 +390,7 @@ class RingWrites:
     ) -> list[m.PutRequest]:
         names, level, budget_ms = list(values), self._scope.level, self._scope.budget_ms
         sizes = [len(value) for value in values.values()]
-        parts = self._store.write_batches(names, sizes)
+        parts = self._store.write_batches(names, sizes, level)
         return [
             m.PutRequest(
                 *(0, 0, budget_ms, level, True, delete, 0),

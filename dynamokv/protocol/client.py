@@ -242,10 +242,16 @@ class ClientNode:
         is_stopping = state.peers.stopping.get(owner, 0) > attempt.began
         if owner not in state.peers.up or is_stopping or state.load.credit.outstanding(owner)[0]:
             return None
+        is_rerouting = attempt.began < state.requests.rerouted_until
+        if is_rerouting and type(request) is m.PutRequest and self._awaits_any(attempt.owners):
+            return None  # An earlier put of the key may be at any of its owners.
         if self.borrower and type(request) in READS and may_be_local(state, request):
             self.borrower.demand.note(request.names)
         self._attempts = attempt.id
         return attempt
+
+    def _awaits_any(self, owners: list[NodeId]) -> bool:
+        return any(self.state.load.credit.outstanding(owner)[0] for owner in owners)
 
     def take_over(self, ticket: int, attempt: Attempt) -> None:
         """Continue a request whose first attempt was late or has failed. The runtime calls this.

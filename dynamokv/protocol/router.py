@@ -25,6 +25,7 @@ from dynamokv.merkle.messages import Answer, SameRoots
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send
 from dynamokv.protocol.base.mechanism import MessageHandler
+from dynamokv.protocol.coordinator.delegated_get import DelegatedGet, may_delegate
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingRequests
@@ -304,6 +305,9 @@ class RequestRouter:
         if state.health.stalled:
             return self._pending.forward(origin, request)
         kind = SloppyGet if request.level in SLOPPY else GetOp
+        is_own_batch = origin.peer == LOCAL and len(request.names) > 1
+        if is_own_batch and kind is GetOp and may_delegate(state, request):
+            kind = DelegatedGet
         return self._pending.start(kind(state.new_id(), origin, request, now), now)
 
     def _begin_range(self, origin: Origin, request: m.ListRange) -> list[Effect]:

@@ -31,10 +31,11 @@ from dynamokv.protocol.extensions.feeds.channels.publisher import WorkerPublishe
 from dynamokv.protocol.extensions.feeds.client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.extensions.feeds.relay import PollRelay
 from dynamokv.ring.record_codec import decode
-from dynamokv.types import NodeId
+from dynamokv.types import OVERLAPPING, NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.calls import ONE_BY_ONE
+from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.inspection import SampleReads
 from dynamokv.wire.schema import (
     CALL_ANSWERS,
@@ -219,6 +220,9 @@ class WorkerNode:
             return self._on_answer(message)
         if isinstance(message, (m.Features, m.TopologyReply)):
             self.state.features.receive(peer, message)
+            # An earlier release keeps the puts of a key in order only by their first owner.
+            is_earlier = self.state.features.lacks(MEMBER, Feature.WHOLE_BATCHES)
+            self.state.requests.any_owner_levels = frozenset() if is_earlier else OVERLAPPING
         if type(message) is m.TopologyReply:
             return self._on_topology(message)
         if type(message) is m.Identified:

@@ -48,7 +48,7 @@ class Session:
     def copy_of(self, name: bytes) -> bytes | None:
         return None
 
-    def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
+    def group(self, names: list[bytes], sizes: list[int], put_level=None) -> list[list[int]]:
         return [list(range(len(names)))]
 
 

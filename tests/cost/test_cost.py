@@ -54,7 +54,7 @@ CALLS_MAX = {
 they change with every edit, and with the version of Python."""
 
 CROWD_MAX = {
-    "48": {"calls": 59, "look_ups": 2.2, "frames": 0.45},
+    "48": {"calls": 60, "look_ups": 2.2, "frames": 0.45},
     "384": {"calls": 44, "look_ups": 2.2, "frames": 0.07},
 }
 """Bounds for one call, by the number of concurrent callers. A write needs three engine look-ups,

@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Send
-from dynamokv.runtime.calls.batcher import WAIT_SECONDS
+from dynamokv.runtime.calls.pacing import WAIT_SECONDS
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.schedule import nanoseconds

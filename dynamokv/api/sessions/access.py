@@ -96,10 +96,12 @@ class Access(abc.ABC):
         """Whether this consistency level is known to allow local reads in this ring."""
         return self.opened and self.running().state.reads_locally_at(level)
 
-    def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
+    def group(
+        self, names: list[bytes], sizes: list[int], put_level: int | None = None
+    ) -> list[list[int]]:
         """The positions of the names, grouped by the members that can serve them together. Any
         thread may call."""
-        return group(self.running().state, names, sizes, writes=writes)
+        return group(self.running().state, names, sizes, put_level)
 
     def requests(self, messages: list[Any]) -> Coroutine[Any, Any, list[Any]]:
         """Run requests concurrently, for a task. If that is cancelled, the replies are dropped."""

@@ -10,7 +10,7 @@ adds it, and overrides the methods that do nothing here.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
 from enum import Enum
@@ -30,7 +30,7 @@ from dynamokv.protocol.overload.load_control import LoadControl
 from dynamokv.ring.preference_list import preference_list
 from dynamokv.ring.record import JointOwners, RingRecord, replicas_of
 from dynamokv.ring.regions import Group, groups_at
-from dynamokv.types import SLOPPY, Consistency, NodeId, replicas_needed
+from dynamokv.types import OVERLAPPING, SLOPPY, Consistency, NodeId, replicas_needed
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import Failed, FailedCode, Message
 from dynamokv.wire.messages.channels import MessageNumbers
@@ -114,6 +114,9 @@ class OwnRequests:
             gets and puts alternate, all gets have even ids.
         rerouted_until: until this time, an earlier put may still be on its way to a coordinator
             other than its key's first owner.
+        cancelled_puts: the id, the coordinator and the names of puts that were forwarded and then
+            cancelled. They may still be applied, so later puts must not overtake them.
+        any_owner_levels: the levels at which keys with different first owners may share a put.
         message_numbers: the sequence numbers of what this process publishes on channels.
     """
 
@@ -121,6 +124,8 @@ class OwnRequests:
         self.operations: dict[int, Any] = {}
         self.last_id = self.read_turn = 0
         self.rerouted_until = -inf
+        self.cancelled_puts = deque[tuple[int, NodeId, list[bytes]]](maxlen=limits.IN_FLIGHT_MAX)
+        self.any_owner_levels = OVERLAPPING
         self.message_numbers = MessageNumbers()
 
 

@@ -12,6 +12,7 @@ with its own replicas, and a *zone* is a rack or an availability zone.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from operator import add
 
 from dynamokv.ring.consistent_hashing import partition_shift, position_of
 from dynamokv.ring.record import ClearMark, JointOwners, MemberState, RingRecord, replicas_of
@@ -171,9 +172,13 @@ class RingMap:
                 for it in names
             ]
             return keys, self.shared_owners
-        found = [self.locate(name) for name in names]
-        shared = {owners for _, owners in found}
-        return [key for key, _ in found], shared.pop() if len(shared) == 1 else None
+        seed, shift = self.seed, self.shift
+        partitions = [
+            position_of(hashed_part(it) if ITEM_BYTE in it else it, seed) >> shift for it in names
+        ]
+        keys = [*map(add, map(self.prefixes.__getitem__, partitions), names)]
+        shared = {*map(self.requested.__getitem__, partitions)}
+        return keys, shared.pop() if len(shared) == 1 else None
 
     def owner_sets(self, keys: Iterable[bytes]) -> tuple[tuple[NodeId, ...], ...]:
         """The distinct groups of owners of these row keys."""

@@ -5,14 +5,15 @@ Grouping is pure and runs in the caller's process, where the topology is known. 
 or fails on its own, and one invalid key fails alone.
 
 A *name* is a key with its bucket. Its *owners* are the N members that store it. A process that is
-not among them forwards its puts to the first owner.
+not among them forwards its puts to one of them. Below a majority, that has to be each key's first
+owner, so those puts are also grouped by it.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from itertools import accumulate
 
 from dynamokv import limits
@@ -26,36 +27,36 @@ def first_owner(state: ProcessState, name: bytes) -> NodeId:
     return state.ring.owners[row_keys.partition_of(state.ring.locate(name)[0])][0]
 
 
-def common_owners(state: ProcessState, name: bytes, *, writes: bool) -> object:
+def common_owners(state: ProcessState, name: bytes, put_level: int | None = None) -> Hashable:
     """The grouping key that ``group`` uses: two names can share a request if it is equal for
     both. It is ``None`` if all names can."""
-    # This node owns every partition; or all partitions have the same owners, and this is a read.
-    if state.ring.owns_all or (state.ring.shared_owners is not None and not writes):
+    any_owner_will_do = put_level is None or put_level in state.requests.any_owner_levels
+    if state.ring.owns_all or (any_owner_will_do and state.ring.shared_owners is not None):
         return None
     owners = state.ring.locate(name)[1]
-    if not writes or state.node_id in owners:
+    if any_owner_will_do or state.node_id in owners:
         return owners
     return first_owner(state, name), owners
 
 
 def group(
-    state: ProcessState, names: Sequence[bytes], sizes: Sequence[int], *, writes: bool = False
+    state: ProcessState, names: Sequence[bytes], sizes: Sequence[int], put_level: int | None = None
 ) -> list[list[int]]:
     """Positions of ``names`` in groups that share their owners, each within the limits of one
     message.
 
     Args:
         sizes: bytes that each name adds to the message (its value).
-        writes: forwarded puts of one group also share their coordinator (``first_owner``).
+        put_level: the consistency level, if the names are written.
     """
     # The owners of a moving partition include its next owners, so its keys are grouped apart from
     # those of a partition that has the same owners and stays.
     by_owners: defaultdict[object, list[int]] = defaultdict(list)
-    if names and common_owners(state, names[0], writes=writes) is None:
+    if names and common_owners(state, names[0], put_level) is None:
         by_owners[None] += range(len(names))
     else:
         for position, name in enumerate(names):
-            by_owners[common_owners(state, name, writes=writes)].append(position)
+            by_owners[common_owners(state, name, put_level)].append(position)
     return sorted([part for positions in by_owners.values() for part in _cut(positions, sizes)])
 
 

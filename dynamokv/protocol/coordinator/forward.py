@@ -2,8 +2,8 @@
 which coordinates it. The owner's answer is returned unchanged.
 
 A client forwards every request, because it owns nothing. A member forwards a write if it does not
-own the key, if its disk refuses writes, or if it is full. It coordinates its reads itself, unless a
-near owner can save them a long way.
+own the key, if its disk refuses writes, or if it is full. It forwards a read if a near owner can
+save it a long way; for its batches of reads, see ``delegated_get.py``.
 
 The owners are tried in turn, each once per topology, within one deadline. A read goes to the next
 owner after any failure. A put does so only if it certainly was not applied. A late read is
@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import Enum
-from itertools import takewhile
+from itertools import chain, takewhile
 from typing import Any, Final, Self
 
 from dynamokv import limits
@@ -147,13 +147,15 @@ class ForwardOp(PendingOperation[ProcessState]):
             # Otherwise a client's first call after a change of the ring would fail.
             return self._hold(until)
         # Keep this process's puts of one key in order. Usually they all go to the first owner. But
-        # if owners are slow or far, a put may be *rerouted* to another, where it could overtake an
-        # earlier put, and be overwritten by it. So a put goes to the coordinator of the unanswered
-        # puts ``ahead`` of it. Until ``rerouted_until``, a rerouted put may still be in flight.
+        # in a batch, or if owners are slow or far, a put may be *rerouted* to another, where it
+        # could overtake an earlier put, and be overwritten by it. So a put goes the way of the
+        # unanswered puts ``ahead`` of it. Until ``rerouted_until``, one may still be in flight.
         ahead, may_reroute = None, state.load.answer_times.lags or state.round_trips.distances
-        if (may_reroute or now < requests.rerouted_until) and type(request) is m.PutRequest:
-            ahead = self._coordinators_ahead(state, request, now)
-            usual = first_owner(state, request.names[0])
+        if type(request) is m.PutRequest and (
+            may_reroute or now < requests.rerouted_until or len(request.names) > 1
+        ):
+            ahead = self._routes_ahead(state, request, now)
+            usual = first_owner(state, request.names[0]) if len(request.names) == 1 else None
             if (len(ahead) > 1 or None in ahead) and now + MILLISECOND < self.deadline:
                 # The earlier puts are at several coordinators, or not sent yet. Wait for them.
                 requests.rerouted_until = max(requests.rerouted_until, self.deadline)
@@ -174,7 +176,8 @@ class ForwardOp(PendingOperation[ProcessState]):
             text = no_copies_in(state.ring.topology, state.ring.region)
             return self._end(state, FailedCode.UNAVAILABLE, text)
         if ahead is not None:
-            self.untried.sort(key=ahead.__contains__, reverse=True)
+            followed = filter(self.untried.__contains__, chain(*ahead.values()))
+            self.untried = [*dict.fromkeys(chain(followed, self.untried))]
             if self.untried[0] != usual:
                 requests.rerouted_until = max(requests.rerouted_until, self.deadline)
         if hedge_after:
@@ -282,21 +285,29 @@ class ForwardOp(PendingOperation[ProcessState]):
         """Whether this owner has the request and has not answered."""
         return peer in self.asked
 
-    def _coordinators_ahead(
+    def on_cancelled(self, state: ProcessState) -> None:
+        """Remember where a put has gone."""
+        if type(self.request) is m.PutRequest and self.asked:
+            state.requests.cancelled_puts.append((self.id, self.asked[0], self.request.names))
+
+    def _routes_ahead(
         self, state: ProcessState, put: m.PutRequest, now: float
-    ) -> Sequence[NodeId | None]:
-        """Who has the earlier puts of these keys; ``None`` stands for one that is not sent yet."""
-        names = set(put.names)
-        found = {
-            other.asked[0] if other.asked else None
-            for id, other in state.requests.operations.items()
-            if id < self.id
-            and type(other) is ForwardOp
-            and type(other.request) is m.PutRequest
-            and not names.isdisjoint(other.request.names)
-        }
+    ) -> dict[NodeId | None, list[NodeId]]:
+        """Who has the earlier puts of these keys, each with the order in which its put tries the
+        owners. ``None`` stands for a put that is not sent yet."""
+        names, credit, cancelled = set(put.names), state.load.credit, state.requests.cancelled_puts
+        routes: dict[NodeId | None, list[NodeId]] = {}
+        for _ in range(len(cancelled)):
+            id, owner, written = cancelled.popleft()
+            if credit.is_unanswered(owner, id):
+                cancelled.append((id, owner, written))
+                routes |= {} if names.isdisjoint(written) else {owner: [owner]}
+        for id, other in state.requests.operations.items():
+            is_put = type(other) is ForwardOp and type(other.request) is m.PutRequest
+            if is_put and id < self.id and not names.isdisjoint(other.request.names):
+                routes[other.asked[0] if other.asked else None] = other.asked + other.untried
         # A coordinator whose answers are overdue is not followed.
-        return [it for it in found if it is None or not state.load.credit.is_silent(it, now)]
+        return {it: way for it, way in routes.items() if not (it and credit.is_silent(it, now))}
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
         """The owners of the keys, or all members if any of them can coordinate the request."""

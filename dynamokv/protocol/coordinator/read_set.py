@@ -38,7 +38,7 @@ class ReadSet:
     may_differ = False
 
     def __init__(self, keys: list[bytes], quorum: Quorum, *, is_split: bool) -> None:
-        self.keys, self._quorum, self._is_split = keys, quorum, is_split
+        self.keys, self._quorum, self.is_split = keys, quorum, is_split
         self.answers: dict[NodeId, list[bytes]] = {}
 
     def read_local(self, state: NodeState) -> bool:
@@ -52,7 +52,7 @@ class ReadSet:
             return False
         if self.local is not None:
             del local[len(self.local) :]  # The other owners were asked about no more than these.
-        if self._is_split:
+        if self.is_split:
             local = self._only_owned(state, state.node_id, local)
         for owner, found in self.answers.items():
             # There are answers already only if the local copy is read again (``must_reread``). An
@@ -92,7 +92,7 @@ class ReadSet:
                 return f"sent a damaged record: {error}"
         if not found or len(found) > len(self.keys):
             return "sent an unexpected reply"
-        if self._is_split:
+        if self.is_split:
             found = self._only_owned(state, owner, found)
         if found is not self.local:
             self.may_differ = True

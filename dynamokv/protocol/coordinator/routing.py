@@ -2,7 +2,8 @@
 
 A key's *owners* are the N members that store it. Reads go to the nearest owner that has lately
 answered soonest. Writes go to the *first owner*, the head of the key's preference list, so that
-all senders choose the same coordinator. An owner *lags* if it answers later than the others do.
+all senders choose the same coordinator. A batch goes to that of its first key, which spreads the
+batches of even one process over all owners. An owner *lags* if it answers later than the others do.
 ``round_trips.distances`` is empty unless some members are far, as in another region.
 """
 
@@ -16,7 +17,7 @@ from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.nearest_owner import atomic_route
 from dynamokv.ring.record import JointOwners
-from dynamokv.types import LOCAL_MAJORITIES, MAJORITIES, SINGLES, Consistency, NodeId
+from dynamokv.types import LOCAL_MAJORITIES, OVERLAPPING, SINGLES, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import (
     Trait,
@@ -28,7 +29,6 @@ PUT_LAG_SECONDS: Final = 0.002
 """A put stays with the first owner up to this lag. Concurrent puts at one coordinator replace each
 other, but at two they become siblings, so a small gain is not worth the change."""
 
-_OVERLAPPING: Final = MAJORITIES | {int(Consistency.ALL)}
 LOCAL_LEVELS: Final = SINGLES | LOCAL_MAJORITIES
 """The levels that need no far owner."""
 
@@ -89,9 +89,7 @@ def route(
     turn = owners.index(first)
     order = [*owners[turn:], *owners[:turn]]
     lags = None
-    # At these levels, a put replaces all that a quorum has acknowledged, whichever owner
-    # coordinates it. At ``ONE``, only the same coordinator is sure to replace the last put.
-    any_owner_will_do = kind is m.PutRequest and request.level in _OVERLAPPING
+    any_owner_will_do = kind is m.PutRequest and request.level in OVERLAPPING
     if any_owner_will_do and answer_times.lags:
         # Lagging owners go last. The others keep their order, so that all senders choose alike.
         up = state.peers.up.intersection(order) - {state.node_id}

@@ -130,6 +130,17 @@ class Credit:
         self._windows.pop(peer, None)
         self.short.discard(peer)
 
+    def note_late_read(self, peer: bytes, id: int) -> None:
+        """Let ``is_behind`` count a forwarded read, which has been hedged."""
+        window = self._windows[peer]
+        if id in window.questions:
+            window.fetches[id] = window.questions[id][1]
+            window.fetches.move_to_end(id, last=False)
+
+    def is_unanswered(self, peer: bytes, id: int) -> bool:
+        """Whether this message still holds credit."""
+        return peer in self._windows and id in self._windows[peer].questions
+
     def is_behind(self, peer: bytes, since: float, now: float) -> bool:
         """Whether a read sent before ``since`` is unanswered, and the answer may still come. For a
         far peer, it must have been sent earlier by the patience with that peer.

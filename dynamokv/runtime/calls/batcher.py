@@ -19,15 +19,14 @@ Rules:
     - Writes of one key keep their order, within a batch (``shared_put.py``) and between batches
       (``followers.py``). Reads of one key share one result.
     - A batch is limited in keys and in bytes, so that no call waits long for the rest of its batch.
-    - A batch stays open beyond its round while its lane is busy, or its kind has ``REQUESTS_MAX``
-      unanswered requests. Under load, one is enough. It leaves anyway when it is full, or after
-      ``WAIT_SECONDS``.
+    - A batch may stay open beyond its round while earlier requests are unanswered (``pacing.py``).
+      It leaves anyway when it is full.
     - A key that cannot be read or written fails only its own call.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sized
+from collections.abc import Callable, Hashable, Sized
 from itertools import chain, repeat
 from math import inf
 from operator import attrgetter
@@ -37,6 +36,7 @@ from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import common_owners
 from dynamokv.runtime.calls.followers import Followers
+from dynamokv.runtime.calls.pacing import REQUESTS_MAX, SMOOTHING, WAIT_SECONDS, Kind, Pacing
 from dynamokv.runtime.calls.shared_put import SharedPut
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message, atomic
@@ -58,22 +58,12 @@ BYTES_MAX: Final = 64 * limits.KiB
 LARGE_BYTES: Final = BYTES_MAX // COLD_CALLS_MAX
 """The size of a large call. One that waits for the disk counts as large."""
 
-WAIT_SECONDS: Final = 0.02
-"""How long calls wait at most for the batch before them."""
-
 LARGE_CALLS: Final = 4
 """Forwarded puts wait for a batch before them that has this many calls."""
-
-REQUESTS_MAX: Final = 4
-"""Unanswered requests of one kind: enough to keep their owners busy. With a distant owner, a call
-waits for a quarter of a round trip at most."""
 
 LOAD_CALLS: Final = 8
 """With this many unanswered calls a process is *under load*. They then wait longer for the CPU than
 for a near member, so fewer requests and frames make them quicker."""
-
-SMOOTHING: Final = 8
-"""The average size of a read is taken over about this many batches."""
 
 _INCREMENT: Final = [counters.INCREMENT]
 """An increment travels as a put, with this in place of its contexts."""
@@ -101,7 +91,8 @@ class _Batch:
         written: by name, the last put.
         puts: the shared request of puts, once it is sent.
         names: those of the shared request, once it is sent.
-        deadline: while it is open, the end of its wait; afterwards, that of its timeout.
+        since: when it began to wait for earlier requests.
+        deadline: the end of its timeout, once it is sent.
         lane: the kind for forwarded puts, the first owner for atomic calls; None if it has no lane.
     """
 
@@ -114,19 +105,20 @@ class _Batch:
         "lane",
         "names",
         "puts",
+        "since",
         "written",
     )
 
     puts: SharedPut
 
-    def __init__(self, kind: object) -> None:
+    def __init__(self, kind: Kind) -> None:
         self.kind = kind
         self.calls: list[tuple[int, Any]] = []
         self.names: list[bytes] = []
         self.written: dict[bytes, m.PutRequest] = {}
         self.is_atomic = False
         self.bytes = 0.0
-        self.deadline = 0.0
+        self.since = self.deadline = inf
         self.lane: object = None
 
 
@@ -168,15 +160,15 @@ class Batcher:
         self._under_way: dict[int, _Batch] = {}  # by ticket, those that were sent
         self._read_bytes = 0.0  # the average of recent reads, as the size of the next one
         self._busy: set[object] = set()  # the lanes that have a batch under way
-        self.kind_of: dict[int, object] = {}
-        # How many unanswered requests each kind has.
-        self._unanswered: dict[object, int] = {}
+        self._pacing = Pacing()
+        self.kind_of = self._pacing.kind_of
         # Tickets of batches are negative, those of calls positive.
         self._last_ticket = -1
 
     def add(self, ticket: int, request: Any) -> bool:
         """Add a call to a batch, which ``flush`` sends. Returns whether a request was started at
         once."""
+        route: Hashable
         verb, begun = type(request), False
         if verb is m.GetRequest:
             options, size = _GET_OPTIONS(request), self._read_bytes
@@ -194,11 +186,12 @@ class Batcher:
         names, writes = request.names, verb is m.PutRequest
         if len(names) != 1:
             return self._add_alone(ticket, request)
-        name, kind = names[0], options
+        name, route = names[0], verb
         if not self._state.ring.owns_all:  # otherwise this member coordinates every key
-            kind = common_owners(self._state, name, writes=writes), options
+            route = verb, common_owners(self._state, name, request.level if writes else None)
         if self.held and self.is_cold(name, writes):  # it must not delay calls for cached keys
-            kind, size = (kind, "cold"), max(size, LARGE_BYTES)
+            route, options, size = (route, "cold"), (options, "cold"), max(size, LARGE_BYTES)
+        kind = route, options
         earlier = self._written.get(name) if writes else None
         if earlier and not self._may_follow(earlier, kind, request):
             self._send(earlier)
@@ -233,7 +226,7 @@ class Batcher:
         state = self._state
         row, owners = state.ring.locate(request.names[0])
         owner = state.ring.owners[partition_of(row)][0]
-        kind = owner, owners, request.budget_ms
+        kind = (owner, owners), request.budget_ms
         batch = self._open.get(kind)
         if batch is None:
             batch = self._open[kind] = _Batch(kind)
@@ -256,45 +249,44 @@ class Batcher:
         return True
 
     def _wait_seconds(self, batch: _Batch) -> float:
-        """How long a batch may stay open, because earlier ones are unanswered (Nagle's algorithm).
-
-        Otherwise calls that arrive one by one would fill the members' queues with single requests.
-        And callers whose next keys have different owners would split into ever smaller batches.
-        """
+        """How much longer a batch may stay open."""
         # Large, cold and distant calls wait for the disk or the network, and not for the CPU.
         is_bound_by_cpu = (
             len(self._calls) >= LOAD_CALLS
             and batch.bytes < len(batch.calls) * LARGE_BYTES
             and not (batch.is_atomic or self._state.round_trips.distances)
         )
-        most = 1 if is_bound_by_cpu else REQUESTS_MAX
-        if batch.lane not in self._busy and self._unanswered.get(batch.kind, 0) < most:
-            return 0
-        now = self._state.clock.monotonic()
-        batch.deadline = batch.deadline or now + WAIT_SECONDS
-        return batch.deadline - now
+        pacing, kind, now = self._pacing, batch.kind, self._state.clock.monotonic()
+        batch.since = since = min(batch.since, now)
+        if is_bound_by_cpu:
+            return pacing.due_under_load(kind, since, batch.calls[0][1].budget_ms) - now
+        is_behind = batch.lane in self._busy or pacing.counts.get(kind, 0) >= REQUESTS_MAX
+        return since + WAIT_SECONDS - now if is_behind else 0
 
     def flush(self) -> None:
         """Send the batches that need not wait, at the end of a round."""
         followers, now = self._followers, self._state.clock.monotonic
         if followers.names and followers.due <= now():
             followers.on_due()
-        for batch in [*self._open.values()]:
-            if not self.kind_of or (seconds := self._wait_seconds(batch)) <= 0:
+        # All waits are decided first, or the batches would wait for each other.
+        batches, soonest = [*self._open.values()], inf
+        waits = [*map(self._wait_seconds, batches)] if self.kind_of else repeat(0.0)
+        for batch, seconds in zip(batches, waits, strict=False):
+            if seconds <= 0:
                 self._send(batch)
-            else:
-                self._flush_within(seconds)
+            elif seconds < soonest:
+                soonest = seconds
+        if soonest < inf:
+            self._flush_within(soonest)
         if followers.due < inf:
             self._flush_within(followers.due - now())
 
     def request_ended(self, ticket: int) -> bool:
         """A request is answered or dropped. Returns whether calls may have waited for that."""
-        kind = self.kind_of.pop(ticket, None)
-        if kind is None:
+        if ticket not in self.kind_of:
             return False
-        if left := self._unanswered.pop(kind) - 1:
-            self._unanswered[kind] = left
-        return kind in self._open
+        self._pacing.on_ended(ticket, self._state.clock.monotonic())
+        return bool(self._open)
 
     def forget(self, ticket: int) -> None:
         """Drop a cancelled call. A request that was already started continues."""
@@ -352,9 +344,9 @@ class Batcher:
         calls = batch.calls
         if not calls:  # all were cancelled
             return
-        self._unanswered[batch.kind] = self._unanswered.get(batch.kind, 0) + 1
+        now = self._state.clock.monotonic()
         if len(calls) == 1:
-            self.kind_of[calls[0][0]] = batch.kind
+            self._pacing.on_sent(calls[0][0], batch.kind, now)
             self._begin(*calls[0])
             return
         request, requests = calls[0][1], dict(calls).values()
@@ -380,10 +372,10 @@ class Batcher:
             sealed = any(map(_SEALED, requests))
             joined = request._replace(names=[*dict.fromkeys(names)], sealed=sealed)
         batch.names = joined.names
-        batch.deadline = self._state.clock.monotonic() + request.budget_ms / 1000
+        batch.deadline = now + request.budget_ms / 1000
         self._last_ticket -= 1
         self._under_way[self._last_ticket] = batch
-        self.kind_of[self._last_ticket] = batch.kind
+        self._pacing.on_sent(self._last_ticket, batch.kind, now)
         if len(batch.written) > 1 and joined.contexts and not counters.is_change(joined):
             self._followers.on_sent(self._last_ticket, joined.names)
         self._begin(self._last_ticket, joined)

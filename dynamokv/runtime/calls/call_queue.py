@@ -370,9 +370,10 @@ class CallQueue:
         """The lane of a call, found by all that decides whom it waits for (its ``need``)."""
         state, kind, owners = self._state, type(request), None
         if names and state.ring.topology is not None:
-            owners = common_owners(state, names[0], writes=writes)
-            if kind is m.AtomicRequest or kind is m.AtomicBatch:
-                owners = first_owner(state, names[0]), owners  # it is the Paxos proposer
+            owners = common_owners(state, names[0])
+            is_forwarded = writes and not (state.ring.owns_all or state.ring.owns(names[0]))
+            if is_forwarded or kind is m.AtomicRequest or kind is m.AtomicBatch:
+                owners = first_owner(state, names[0]), owners  # it is the usual coordinator
         level = getattr(request, "level", Consistency.QUORUM)
         is_sloppy = kind is m.PutRequest and request.sloppy
         # The renewal of a lock must not wait behind other calls, or the lock would expire.

@@ -33,7 +33,7 @@ class Feature(IntEnum):
     RING_LEVELS = 13
     SLOPPY_LEVELS = KEY_RANGES = 14
     CUSTODY = KEY_KINDS = HOT_KEYS = 15
-    RELEASE_0_7 = 16
+    RELEASE_0_7 = WHOLE_BATCHES = 16
 
 
 FEATURE_LEVEL: Final = max(Feature).value

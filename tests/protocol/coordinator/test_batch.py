@@ -11,7 +11,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import common_owners, first_owner, group
 from dynamokv.ring.record import JointOwners
-from dynamokv.types import NodeId
+from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import SingleNode, no_reply, of, reply, request_id, sent
@@ -38,10 +38,16 @@ def test_in_a_ring_where_all_own_all_there_is_one_group() -> None:
     assert group(SingleNode().state, names_of(200), [1] * 200) == [list(range(200))]
 
 
-def test_writes_that_are_passed_on_travel_with_those_of_the_same_first_owner() -> None:
+@pytest.mark.parametrize("level", [Consistency.QUORUM, Consistency.ALL])
+def test_puts_that_any_owner_may_coordinate_are_not_cut_by_first_owners(level) -> None:
+    state, names = SingleNode(4).state, names_of(200)
+    assert group(state, names, [1] * 200, level) == group(state, names, [1] * 200)
+
+
+def test_forwarded_puts_at_one_travel_with_those_of_the_same_first_owner() -> None:
     lone = SingleNode(4)
     names = names_of(200)
-    groups = group(lone.state, names, [1] * 200, writes=True)
+    groups = group(lone.state, names, [1] * 200, Consistency.ONE)
     assert sorted(position for members in groups for position in members) == list(range(200))
     served = []
     for members in groups:
@@ -67,33 +73,33 @@ def test_names_of_a_partition_that_moves_travel_by_themselves() -> None:
 
     class State:
         node_id, owners, shared_owners = NodeId(b"client"), lone.state.ring.owners, None
-        owns_all = False
+        owns_all, requests = False, lone.state.requests
 
         def locate(self, name: bytes) -> tuple[bytes, tuple[NodeId, ...]]:
             return lone.state.ring.locate(name)[0], joint if name == alike[0] else first
 
     state: Any = State()
     state.ring = state
-    for writes in (False, True):
-        groups = group(state, alike, [0] * len(alike), writes=writes)
+    for level in (None, Consistency.ONE, Consistency.QUORUM):
+        groups = group(state, alike, [0] * len(alike), level)
         assert groups == [[0], [*range(1, len(alike))]]
-        assert common_owners(state, alike[0], writes=writes) != common_owners(
-            state, alike[1], writes=writes
-        )
+        assert common_owners(state, alike[0], level) != common_owners(state, alike[1], level)
 
 
 def test_names_with_the_same_in_common_may_travel_together() -> None:
     for lone in (SingleNode(3), SingleNode(6)):
-        for writes in (False, True):
+        for level in (None, Consistency.ONE, Consistency.QUORUM):
             groups: dict[object, list[bytes]] = {}
             for name in (name_of(b"", b"%d" % number) for number in range(60)):
-                groups.setdefault(common_owners(lone.state, name, writes=writes), []).append(name)
+                groups.setdefault(common_owners(lone.state, name, level), []).append(name)
             for names in groups.values():
-                assert len(group(lone.state, names, [0] * len(names), writes=writes)) == 1
+                assert len(group(lone.state, names, [0] * len(names), level)) == 1
 
 
 def test_an_owner_need_not_split_its_writes() -> None:
-    assert group(SingleNode().state, names_of(200), [1] * 200, writes=True) == [list(range(200))]
+    assert group(SingleNode().state, names_of(200), [1] * 200, Consistency.ONE) == [
+        list(range(200))
+    ]
 
 
 def test_a_group_has_so_many_names() -> None:

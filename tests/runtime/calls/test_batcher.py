@@ -136,6 +136,32 @@ def test_under_load_calls_collect_behind_a_single_request(case: str) -> None:
     assert len(calls.begun) == (1 if case == "usual" else 3)
 
 
+def test_under_load_the_batches_for_all_owners_leave_together() -> None:
+    calls = Calls(4)
+    calls.unanswered += range(batching.LOAD_CALLS)
+
+    def play_round(first_ticket: int) -> list[int]:
+        for number in range(40):
+            calls.put(first_ticket + number, str(number))
+        calls.begun.clear()
+        calls.batcher.flush()
+        return [ticket for ticket, _ in calls.begun]
+
+    first = play_round(100)
+    assert len(first) == len({*calls.lone.state.ring.requested}) > 1
+    calls.lone.wait(0.01)
+    for ticket in first[1:]:
+        calls.batcher.request_ended(ticket)
+    second = play_round(200)
+    assert len(second) == len(first) - 1, "an overdue request holds up no other"
+    for ticket in first[0], *second[1:]:
+        calls.batcher.request_ended(ticket)
+    assert not play_round(300)
+    assert calls.batcher.request_ended(second[0])
+    calls.batcher.flush()
+    assert len(calls.begun) == len(first)
+
+
 def test_a_batch_is_due_at_the_same_time_after_each_round() -> None:
     calls, _ = behind_forwarded_puts(batching.LARGE_CALLS)
     calls.lone.wait(batching.WAIT_SECONDS * 3 / 4)
@@ -301,7 +327,7 @@ def test_a_batch_shares_its_owners() -> None:
         assert owners is not None
 
 
-def test_writes_that_are_passed_on_share_the_owner_they_go_to() -> None:
+def test_forwarded_puts_at_one_share_their_first_owner() -> None:
     calls = Calls(count=6)
     state = calls.lone.state
     strange = [
@@ -310,7 +336,7 @@ def test_writes_that_are_passed_on_share_the_owner_they_go_to() -> None:
         if state.node_id not in state.ring.locate(name(str(number)))[1]
     ]
     for number in strange:
-        calls.put(number, str(number))
+        calls.put(number, str(number), level=Consistency.ONE)
     calls.batcher.flush()
     for _, request in calls.begun:
         partitions = {state.ring.locate(one)[0][:2] for one in request.names}
@@ -323,8 +349,6 @@ def behind_forwarded_puts(count: int) -> tuple[Calls, str]:
     state = calls.lone.state
     owners = state.ring.locate(calls.lone.name(mine=False))[1]
     keys = (key for key in map(str, range(9999)) if state.ring.locate(name(key))[1] == owners)
-    first = first_owner(state, calls.lone.name(mine=False))
-    keys = (key for key in keys if first_owner(state, name(key)) == first)
     for ticket in range(1, count + 1):
         calls.put(ticket, next(keys))
     calls.batcher.flush()

@@ -1,0 +1,79 @@
+"""A batch of gets at a member that does not own their keys: it lets one owner coordinate.
+
+That owner, the *delegate*, answers alone if it holds a read lease, and otherwise compares digests
+with a second one. Without it, R owners would send all records, and this member would check and
+merge them. A single key is not worth the second round trip.
+
+The delegate is only a short cut. If it is late, the usual hedge asks the other owners for their
+records. After any failure, the get starts again as an ordinary one.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from dynamokv.protocol.base.effects import Effect, Send, answer
+from dynamokv.protocol.coordinator.get import COLLECT, GetOp
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import JointOwners
+from dynamokv.types import MAJORITIES, NodeId
+from dynamokv.wire.messages import GetDone, GetRequest, Message
+
+
+def may_delegate(state: NodeState, request: GetRequest) -> bool:
+    """Whether a batch needs a majority of near owners, and this member is none."""
+    if request.level not in MAJORITIES or state.features.earlier:
+        return False
+    owners = state.ring.locate(request.names[0])[1]
+    is_far = state.round_trips.distances or state.ring.regional
+    return not (is_far or state.node_id in owners or type(owners) is JointOwners)
+
+
+class DelegatedGet(GetOp):
+    """One ``GetRequest`` whose first attempt goes to a ``delegate``."""
+
+    delegate: NodeId | None = None
+    _has_tried = False
+
+    def start(self, state: NodeState) -> list[Effect]:
+        """Begin the get, or start it again without a delegate."""
+        self.delegate = None
+        return super().start(state)
+
+    def _ask_first(self, state: NodeState, peers: list[NodeId], now: float) -> list[Effect]:
+        load, has_tried, self._has_tried = state.load, self._has_tried, True
+        if has_tried or self.reads.is_split:
+            return super()._ask_first(state, peers, now)
+        # The delegate needs a round trip of its own, so its answers have their own measure.
+        outlier = load.answer_times.gets.outlier
+        self.backoff = max(load.hedging.delay, outlier if outlier < inf else 0)
+        late, slow = now - self.backoff, state.peers.slow
+        order = state.read_order(peers, self.id, now)
+        order.sort(key=lambda it: (load.credit.is_behind(it, late, now), it in slow))
+        self.delegate, *self.spare = order
+        self.waiting, self.turn = [self.delegate], now + self.backoff
+        load.hedging.budget.earn()
+        return [Send(self.delegate, self.request._replace(id=self.id, version=self.version))]
+
+    def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
+        """Return the delegate's answer, or count that of an owner which a hedge has asked."""
+        if peer != self.delegate:
+            return super().on_reply(state, peer, message)
+        if type(message) is not GetDone or self.stage is not COLLECT:
+            return self.start(state)
+        self.done = True
+        return [answer(self.origin, message._replace(id=self.origin.id))]
+
+    def on_failure(
+        self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
+    ) -> list[Effect]:
+        """Start again, so that the delegate's copy can count too."""
+        if self.delegate and peer in self.waiting:
+            return self.start(state)
+        return super().on_failure(state, peer, reason, untouched=untouched)
+
+    def _hedge(self, state: NodeState, now: float) -> list[Effect]:
+        if self.delegate is None:
+            return super()._hedge(state, now)
+        state.load.credit.note_late_read(self.delegate, self.id)
+        return super()._hedge(state, now) if self.spare else self.start(state)

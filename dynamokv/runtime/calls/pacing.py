@@ -1,0 +1,91 @@
+"""How long a batch stays open because earlier requests are unanswered (Nagle's algorithm).
+
+Without a wait, calls that arrive one by one would fill the members' queues with single requests.
+And callers whose next keys have different owners would split into ever smaller batches.
+
+Calls of one *kind* can share a request: they have the same options, and the same *route*, which is
+their verb and the members that serve them.
+
+Rules:
+    - Under load, a batch waits for all requests with its options, whichever owners they have. So
+      the batches for all owners leave together, and share frames and commits.
+    - That wait is bounded by the time that answers usually take on the batch's own route. A fixed
+      bound would give a busy ring ever smaller batches. A common one would let slow owners delay
+      the calls for all others.
+    - A request that is older than this bound holds up nothing more: its owner may be frozen.
+    - Otherwise a batch waits only while its kind has ``REQUESTS_MAX`` unanswered requests, or its
+      coordinator is busy with a batch, and for ``WAIT_SECONDS`` at most.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from typing import Final, TypeAlias
+
+from dynamokv.runtime.calls.followers import UNCOUNTED_SHARE
+
+Kind: TypeAlias = tuple[Hashable, Hashable]
+"""The route of calls, and their options."""
+
+WAIT_SECONDS: Final = 0.02
+"""How long a batch may wait for one of its own kind, however quick answers are."""
+
+WAIT_SECONDS_MAX: Final = 0.5
+
+PATIENCE: Final = 3
+"""Under load, a request is waited for until it has taken this multiple of the usual time."""
+
+REQUESTS_MAX: Final = 4
+"""Unanswered requests of one kind: enough to keep their owners busy. With a distant owner, a call
+waits for a quarter of a round trip at most."""
+
+SMOOTHING: Final = 8
+"""Averages are taken over about this many batches."""
+
+ROUTES_MAX: Final = 4096
+"""Routes whose times are kept. Each change of the ring may bring new ones."""
+
+
+class Pacing:
+    """The unanswered requests of one batcher.
+
+    Attributes:
+        kind_of: their kinds, by ticket.
+        counts: their number, by kind.
+    """
+
+    def __init__(self) -> None:
+        self.kind_of: dict[int, Kind] = {}
+        self.counts: dict[Kind, int] = {}
+        self._sent_at: dict[Hashable, dict[int, float]] = {}  # by options and ticket, oldest first
+        self._usual_seconds: dict[Hashable, float] = {}  # by route
+
+    def on_sent(self, ticket: int, kind: Kind, now: float) -> None:
+        """A request has left."""
+        self.kind_of[ticket] = kind
+        self.counts[kind] = self.counts.get(kind, 0) + 1
+        self._sent_at.setdefault(kind[1], {})[ticket] = now
+
+    def on_ended(self, ticket: int, now: float) -> None:
+        """A request is answered or dropped."""
+        route, options = kind = self.kind_of.pop(ticket)
+        if left := self.counts.pop(kind) - 1:
+            self.counts[kind] = left
+        seconds = min(now - self._sent_at[options].pop(ticket), WAIT_SECONDS_MAX)
+        if not self._sent_at[options]:
+            del self._sent_at[options]
+        if len(self._usual_seconds) >= ROUTES_MAX:
+            self._usual_seconds.clear()
+        usual = self._usual_seconds.get(route, 0.0)
+        self._usual_seconds[route] = usual + (seconds - usual) / SMOOTHING
+
+    def due_under_load(self, kind: Kind, since: float, budget_ms: int) -> float:
+        """When a batch leaves at the latest, if it has waited ``since`` this time."""
+        route, options = kind
+        if options not in self._sent_at:
+            return since
+        # The wait is not deducted from the timeout, so it has to be a small share of that.
+        longest = min(WAIT_SECONDS_MAX, budget_ms / 1000 * UNCOUNTED_SHARE)
+        seconds = min(PATIENCE * self._usual_seconds.get(route, 0.0), longest)
+        due = min(since, next(reversed(self._sent_at[options].values()))) + seconds
+        return max(due, since + WAIT_SECONDS) if kind in self.counts else due
