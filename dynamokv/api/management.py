@@ -105,6 +105,24 @@ class AsyncManagement(AsyncStore):
         scope = self._scope._replace(budget_ms=self._scope.budget_of(timeout))
         await self._run(ring_level.finish_upgrade(self._session, scope))
 
+    async def regroup(self, *, timeout: Duration | None = None) -> None:
+        """Gather the partitions into few sets of owners now, and wait until their data has moved.
+        Calls then cost less, because keys with the same owners share requests. Regrouping waits
+        while a member is down, full or in doubt. ``plan`` shows what it would move.
+
+        A ring also regroups by itself, once its members have been stable for ten minutes. One that
+        was upgraded from a release before 0.7 does so only after the first call of this method.
+
+        Args:
+            timeout: seconds to wait; None waits until the data has moved.
+
+        Raises:
+            ChangeRefused: the ring's upgrade is not finished. Call ``finish_upgrade`` first.
+            ChangeTimeout: the timeout passed. A regrouping that has begun continues in the
+                background. It is safe to repeat the call.
+        """
+        await self._manage(Management.REGROUP, [], timeout)
+
     async def plan(self, leaving: Sequence[str] = (), joining: int = 0) -> dict[str, Any]:
         """Compute how much data a membership change would move, without making the change.
 
@@ -114,7 +132,9 @@ class AsyncManagement(AsyncStore):
 
         Returns:
             A dict: ``copies`` maps each member's address to the number of partition replicas that
-                it would receive, ``moving`` is their sum, and ``of`` counts all replicas.
+                it would receive, ``moving`` is their sum, and ``of`` counts all replicas. If
+                regrouping would move more afterwards, ``regrouping`` is a dict with the same keys
+                for that, and with the number of ``owner_sets`` at its end.
 
         Raises:
             ChangeRefused: ``leaving`` names an unknown member, or all members of the ring or of a
@@ -231,6 +251,24 @@ class BlockingManagement(BlockingStore):
         scope = self._scope._replace(budget_ms=self._scope.budget_of(timeout))
         self._run(ring_level.finish_upgrade(self._session, scope))
 
+    def regroup(self, *, timeout: Duration | None = None) -> None:
+        """Gather the partitions into few sets of owners now, and wait until their data has moved.
+        Calls then cost less, because keys with the same owners share requests. Regrouping waits
+        while a member is down, full or in doubt. ``plan`` shows what it would move.
+
+        A ring also regroups by itself, once its members have been stable for ten minutes. One that
+        was upgraded from a release before 0.7 does so only after the first call of this method.
+
+        Args:
+            timeout: seconds to wait; None waits until the data has moved.
+
+        Raises:
+            ChangeRefused: the ring's upgrade is not finished. Call ``finish_upgrade`` first.
+            ChangeTimeout: the timeout passed. A regrouping that has begun continues in the
+                background. It is safe to repeat the call.
+        """
+        self._manage(Management.REGROUP, [], timeout)
+
     def plan(self, leaving: Sequence[str] = (), joining: int = 0) -> dict[str, Any]:
         """Compute how much data a membership change would move, without making the change.
 
@@ -240,7 +278,9 @@ class BlockingManagement(BlockingStore):
 
         Returns:
             A dict: ``copies`` maps each member's address to the number of partition replicas that
-                it would receive, ``moving`` is their sum, and ``of`` counts all replicas.
+                it would receive, ``moving`` is their sum, and ``of`` counts all replicas. If
+                regrouping would move more afterwards, ``regrouping`` is a dict with the same keys
+                for that, and with the number of ``owner_sets`` at its end.
 
         Raises:
             ChangeRefused: ``leaving`` names an unknown member, or all members of the ring or of a

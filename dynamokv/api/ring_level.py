@@ -17,7 +17,7 @@ from dynamokv.api.sessions.access import Access
 from dynamokv.errors import Unavailable, UpgradeRequired
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.messages.features import (
-    FEATURE_LEVEL,
+    FINISHED_LEVEL,
     NOT_UPGRADED,
     UNFINISHED,
     Feature,
@@ -65,8 +65,8 @@ def require_key_kinds(session: Access, scope: Scope) -> Call[None]:
 
 
 def finish_upgrade(session: Access, scope: Scope) -> Call[None]:
-    """Give the ring the level of this release."""
-    return _raise_level(session, scope, FEATURE_LEVEL)
+    """Give the ring the level that keeps earlier releases out."""
+    return _raise_level(session, scope, FINISHED_LEVEL)
 
 
 def _raise_level(session: Access, scope: Scope, level: int) -> Call[None]:

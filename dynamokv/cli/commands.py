@@ -112,6 +112,8 @@ COMMANDS: Final = (
             "unblock a ring that has permanently lost a majority of its voting members"),
     Command("drop-region", members.drop_region_arguments, members.drop_region,
             "remove a region with all its members, or give up one that is permanently lost"),
+    Command("regroup", members.regroup_arguments, members.regroup,
+            "gather the partitions into few sets of owners now, so that calls cost less"),
     Command("finish-upgrade", members.finish_upgrade_arguments, members.finish_upgrade,
             "enable all features of this release in an upgraded ring, which then cannot go back"),
     Command("backup", backups.create_arguments, backups.create,

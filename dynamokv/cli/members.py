@@ -1,5 +1,5 @@
 """Commands that change the membership: ``plan``, ``leave``, ``remove``, ``recover``,
-``drop-region`` and ``finish-upgrade``.
+``drop-region``, ``regroup`` and ``finish-upgrade``.
 
 A command connects as a client, and any member serves it. The change continues if the command is
 interrupted.
@@ -59,12 +59,18 @@ def plan_arguments(parser: argparse.ArgumentParser) -> None:
 def plan(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.address]) as client:
         moves = client.plan(arguments.leaving, arguments.joining)
-    lines = [f"{moves['moving']} of {moves['of']} copies would move"]
-    if moves["copies"]:
-        rows = [(name, str(count)) for name, count in sorted(moves["copies"].items())]
-        lines += table([("to", "copies"), *rows])
+    lines = [f"{moves['moving']} of {moves['of']} copies would move", *_receivers(moves)]
+    if later := moves.get("regrouping"):
+        count, sets = later["moving"], later["owner_sets"]
+        lines.append(f"regrouping would move {count} more, and leave {sets} sets of owners")
+        lines += _receivers(later)
     show(arguments, "\n".join(lines), moves)
     return 0
+
+
+def _receivers(moves: dict[str, Any]) -> list[str]:
+    rows = [(name, str(count)) for name, count in sorted(moves["copies"].items())]
+    return table([("to", "copies"), *rows]) if rows else []
 
 
 def leave_arguments(parser: argparse.ArgumentParser) -> None:
@@ -170,6 +176,18 @@ def drop_region(arguments: argparse.Namespace) -> int:
         arguments,
         lambda store: store.drop_region(name, accept_loss=accept_loss, timeout=arguments.timeout),
         f"the region {name!r} is dropped: {rest}",
+    )
+
+
+def regroup_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_change(parser)
+
+
+def regroup(arguments: argparse.Namespace) -> int:
+    return _change(
+        arguments,
+        lambda store: store.regroup(timeout=arguments.timeout),
+        "the ring is regrouped, and regroups by itself after its members change",
     )
 
 

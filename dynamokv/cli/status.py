@@ -161,7 +161,8 @@ def _region(name: str, region: StatusOfRegion, n: int) -> tuple[str, ...]:
 
 def _changes(status: Status) -> list[str]:
     members, changes = status["members"], status["changes"].items()
-    return [change_text(members[node_id]["address"], change) for node_id, change in changes]
+    lines = [change_text(members[node_id]["address"], change) for node_id, change in changes]
+    return ["the ring is regrouping", *lines] if status.get("regrouping") else lines
 
 
 def _hints(store: connection.Store, status: Status, timeout: float) -> tuple[list[str], list[str]]:

@@ -1,5 +1,5 @@
-"""The lines of ``status`` that sum up the ring: hints, repair, siblings and disks, and then caches
-and read leases if they are used.
+"""The lines of ``status`` that sum up the ring: hints, repair, siblings and disks, and then sets
+of owners, caches and read leases if there are any.
 
 The sums cover the members that have answered, each since its start. A counter that a member's
 release lacks counts as 0.
@@ -33,6 +33,8 @@ def summary(status: Status, metrics: MetricsById) -> list[str]:
         ("siblings", f"{refused:,} puts refused for too many; `buckets` counts keys with siblings"),
         ("disks", _disks(status, metrics)),
     ]
+    if (sets := status.get("owner_sets", 0)) > 1:  # earlier releases do not report it
+        rows.append(("owners", f"{sets:,} sets of owners"))
     if evicted := events["evicted"]:
         rows.append(("cache", f"{evicted:,} entries evicted{_bound(status)}"))
     if local := events["local_reads"]:

@@ -169,7 +169,7 @@ class MemberNode:
         recovery = self.catching_up, self.stale_disk
         calls = self.scans, self.older_clients, self.feeds, self.retransmission, self.read_leases
         caches = self.eviction, self.clearing
-        to_leader = self.life.changes.hint_reports, self.ring_level
+        to_leader = self.life.changes.hint_reports, self.ring_level, self.life.regrouping
         return (
             *ring,
             *repair,

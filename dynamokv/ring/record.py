@@ -444,6 +444,11 @@ class RingRecord:
         """The copies that each partition is to have in all."""
         return self.n * max(1, len(self.regions))
 
+    @property
+    def owner_sets(self) -> int:
+        """How many different sets of owners the partitions have."""
+        return len(set(map(frozenset, set(self.owners))))
+
     def may_own(self, member: RingMember) -> bool:
         """Whether the region of a member owns data, or is getting it."""
         return not self.regions or member.region in self.regions

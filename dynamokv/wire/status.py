@@ -109,6 +109,8 @@ class Status(StatusOfEviction):
     partitions: int
     n: int
     replicas: int
+    owner_sets: int
+    regrouping: bool
     clear_marks: int
     recoveries: int
     rollback: StatusOfRollback

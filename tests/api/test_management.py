@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 import dynamokv
+from dynamokv.cli.commands import main
 from tests.waiting import until
 
 
@@ -135,3 +137,28 @@ def test_what_cannot_be_decided_says_so(ring: list[dynamokv.Node]) -> None:
     until(lambda: members(a).keys() == {a.address}, "the others are replaced")
     a.put("k", "v")
     assert a.get("k") == "v"
+
+
+@pytest.mark.slow
+def test_an_operator_plans_a_regrouping_and_learns_what_it_waits_for(tmp_path, capsys) -> None:
+    with ExitStack() as stack:
+
+        def start(name: str, *address: str, seeds: list[str]) -> dynamokv.Node:
+            settings = {"data_dir": tmp_path / name, "partitions": 16, "n": 2}
+            return stack.enter_context(dynamokv.join(*address, seeds=seeds, **settings))
+
+        first = start("a", seeds=[])
+        *_, last = [start(name, seeds=[first.address]) for name in "bcd"]
+        until(lambda: not first.status()["changes"], "all have their shares")
+        assert main(["plan", first.address]) == 0
+        assert "leave 2 sets of owners" in capsys.readouterr().out
+        address = last.address
+        last.close()
+        until(lambda: members(first)[address] == "down", "the stop is noticed")
+        with pytest.raises(dynamokv.ChangeTimeout, match=f"{address}, which is down"):
+            first.regroup(timeout=0.1)
+        start("d", address, seeds=[first.address])
+        assert main(["regroup", first.address]) == 0
+        until(lambda: first.status()["owner_sets"] == 2, "the first member knows it too")
+        assert main(["status", first.address]) == 0
+        assert "2 sets of owners" in capsys.readouterr().out

@@ -28,7 +28,7 @@ CALLS = (
     "batch_delete",
 )
 LISTINGS = ("keys", "items", "buckets", "estimated_count")
-CHANGES = ("leave", "remove", "recover", "drop_region", "finish_upgrade", "plan")
+CHANGES = ("leave", "remove", "recover", "drop_region", "finish_upgrade", "regroup", "plan")
 VIEWS = ("status", "metrics", "ring")
 BLOCKING = (dynamokv.Node, dynamokv.Client, dynamokv.Bucket)
 ASYNC = (dynamokv.AsyncNode, dynamokv.DistributedKVStore, dynamokv.AsyncBucket)

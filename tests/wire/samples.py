@@ -215,6 +215,8 @@ MESSAGES: tuple[Message, ...] = (
     ranges.RangeListed(1, [b"c", b"b"], b"b", [b"c"]),
     ranges.FetchRange(1, 2, 3, ROWS[:1], b"", b"", False, 20, 4),
     ranges.RangeFetched(1, [b"b"], b"", [b"b"]),
+    m.WantRegrouping(),
+    m.RegroupingRound(7),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -218,6 +218,8 @@ TAGS = [
     (153, "RangeListed", "id sort_keys cursor doubtful"),
     (154, "FetchRange", "id version budget_ms keys start stop reverse limit wall_ms"),
     (155, "RangeFetched", "id sort_keys cursor doubtful"),
+    (156, "WantRegrouping", ""),
+    (157, "RegroupingRound", "began"),
 ]
 
 
@@ -292,6 +294,7 @@ def test_every_message_has_one_tag() -> None:
                 "HAND_OVER_ON_GUESS": 9,
                 "DROP_REGION": 10,
                 "PLAN_IN_REGION": 11,
+                "REGROUP": 12,
             },
         ),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),

@@ -50,6 +50,7 @@ from dynamokv.protocol.membership.agreeing.former_members import FormerMembers
 from dynamokv.protocol.membership.agreeing.move_rate import MoveRate
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.agreeing.recovery import Recovery
+from dynamokv.protocol.membership.agreeing.regrouping import Regrouping
 from dynamokv.protocol.membership.agreeing.topology_gossip import TopologyGossip
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.health.event_log import full_name, member_changes, own_event
@@ -193,7 +194,8 @@ class Lifecycle(Mechanism):
         self.changes = Changes(state, self.ballots, reach)
         self.join_server = JoinServer(state, self.changes)
         self.recovery = Recovery(state, self.changes, self.decided)
-        self.manager = Manager(state, self.join_server, self.recovery, self.transfers)
+        self.regrouping = regrouping = Regrouping(state, self.changes, reach)
+        self.manager = Manager(state, self.join_server, self.recovery, self.transfers, regrouping)
         self.hand_over = self.manager.hand_over
         self.former = FormerMembers(state)
         self.losses = LossLog(state.clock)

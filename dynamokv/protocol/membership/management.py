@@ -1,5 +1,5 @@
-"""Management calls: an operator or an application lets members leave, gives them up, or asks what a
-change would move.
+"""Management calls: an operator or an application lets members leave, gives them up, has the ring
+regroup, or asks what a change would move.
 
 Rules:
     - A call for a departure ends when the topology does not name the member any more. Its
@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -26,6 +26,7 @@ from dynamokv import limits
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Report, Send
 from dynamokv.protocol.base.rpc import ANY_LEADER, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.membership.agreeing.recovery import Recovery
+from dynamokv.protocol.membership.agreeing.regrouping import Regrouping
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.leaving.hand_over import HandOver
 from dynamokv.protocol.membership.leaving.region_drops import RegionDrops
@@ -37,9 +38,13 @@ from dynamokv.ring.record_plan import due_regions, plan_moves
 from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import FINISHED_LEVEL
 
 PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
 """Plans that follow each other until nothing more would move."""
+
+ROUNDS_MAX: Final = 64
+"""The rounds of regrouping that a plan looks ahead."""
 
 LEARN_SECONDS: Final = 3.0
 """Within this time after a start, a member learns of the records that it has missed."""
@@ -50,6 +55,11 @@ _LEFT_WHILE_AWAY: Final = (
     "the ring has ended the leave while this member was cut off or its disk was full, so it may "
     "have the only copies of some writes: keep its data directory, and run "
     "`python -m dynamokv rescue` on it"
+)
+
+_UNFINISHED: Final = (
+    "cannot regroup, because the ring still admits earlier releases, which would undo it: upgrade "
+    "all members, and run `python -m dynamokv finish-upgrade` first"
 )
 
 _STOPS: Final = (m.Management.HAND_OVER, m.Management.HAND_OVER_ON_GUESS, m.Management.STEP_ASIDE)
@@ -75,7 +85,12 @@ class Manager:
     """
 
     def __init__(
-        self, state: NodeState, join_server: JoinServer, recovery: Recovery, copies: PartitionCopies
+        self,
+        state: NodeState,
+        join_server: JoinServer,
+        recovery: Recovery,
+        copies: PartitionCopies,
+        regrouping: Regrouping,
     ) -> None:
         self.state = state
         self.due = math.inf
@@ -85,6 +100,9 @@ class Manager:
         self._last_epoch_as_member = 0
         self._join_server = join_server
         self._recovery = recovery
+        self._regrouping = regrouping
+        # The callers that wait for the end of regrouping, and until when.
+        self._regroup_calls: dict[Origin, float] = {}
         # Requests by the callers that wait for them. ``tick`` sends each to the present leader.
         self._waiting: RpcCaller[Origin] = RpcCaller(state.calls, self._on_answer)
         # Requests that no caller waits for, by the member that they are about.
@@ -113,6 +131,8 @@ class Manager:
             return self._recovery.begin(origin, request)
         if request.action == m.Management.DROP_REGION:
             return self.drops.begin(origin, request)
+        if request.action == m.Management.REGROUP:
+            return self._regroup(origin, request)
         found: list[RingMember] = []
         region = self.state.ring.region
         if request.action == m.Management.PLAN_IN_REGION and request.members:
@@ -160,10 +180,20 @@ class Manager:
         is_guess = request.action == m.Management.HAND_OVER_ON_GUESS
         return self.hand_over.begin(origin, for_good=for_good, is_guess=is_guess)
 
+    def _regroup(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
+        if self.state.ring.record.level < FINISHED_LEVEL:
+            return refused(origin, _UNFINISHED)
+        now = self.state.clock.monotonic()
+        # A client does not say when it stops waiting.
+        seconds = math.inf if origin.peer == LOCAL else request.budget_ms / 1000
+        self._regroup_calls[origin] = now + seconds
+        return self.tick(now, anyway=True)
+
     def forget(self, ticket: int) -> list[Effect]:
         if (origin := Origin(LOCAL, ticket)) in self._waiting.open:
             self._detach(origin)
         self.drops.forget(origin)
+        self._regroup_calls.pop(origin, None)
         return []
 
     def tick(self, now: float, *, anyway: bool = False) -> list[Effect]:
@@ -175,9 +205,14 @@ class Manager:
             effects += self._pursue(origin, waiting.request)
         for call in list(self._background.open.values()):
             effects += self._pursue_in_background(call.request)
-        is_busy = self._waiting.open or self._background.open
-        self.due = now + limits.UPKEEP_SECONDS if is_busy else math.inf
+        for origin in list(self._regroup_calls):
+            effects += self._pursue_regrouping(origin, now)
+        self.due = now + limits.UPKEEP_SECONDS if self._is_busy else math.inf
         return effects
+
+    @property
+    def _is_busy(self) -> bool:
+        return bool(self._waiting.open or self._background.open or self._regroup_calls)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """A member may be gone now, or this one may learn that it is still leaving."""
@@ -190,7 +225,7 @@ class Manager:
         if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
             stay = m.ChangeRequest(state.new_id(), state.node_id, MemberState.UP)
             self._background.send(state.node_id, ANY_LEADER, stay)
-        if self._waiting.open or self._background.open:
+        if self._is_busy:
             self.due = now
 
     def _pursue(self, origin: Origin, request: m.ChangeRequest) -> list[Effect]:
@@ -204,6 +239,16 @@ class Manager:
             self._detach(origin)
             return (undecided if origin.peer == LOCAL else not_here)(origin, _NOT_HERE)
         return [] if _is_granted(request, member) else self._ask_leader(request)
+
+    def _pursue_regrouping(self, origin: Origin, now: float) -> list[Effect]:
+        until = self._regroup_calls.pop(origin)
+        if self._cannot_serve(origin):
+            return (undecided if origin.peer == LOCAL else not_here)(origin, _NOT_HERE)
+        if self._regrouping.is_done():
+            return [done(origin, {})]
+        if now < until:
+            self._regroup_calls[origin] = until
+        return self._regrouping.request()
 
     def _has_left_writes_behind(self, request: m.ChangeRequest) -> bool:
         """Whether this member's own leave has ended early, and the ring may lack writes."""
@@ -258,7 +303,7 @@ class Manager:
         self, topology: RingRecord, leaving: Sequence[RingMember], newcomers: int, region: str
     ) -> dict[str, Any]:
         """How many copies would move to each member if these left, and this many came to a
-        region, which may be new."""
+        region, which may be new; and how many regrouping would move then."""
         after = topology
         for member in leaving:
             after = after.marked(member.node_id, MemberState.LEAVING)
@@ -269,16 +314,30 @@ class Manager:
             after = after.with_member(RingMember(node_id, f"\0{number}", "", 1, region=region))
         for name in due_regions(after, names.keys()):
             after = after.with_region(name)
-        owners = list(topology.owners)
-        for _ in range(PLANS_MAX):
-            # A partition may move more than once, by one owner each time.
-            moves = plan_moves(after, set(names))
-            if not moves:
-                break
-            for partition, next_owners in moves.items():
-                owners[partition] = next_owners
-            after = replace(after, owners=tuple(owners), moves=(None,) * topology.partitions)
-        pairs = zip(topology.owners, owners, strict=True)
-        copies = Counter(names[it] for before, now in pairs for it in set(now) - set(before))
-        total = sum(map(len, topology.owners))
-        return {"copies": dict(copies), "moving": copies.total(), "of": total}
+        changed = _after_plans(after, PLANS_MAX, regroup=False)
+        result = _copies_moved(topology, changed, names)
+        regrouped = _after_plans(changed, ROUNDS_MAX, regroup=True)
+        if regrouped is not changed:
+            later = _copies_moved(changed, regrouped, names)
+            result["regrouping"] = {**later, "owner_sets": regrouped.owner_sets}
+        return result
+
+
+def _after_plans(record: RingRecord, plans_max: int, *, regroup: bool) -> RingRecord:
+    """The record once the planner has no more moves. A partition may move more than once, by one
+    owner each time."""
+    for _ in range(plans_max):
+        moves = plan_moves(record, record.region_of.keys(), regroup=regroup)
+        if not moves:
+            break
+        owners = tuple([moves.get(partition, it) for partition, it in enumerate(record.owners)])
+        record = replace(record, owners=owners, moves=(None,) * record.partitions)
+    return record
+
+
+def _copies_moved(
+    before: RingRecord, after: RingRecord, names: Mapping[NodeId, str]
+) -> dict[str, Any]:
+    pairs = zip(before.owners, after.owners, strict=True)
+    copies = Counter(names[it] for old, new in pairs for it in set(new) - set(old))
+    return {"copies": dict(copies), "moving": copies.total(), "of": sum(map(len, before.owners))}

@@ -1,4 +1,4 @@
-"""Management calls on the caller's side: leave, remove, recover, drop a region, and plan.
+"""Management calls on the caller's side: leave, remove, recover, drop a region, regroup, and plan.
 
 Handles call ``manage``, and so does a member that stops. It sends one request, and waits until the
 *voters*, the members that decide on membership, have accepted the change, and its data has moved.
@@ -78,7 +78,8 @@ class RingView(NamedTuple):
         return cls(status["members"], status["changes"])
 
     def text(self, wanted: Sequence[str]) -> str:
-        """The progress of the changes of these members, and what the changes wait for."""
+        """The progress of the changes of these members, or of all if none is named, and what the
+        changes wait for."""
         if not self.members:
             return "no member answers"
         voters = [member for member in self.members.values() if member["voter"]]
@@ -89,8 +90,8 @@ class RingView(NamedTuple):
         # A text, if so many voters are down or full that no change can be decided.
         if undecided := undecidable(next(running, ANY_ADDRESS), silent, len(voters), full):
             return undecided
-        lines = []
-        for node_id in wanted:
+        lines = [] if wanted else [f"waits for {it}" for it in self._out_of_order()]
+        for node_id in wanted or self.changes:
             if node_id not in self.members:
                 continue
             name, progress = self.members[node_id]["address"], self.changes.get(node_id)
@@ -103,6 +104,16 @@ class RingView(NamedTuple):
                 ahead = "" if seconds is None else f", for about {math.ceil(seconds):,} s"
                 lines.append(f"{name}: {progress['partitions']} partitions are left to move{ahead}")
         return "; ".join(lines) or "waiting for the other members"
+
+    def _out_of_order(self) -> list[str]:
+        """The members that cannot take partitions, each with the reason."""
+        faults = {"in_doubt": "is in doubt", "full": "is full", "disk_full": "has a full disk"}
+        found = []
+        for member in self.members.values():
+            own = next((text for field, text in faults.items() if member.get(field)), "")
+            if fault := "is down" if member["state"] == "down" else own:
+                found.append(f"{member['address']}, which {fault}")
+        return found
 
 
 class TicketWait(NamedTuple):
@@ -159,7 +170,7 @@ def change(
     seconds = limits.DURATION_MS_MAX / 1000 if timeout is None else timeout
     until = caller.time() + seconds
     wanted, are_known = _members_meant(caller.state.ring.topology, action, names)
-    is_change = action in (*_DEPARTURES, m.Management.RECOVER)
+    is_change = action in (*_DEPARTURES, m.Management.RECOVER, m.Management.REGROUP)
     # If members are to go, their absence shows success, even when the reply is lost.
     departs = is_change and are_known and bool(wanted)
     may_have_begun = False

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Mapping
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.config import NodeConfig
@@ -41,13 +41,15 @@ if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
     from dynamokv.runtime.process.member import MemberRuntime
 
+_CLOSED: Final = judgement.MemberHealth("this member is closed")
+
 
 def members(core: MemberNode) -> dict[str, StatusOfMember]:
     """Every member by its id."""
     if (topology := core.state.ring.topology) is None:
         return {}
     moving = newcomers(topology)
-    joining = _joining(topology, moving)
+    joining = set() if core.life.regrouping.is_running else _joining(topology, moving)
     return {it.node_id.hex(): _member(core, it, moving, joining) for it in topology.members}
 
 
@@ -186,11 +188,9 @@ def status_of(
 ) -> tuple[Status, list[int]]:
     """The status of a member, and the consistency levels that it can reach now. A client checks its
     own default level against these, which may differ from this member's."""
-    state, topology = core.state, core.state.ring.topology
+    state, topology, level = core.state, core.state.ring.topology, config.consistency
     full, disk_error = _store_faults(state, disk_error)
-    verdict = _judge(core, config.consistency, sound, disk_error, storage)
-    if phase == "closed":
-        verdict = judgement.MemberHealth("this member is closed")
+    verdict = _CLOSED if phase == "closed" else _judge(core, level, sound, disk_error, storage)
     found: Status = {
         "node_id": state.node_id.hex(),
         "version": VERSION,
@@ -223,6 +223,8 @@ def status_of(
         "partitions": topology.partitions if topology else state.settings.partitions,
         "n": topology.n if topology else state.settings.n,
         "replicas": topology.replicas if topology else 0,
+        "owner_sets": topology.owner_sets if topology else 0,
+        "regrouping": core.life.regrouping.is_running,
         "write_copies": alerts.write_copies(state),
         "lacks_copies": alerts.lacks_copies(state),
         "members": members(core),

@@ -34,12 +34,17 @@ class Feature(IntEnum):
     SLOPPY_LEVELS = KEY_RANGES = 14
     CUSTODY = KEY_KINDS = HOT_KEYS = 15
     RELEASE_0_7 = WHOLE_BATCHES = 16
+    REGROUPING = 17
 
 
 FEATURE_LEVEL: Final = max(Feature).value
 """The level of this release."""
 
-RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13, "0.5.0": 14, "0.6.0": 15, VERSION: 16}
+FINISHED_LEVEL: Final = Feature.RELEASE_0_7.value
+"""The level of a ring whose upgrade is finished. Regrouping moves data, so it is asked for
+separately."""
+
+RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13, "0.5.0": 14, "0.6.0": 15, VERSION: 17}
 """The level of each release, the oldest first."""
 
 ASKS_FEATURES: Final = 1 << 63

@@ -137,6 +137,18 @@ LEAVING_IF_SPARE: Final = 100
 """Leaving, but only if ``n`` other members stay. Earlier releases refuse it as an unknown state."""
 
 
+@message(156)
+class WantRegrouping(NamedTuple):
+    """Asks the leader to regroup without the usual wait. It needs ``Feature.REGROUPING``."""
+
+
+@message(157)
+class RegroupingRound(NamedTuple):
+    """The moves that began in this epoch are for regrouping. It needs ``Feature.REGROUPING``."""
+
+    began: int
+
+
 @message(54)
 class RecoverRequest(NamedTuple):
     """A member leads a forced recovery, and asks what this one knows."""
@@ -226,6 +238,7 @@ class Management(IntEnum):
     """``members`` has the name of a region. With ``accept_loss``, its members count as lost."""
     PLAN_IN_REGION = 11
     """``PLAN`` for newcomers in the region that is the last of ``members``."""
+    REGROUP = 12
 
 
 @message(21)

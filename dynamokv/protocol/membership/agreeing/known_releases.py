@@ -22,7 +22,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.service import GroupService
-from dynamokv.wire.messages.features import FEATURE_LEVEL
+from dynamokv.wire.messages.features import FINISHED_LEVEL
 from dynamokv.wire.stored.keys import RELEASES_ROW
 
 CONNECT_SECONDS: Final = 2.0
@@ -60,7 +60,7 @@ class KnownReleases:
     def store(self) -> list[Effect]:
         """Write the row, if it has changed or the disk may have refused it."""
         state, record = self._state, self._state.ring.topology
-        if record is None or record.level >= FEATURE_LEVEL:
+        if record is None or record.level >= FINISHED_LEVEL:
             return []
         known = self._levels | state.features.last_levels
         levels = {peer: level for peer, level in known.items() if state.ring.is_member(peer)}
