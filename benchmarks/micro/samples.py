@@ -161,14 +161,15 @@ def node(
     *,
     table: CopyTable | None = None,
     read_lease: float = 0.0,
+    ring: RingRecord | None = None,
 ) -> tuple[MemberNode, bytes]:
-    """A ready, connected member of a ring of three, and the row key of ``NAME``. Without a
-    ``store``, that row holds ``PLAIN``."""
-    ring, clock, rows = topology(NODES), clock or SystemClock(), Rows()
-    address = ring.members[number].address
+    """A ready, connected member of ``ring`` or of a ring of three, and the row key of ``NAME``.
+    Without a ``store``, that row holds ``PLAIN``."""
+    ring, clock, rows = ring or topology(NODES), clock or SystemClock(), Rows()
+    ids, address = [it.node_id for it in ring.members], ring.members[number].address
     state = ExtendedState(
-        node_id=NODES[number],
-        actor=ACTORS[number],
+        node_id=ids[number],
+        actor=Actor(ids[number][:8]),
         settings=Settings(address=address, has_witnesses=False, read_lease=read_lease),
         reader=rows if store is None else store,
         clock=clock,
@@ -179,12 +180,12 @@ def node(
     core = MemberNode(state, ring)
     core.start()
     core.step(e.IdentityStored(time_at(clock.wall_ms() + HOUR_MS)))
-    for peer in NODES:
-        if peer != NODES[number]:
+    for peer in ids:
+        if peer != ids[number]:
             core.step(e.PeerUp(peer))
     assert core.ready
     key, owners = state.ring.locate(NAME)
-    assert set(owners) == set(NODES) == state.peers.up
+    assert set(owners) <= set(ids) == state.peers.up
     rows.rows[key] = PLAIN
     return core, key
 

@@ -1,13 +1,17 @@
-"""``python -m tests.cost``: what each request costs, as ``{name: [calls, bytecodes]}``."""
+"""``python -m tests.cost``: what each request costs, as ``{name: [calls, bytecodes]}``.
 
-import json
+The rows of ``sizes.py`` follow, as ``[calls, frames]``. ``--requests`` leaves them out.
+"""
+
 import math
 import sys
 
 from dynamokv.api.sessions import waiters
 from tests.cost.requests import REQUESTS
+from tests.cost.sizes import costs_by_size, show
 
 # Counting slows a call down, and the slow log would add its own work.
 waiters.SLOW_SECONDS = math.inf
 
-sys.stdout.write(json.dumps({name: measure() for name, measure in REQUESTS.items()}, indent=2))
+requests = {name: measure() for name, measure in REQUESTS.items()}
+show(requests if "--requests" in sys.argv else requests | costs_by_size())

@@ -14,6 +14,7 @@ import random
 import sys
 from collections import defaultdict, deque
 from functools import partial
+from itertools import cycle, islice
 from typing import NamedTuple
 
 from benchmarks.micro import samples
@@ -58,7 +59,7 @@ class Socket(Peers):
         self.crowd, self.node_id, self.inbox = crowd, node_id, deque()
 
     def send(self, peer, frame):
-        other = self.crowd.members[samples.NODES.index(peer)].transport
+        other = self.crowd.members[self.crowd.ids.index(peer)].transport
         other.inbox.append((self.crowd.round + random.randint(*FRAME_ROUNDS), self.node_id, frame))
         return True
 
@@ -73,23 +74,25 @@ class Socket(Peers):
 
 
 class Crowd:
-    """The three members, and the rounds of their loop."""
+    """The members of ``ring``, by default three, and the rounds of their loop."""
 
-    def __init__(self):
+    def __init__(self, ring=None):
+        self.ring = ring or samples.topology(samples.NODES)
+        self.ids = [it.node_id for it in self.ring.members]
         self.loop, self.clock, self.round = Loop(), Still(), 0
-        self._fsyncs, self.engines = defaultdict(list), [CountingEngine() for _ in samples.NODES]
-        self.members = [*map(self._member, range(3))]
+        self._fsyncs, self.engines = defaultdict(list), [CountingEngine() for _ in self.ids]
+        self.members = [*map(self._member, range(len(self.ids)))]
         self.stores = [Store(self.loop, it, self.clock) for it in self.members]
         self._poll()
 
     def _member(self, number):
         disk = Disk(self, self.engines[number])
         disk.read_through(DiskWorkingSet(reads_of(disk.engine), None, None))
-        state = (core := samples.node(number, disk, self.clock)[0]).state
+        state = (core := samples.node(number, disk, self.clock, ring=self.ring)[0]).state
         state.peers.returned.clear()
         state.peers.slow.clear()
         state.requests.read_turn = 0
-        state.features.levels.update(dict.fromkeys(samples.NODES, FEATURE_LEVEL))
+        state.features.levels.update(dict.fromkeys(self.ids, FEATURE_LEVEL))
         for partition in [*state.trees.unknown]:
             state.trees.begin_empty(partition)
         member = bare_member(self.loop, core, Socket(self, state.node_id), disk)
@@ -116,7 +119,7 @@ class Crowd:
             for call in left:
                 await call(store)
 
-        tasks = [self.loop.create_task(caller(self.stores[at % 3])) for at in range(callers)]
+        tasks = [self.loop.create_task(caller(it)) for it in islice(cycle(self.stores), callers)]
         self.loop.run_until_complete(asyncio.gather(*tasks))
 
     def totals(self):

@@ -6,7 +6,10 @@ import json
 import subprocess
 import sys
 
+import pytest
+
 from tests.cost.requests import REQUESTS
+from tests.cost.sizes import SIZES
 
 CALLS_MAX = {
     "core: get": 29,
@@ -60,10 +63,20 @@ CROWD_MAX = {
 """Bounds for one call, by the number of concurrent callers. A write needs three engine look-ups,
 and a read two. That averages 2.5, but hot keys are found in the working set."""
 
+BY_SIZE_MAX = {
+    "lone A": {3: 145, 4: 165, 6: 198, 12: 217},
+    "crowd A": {3: 51, 4: 76, 6: 70, 12: 104},
+    "batch_get": {3: 12, 4: 20, 6: 20, 12: 25},
+    "batch_put": {3: 30, 4: 45, 6: 45, 12: 65},
+    "atomic lone A": {3: 202, 4: 221, 6: 230, 12: 238},
+    "atomic crowd A": {3: 122, 4: 152, 6: 178, 12: 214},
+}
+"""Calls of Python functions for one key, by the number of members."""
 
-def _costs(module: str):
+
+def _costs(module: str, *arguments: str):
     # In an interpreter of its own: pytest rewrites the assertions of packages with a plug-in.
-    run = [sys.executable, "-m", module]
+    run = [sys.executable, "-m", module, *arguments]
     return json.loads(subprocess.run(run, check=True, capture_output=True, text=True).stdout)
 
 
@@ -73,8 +86,17 @@ def test_concurrent_calls_of_hot_keys_cost_no_more_than_they_did() -> None:
         assert all(0 < found[callers][name] <= most for name, most in bounds.items()), found
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("size", SIZES)
+def test_a_key_costs_a_ring_of_each_size_no_more_than_it_did(size: int) -> None:
+    found = _costs("tests.cost.sizes", str(size))
+    bounds = {f"{size} members: {name}": most[size] for name, most in BY_SIZE_MAX.items()}
+    assert found.keys() == bounds.keys()
+    assert {it: calls for it, (calls, _) in found.items() if not 0 < calls <= bounds[it]} == {}
+
+
 def test_no_request_costs_more_than_it_did() -> None:
-    found = _costs("tests.cost")
+    found = _costs("tests.cost", "--requests")
     assert found.keys() == CALLS_MAX.keys() == REQUESTS.keys()
     assert {name: calls for name, (calls, _) in found.items() if calls > CALLS_MAX[name]} == {}
     for place in "member", "ring":
