@@ -29,6 +29,7 @@ SEEDS_ENOUGH: Final = 1_000
 STATES: Final[dict[str, str]] = {
     "late_replies": "an answer comes when nobody waits for it any more",
     "hedged_reads": "a read asks one owner more, because an answer is late",
+    "delegated get": "one owner answers a member's batch of others' keys",
     "read_repairs": "a read finds a replica that knows less",
     "stale_requests": "a request is refused because its partition has changed owners since",
     "amnesia": "a member finds out that others know a write that its store does not hold",
@@ -213,6 +214,8 @@ class Coverage:
             self.happened["parked"] += not isinstance(message, BEFORE_THE_RING)
         if type(message) is m.Fetched:
             self.happened["same record"] += records.SAME in message.records
+        elif type(message) is m.GetDone and process.state.node_id:
+            self.happened["delegated get"] += len(message.records) > 1
         elif type(message) is m.Refresh:
             self.happened["restarted"] += 1
         elif type(message) is m.JoinAnswer:

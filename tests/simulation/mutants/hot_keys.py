@@ -29,6 +29,11 @@ _EDITS = {
 HOT_KEYS = (
     *(Mutant(name, edit, "hot-keys") for name, edit in _EDITS.items()),
     Mutant(
+        "a put overtakes a batch that has taken its key to another owner",
+        Edit(f"{_COORDINATOR}.forward:ForwardOp.start", " or len(request.names) > 1", ""),
+        "protocol/coordinator/test_put_order.py",
+    ),
+    Mutant(
         "one context lets a whole batch keep its siblings",
         Edit("dynamokv.protocol.fast_path.put:start", "keys), all(", "keys), any("),
         "protocol/coordinator/test_hot_keys.py",
