@@ -113,6 +113,7 @@ class AsyncStore(BaseStore, PointsAtCalls, Generic[V]):
         if not session.must_yield:
             record = calls.read_here(session, scope, key, consistency, timeout)
         if record is None and session.must_yield:
+            session.on_yield()
             await asyncio.sleep(0)
             record = calls.read_here(session, scope, key, consistency, timeout)
         if record is not None:

@@ -92,6 +92,9 @@ class Access(abc.ABC):
         ``None`` if the caller has to make a request, which raises if the handle is unusable."""
         return None
 
+    def on_yield(self) -> None:  # noqa: B027
+        """A task obeys ``must_yield``. If this round has room, the next task need not."""
+
     def reads_locally_at(self, level: int) -> bool:
         """Whether this consistency level is known to allow local reads in this ring."""
         return self.opened and self.running().state.reads_locally_at(level)

@@ -62,6 +62,10 @@ HITS_IN_A_ROW: Final = 32
 """After this many reads of the table, a task or a greenlet lets the others run. One of them may
 be the member, which has to renew its leases, and to confirm the writes of others."""
 
+QUIET_RUNS_MAX: Final = 16
+"""How many tasks may each make that many reads in one round of the event loop, while no frames
+arrive. Otherwise they share one such run, because peers wait for the end of the round."""
+
 LARGE_COPY_BYTES: Final = 4096
 """A larger record from the store counts as two reads."""
 
@@ -123,7 +127,8 @@ class RingConnection(Access):
         self._closing_task: asyncio.Task[None] | None = None
         self.users = 0
         self._shares_thread = True  # its callers are tasks or greenlets on the loop's thread
-        self._hits = 0
+        self._hits = self._runs = 0  # local reads of this run, and the runs of this round
+        self._frames_seen = 0  # received before the last round that had a run
 
     # --- its state, for any thread ----------------------------------------------------------------
 
@@ -411,8 +416,9 @@ class RingConnection(Access):
         if self._shares_thread and self._hits >= HITS_IN_A_ROW - 1:
             self._hits = 0
             if not (self.thread or self.must_yield):
-                self.must_yield = True
-                runtime.loop.call_soon(setattr, self, "must_yield", False)
+                if not self._runs:
+                    runtime.loop.call_soon(self._end_round, runtime.executor.frames_received)
+                self.must_yield, self._runs = True, self._runs + 1
             return None  # a request lets others run too
         began = monotonic()
         if (copy := table.get(name)) is None:
@@ -423,6 +429,13 @@ class RingConnection(Access):
         self._hits += 1
         runtime.latencies.reads.add(monotonic() - began)
         return copy
+
+    def on_yield(self) -> None:
+        if self._runs < QUIET_RUNS_MAX and (runtime := self._runtime) is not None:
+            self.must_yield = runtime.executor.frames_received != self._frames_seen
+
+    def _end_round(self, frames_seen: int) -> None:
+        self.must_yield, self._runs, self._frames_seen = False, 0, frames_seen
 
     def copy_for_view(self, name: bytes) -> bytes | None:
         """``copy_of`` for the callers of a view, which may be tasks or greenlets."""

@@ -15,7 +15,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.atomic.calls import content_here
-from dynamokv.api.sessions.connection import HITS_IN_A_ROW
+from dynamokv.api.sessions.connection import HITS_IN_A_ROW, QUIET_RUNS_MAX
 from dynamokv.runtime.read_table import files
 from dynamokv.runtime.read_table.table import shown_clock
 from dynamokv.runtime.shared import table_link
@@ -413,14 +413,17 @@ def test_a_forked_child_leaves_the_table_to_its_parent(tmp_path, shared):
 
 
 @pytest.mark.asyncio
-async def test_many_tasks_share_the_local_reads_of_a_round(tmp_path):
+@pytest.mark.parametrize(("frames", "runs"), [(1, 1), (0, QUIET_RUNS_MAX)])
+async def test_many_tasks_share_the_local_reads_of_a_round(tmp_path, frames, runs):
+    """Also without frames from peers, all tasks but one used to yield for each read."""
+
     async def read():
         for _ in range(2 * HITS_IN_A_ROW):
             assert await kv.get("key") == 1
             rounds[-1] += 1
 
     async with await dynamokv.join_async(data_dir=tmp_path, **TERM) as kv:
-        runtime, rounds, tasks = runtime_of(kv), [0], 16
+        runtime, rounds, tasks = runtime_of(kv), [0], 2 * QUIET_RUNS_MAX
         await kv.put("key", 1)
         lease(runtime)
         row = runtime.state.ring.locate(scope_of(kv).name("key"))[0]
@@ -430,7 +433,8 @@ async def test_many_tasks_share_the_local_reads_of_a_round(tmp_path):
         readers = asyncio.gather(*(read() for _ in range(tasks)))
         while not readers.done():
             rounds.append(0)
+            runtime.executor.frames_received += frames
             await asyncio.sleep(0)
         await readers
-        assert max(rounds) <= 2 * HITS_IN_A_ROW + tasks
+        assert (runs - 1) * HITS_IN_A_ROW < max(rounds) <= (runs + 1) * HITS_IN_A_ROW + tasks
         assert runtime.calls.last_ticket == ticket, "a read beyond the share is no request"
