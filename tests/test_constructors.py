@@ -19,7 +19,7 @@ UNCHECKED = {
     "runtime/calls/batcher.py": 1,  # each key of a batch
     "runtime/calls/shared_put.py": 1,  # each key of a batch
     "runtime/shared/server.py": 1,  # a local hit of the store, for a worker
-    "util/classes.py": 1,  # the constructors themselves
+    "util/classes.py": 2,  # the constructors themselves
     "wire/generated.py": 1,  # decoders, which are generated from the fields
     "wire/messages/atomic.py": 1,  # a local hit of an atomic key
     "wire/stored/registers.py": 1,  # each row of a batch or a listing

@@ -338,9 +338,7 @@ def get_request(
     level = scope.level if consistency is None else scope.level_of(consistency)
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)
     sealed, names = scope.resolver is keep_all, [scope.name(key)]
-    return m.GetRequest(
-        id=0, version=0, budget_ms=budget_ms, level=level, sealed=sealed, names=names
-    )
+    return m.GetRequest(0, 0, budget_ms, level, sealed, names)
 
 
 def read_here(
@@ -565,18 +563,19 @@ def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -
     name, data = scope.name(key), encode_value(value, scope.serializer)
     if scope.evict:
         data = evictable_value(data)
+    # Without keywords, which double the cost of a constructor.
     return m.PutRequest(
-        id=0,
-        version=0,
-        budget_ms=options.budget_ms,
-        level=options.level,
-        sloppy=options.sloppy,
-        delete=options.delete,
-        ttl_ms=options.ttl_ms,
-        names=[name],
-        values=[data],
-        contexts=[] if context is None else [checked_context(context)],
-        expires_ms=options.expires_ms,
+        0,  # id
+        0,  # version
+        options.budget_ms,
+        options.level,
+        options.sloppy,
+        options.delete,
+        options.ttl_ms,
+        [name],
+        [data],
+        [] if context is None else [checked_context(context)],
+        options.expires_ms,
     )
 
 

@@ -42,7 +42,7 @@ else:
             return made
 
         def _replace(self, /, **changes):
-            made = self._make(map(changes.pop, self._fields, self))
+            made = tuple.__new__(type(self), map(changes.pop, self._fields, self))
             if changes:
                 error = TypeError if sys.version_info >= (3, 13) else ValueError
                 raise error(f"Got unexpected field names: {list(changes)!r}")

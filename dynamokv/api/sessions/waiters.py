@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import compress
 from typing import Any, TypeVar, cast
@@ -117,38 +117,39 @@ async def suspend_task(
         return local
     if messages and (call := traced_call.get()):
         call.note_wait()
-    futures: list[asyncio.Future[Any]] = []
-    tickets: list[int] = []
-    replies, began = [], time.monotonic()
+    # One container: in a spike, the garbage collector visits those of thousands of waiting calls.
+    tickets: dict[asyncio.Future[Any], int] = {}
+    began = time.monotonic()
     try:
         if bridge is None:
             for message in messages:
-                futures.append(asyncio.Future(loop=runtime.loop))
-                tickets.append(runtime.calls.submit(message, futures[-1]))
+                future: asyncio.Future[Any] = asyncio.Future(loop=runtime.loop)
+                tickets[future] = runtime.calls.submit(message, future)
             # No timeout: if this loop runs at all, it answers each request by its deadline.
-            for future in futures:
-                replies.append(await future)
-        else:
-            # No closure or comprehension: its variables would slow the branch above as well.
-            for _ in messages:
-                futures.append(bridge.new_future())
-            submissions = map(runtime.calls.submit, messages, futures)  # lazy: the loop runs them
-            bridge.post(partial(tickets.extend, submissions))
-            for message, future in zip(messages, futures, strict=True):
-                seconds = message.budget_ms / 1000 + ANSWER_GRACE_SECONDS
-                replies.append(await bridge.wait_async(future, seconds))
+            if len(tickets) == 1:
+                return [await future]
+            return [await it for it in tickets]
+        # No closure or comprehension: its variables would slow the branch above as well.
+        for _ in messages:
+            tickets[bridge.new_future()] = 0
+        futures, replies = [*tickets], []
+        submissions = map(runtime.calls.submit, messages, futures)  # lazy: the loop runs them
+        bridge.post(partial(tickets.update, zip(futures, submissions, strict=True)))
+        for message, future in zip(messages, futures, strict=True):
+            seconds = message.budget_ms / 1000 + ANSWER_GRACE_SECONDS
+            replies.append(await bridge.wait_async(future, seconds))
         return replies
     except BaseException as error:
         if bridge is not None:
-            bridge.post_if_open(partial(_forget, runtime, tickets))
+            bridge.post_if_open(partial(_forget, runtime, tickets.values()))
         elif isinstance(error, GeneratorExit):
             raise  # from the garbage collector, whose thread may not be the loop's
         else:
-            _forget(runtime, tickets)
-        for future in futures:
+            _forget(runtime, tickets.values())
+        for future in tickets:
             if not future.cancel() and not future.cancelled():
                 future.exception()  # or asyncio would log it as never retrieved
-        _raise_outcome(error, messages, tickets)
+        _raise_outcome(error, messages, [*tickets.values()])
         raise
     finally:
         if messages:
@@ -181,7 +182,7 @@ def _local_replies(runtime: Runtime, messages: list[Any]) -> list[Any] | None:
     return replies
 
 
-def _forget(runtime: Runtime, tickets: list[int]) -> None:
+def _forget(runtime: Runtime, tickets: Iterable[int]) -> None:
     for ticket in tickets:
         runtime.calls.forget(ticket)
 

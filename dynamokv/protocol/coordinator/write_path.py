@@ -59,7 +59,7 @@ def replicate(
     effects: list[Effect] = []
     if rows is not None:
         staged = state.reader.stage(rows)  # Later writes see the rows before they are durable.
-        failed = WriteFailed(id, reason="")  # The runtime fills in the reason.
+        failed = WriteFailed(id, "")  # The runtime fills in the reason.
         effects.append(Write(staged, Written(id), failed))
     for peer in peers:
         effects.append(Send(peer, message))

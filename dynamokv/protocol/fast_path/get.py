@@ -85,14 +85,7 @@ class FastGet(FastRead):
         state.after_read(self.began, self.keys, found, self.yes)
         # A caller that means to write back asks for *seals*: checksums of the causal contexts.
         seals = seals_of(state, self.keys, found) if self.request.sealed else []
-        done = GetDone(
-            id=self.origin.id,
-            epoch=self.epoch,
-            needed=MAJORITY,
-            replicas=self.yes,
-            records=found,
-            seals=seals,
-        )
+        done = GetDone(self.origin.id, self.epoch, MAJORITY, self.yes, found, seals)
         return [answer(self.origin, done)]
 
     def full(self, state: ExtendedState) -> GetOp:

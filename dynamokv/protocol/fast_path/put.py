@@ -80,19 +80,11 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         state.load.large_records.hold(id, sent_bytes - size)  # the siblings that it keeps
     # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.
     put.coordinator, put.asked, put.yes = state.node_id, owners, []
-    put.reply = PutDone(
-        id=origin.id,
-        epoch=put.epoch,
-        needed=MAJORITY,
-        replicas=put.yes,
-        sloppy=False,
-        hinted=[],
-        contexts=contexts,
-        errors=errors,
-    )
+    # No keywords, which double the cost of a constructor. The reply is not sloppy, nor hinted.
+    put.reply = PutDone(origin.id, put.epoch, MAJORITY, put.yes, False, [], contexts, errors)
     # The reply waits until no holder of a read lease, which serves reads from its own copy, has
     # older records.
-    put.written = AcknowledgedRecords(keys, records, confirmed=put.yes, awaited=owners, is_new=True)
+    put.written = AcknowledgedRecords(keys, records, put.yes, owners, False, True)  # not read, new
     message = Replicate(id, state.ring.version, request.budget_ms, keys, records)
     put.sent = effects = replicate(state, id, zip(keys, records, strict=True), message, others)
 
