@@ -39,6 +39,7 @@ from collections.abc import Callable, Collection, Sequence
 from heapq import heapify, heappop, heappush
 from itertools import count
 from math import inf
+from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
@@ -64,6 +65,8 @@ UNSEEN_BYTES: Final = limits.CALLS_AT_ONCE_BYTES // 8
 SHARE_LEFT: Final = 1 / 2
 """A call that has this share of its time left is always started: the estimated duration may be
 outdated."""
+
+_FIRST: Final = itemgetter(0)
 
 _Call: TypeAlias = tuple[Any, int, float]
 """A request, its weight, and when its caller's ``timeout`` ends."""
@@ -96,9 +99,11 @@ class _CallLane:
         lowest goes first. With ``new_first``, the rank is the index of the heap; otherwise 0."""
         new, late, deferred = self.turns
         while new and new[0][1] < now - TARGET_SECONDS:
-            heappush(late, heappop(new))
+            if (turn := heappop(new))[2].calls:
+                heappush(late, turn)
         while late and late[0][1] < now - DEFER_SECONDS:
-            heappush(deferred, heappop(late))
+            if (turn := heappop(late))[2].calls:
+                heappush(deferred, turn)
         # Under lasting overload their turn never comes, and their calls have timed out.
         while deferred and not deferred[0][2].calls:
             heappop(deferred)
@@ -445,13 +450,11 @@ class CallQueue:
     def _writes_before(self, names: Sequence[bytes], needed: int, *, writes: bool) -> list[_Place]:
         """The queued writes that this call may not overtake: the last one of each of its keys."""
         queued = self._writes
-        if queued.keys().isdisjoint(names):
-            return []
-        if len(names) == 1:  # the usual case, at a third of the cost
-            last = queued[names[0]][-1]
-            return [last] if writes or last.lane.needed <= needed else []
-        found = dict.fromkeys([queued[name][-1] for name in names if name in queued])
-        return [it for it in found if writes or it.lane.needed <= needed]
+        found = []
+        for name in names:
+            if name in queued and (writes or queued[name][-1].lane.needed <= needed):
+                found.append(queued[name][-1])
+        return [*dict.fromkeys(found)] if len(found) > 1 else found
 
     def _may_replace(self, last: _Place, lane: _CallLane, until: float) -> bool:
         """Whether a put without a context takes the place of this write of its key. A member of an
@@ -465,7 +468,8 @@ class CallQueue:
         """Priority inheritance: a new call waits for this write, which may be old. So the first
         write of each of its keys gets a new turn, and ``_leave`` passes that on to the next."""
         last.since = now
-        for first in dict.fromkeys([self._writes[name][0] for name in last.written]):
+        firsts = map(_FIRST, map(self._writes.__getitem__, last.written))
+        for first in dict.fromkeys(firsts) if len(last.written) > 1 else firsts:
             if not first.ahead:
                 heappush(first.lane.turns[0], (next(self._numbers), now, first))
 
@@ -499,8 +503,9 @@ class CallQueue:
                 other.ahead -= 1
                 if not other.ahead and other.calls:
                     # Its turn is as new as the latest call that waits for a write of its keys.
-                    lent = [self._writes[name][-1].since for name in other.written]
-                    since = max(lent, default=other.since)
+                    since = other.since
+                    for name in other.written:
+                        since = max(since, self._writes[name][-1].since)
                     heappush(other.lane.turns[0], (other.number, since, other))
                 elif not other.ahead:
                     leaving.append(other)
