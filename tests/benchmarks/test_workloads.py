@@ -30,6 +30,7 @@ def workload(name):
 
 def expected(module):
     names = {name for name in module.FIGURES if HAS_PROC or not NEEDS_PROC.search(name)}
+    names = {name for name in names if not name.endswith(".against")}  # they need a revision
     if servers.missing("redis"):
         return {name for name in names if not NEEDS_REDIS.fullmatch(name)}
     return names

@@ -7,6 +7,9 @@ one schedule. A call is *quick* if it succeeds within 250 ms of the time at whic
 At a high multiple, the caller's own core is full, and the generator starts calls late. That delay
 counts as latency, though the store has not seen those calls yet, so it is shown too.
 
+With --against REVISION, two rings take turns, and both get the spike that the other revision's peak
+gives. Otherwise the faster one would get the harder test; --own-peaks asks for that.
+
 For a long overload, add `--times 2 --during 60 --after 25`.
 """
 
@@ -16,17 +19,19 @@ import contextlib
 import itertools
 import math
 import os
+import string
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from time import perf_counter
 from typing import Final
 
-from benchmarks.harness import machine, stores
+from benchmarks.harness import machine, revisions, stores
 from benchmarks.harness.calls import MILLISECONDS
-from benchmarks.harness.cluster import Cluster, cluster
+from benchmarks.harness.cluster import Cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
-from dynamokv.bench.child import Child
+from dynamokv.bench.child import ROOT, Child
 from dynamokv.bench.load import Call, Load
 from dynamokv.limits import MiB
 
@@ -53,10 +58,14 @@ _ROWS: Final = {
     "failed": ("calls that failed", "%"),
     "memory.growth": ("largest growth of a member's memory", "MiB"),
 }
+_RATIOS: Final = {
+    "peak.against": ("peak throughput / the other revision's", "x"),
+    "quick.against": ("calls answered within 250 ms / the other revision's", "x"),
+}
 FIGURES: Final = {
     f"spike.{times}.{name}": Figure(f"{times} times the peak, half puts of 1 KB", *row)
     for times in MULTIPLES
-    for name, row in _ROWS.items()
+    for name, row in (_ROWS | _RATIOS).items()
 }
 TARGETS: Final = {
     "spike.2.quick": Target("new calls go first while a queue stands", at_least=0.7),
@@ -73,6 +82,7 @@ class Counts:
     share: scales every load. Below 1, the run says nothing about a spike.
     atomic: call atomic keys.
     from_member, from_worker: the caller is the third member, or shares the first. Else a client.
+    own_peaks: the spike of each revision is a multiple of its own peak.
     """
 
     finding: float = 2.0
@@ -87,6 +97,8 @@ class Counts:
     atomic: bool = False
     from_member: bool = False
     from_worker: bool = False
+    own_peaks: bool = False
+    revision: str = ""
 
 
 FULL: Final = Counts()
@@ -149,25 +161,50 @@ async def measure(counts: Counts, results: Results) -> None:
     if len(cores) < 2:
         results.notes.append("the members and the caller could not be given a core each")
     async with contextlib.AsyncExitStack() as stack:
-        with _on(cores[:1]):
-            size = counts.members - counts.from_member
-            ring = await stack.enter_async_context(cluster(size, shared=counts.from_worker))
-        with _on(cores[-1:]):
-            caller = await _caller(ring, counts)
-        await caller.run(_peak, counts)  # warms up
+        roots = [ROOT]
+        if counts.revision:
+            roots.append(stack.enter_context(revisions.unpacked(counts.revision)))
+        sides = [await _start(stack, root, cores, counts) for root in roots]
         for _, times in itertools.product(range(counts.rounds), counts.times):
-            peak = await caller.run(_peak, counts)
-            progress(f"{times} times the peak of {peak:,.0f} calls per second")
-            held = {
-                pid: machine.resident_bytes(pid) for pid in ring.pids.values() if pid != caller.pid
-            }
-            spike = caller.run(_spike, counts, peak, int(times))
-            (figures, errors), most = await machine.with_peak_memory(spike, held, interval=2.0)
-            if machine.HAS_PROC and held:
-                figures["memory.growth"] = max(most[pid] - held[pid] for pid in held) / MiB
-            for name, value in figures.items():
-                results.add(f"spike.{times}.{name}", value)
-            results.notes += [f"at {times} times the peak, {line}" for line in errors]
+            peaks, quick = [await caller.run(_peak, counts) for _, caller in sides], []
+            for side, own_peak in zip(sides, peaks, strict=True):
+                peak = own_peak if counts.own_peaks else peaks[-1]
+                progress(f"{times} times the peak of {peak:,.0f} calls per second")
+                figures, errors = await _watch_spike(*side, counts, peak, int(times))
+                quick.append(max(1, figures["quick"] * peak * counts.during))
+                if side is sides[0]:
+                    for name, value in figures.items():
+                        results.add(f"spike.{times}.{name}", value)
+                    results.notes += [f"at {times} times the peak, {line}" for line in errors]
+            if counts.revision:
+                results.add(f"spike.{times}.peak.against", peaks[0] / peaks[1])
+                results.add(f"spike.{times}.quick.against", quick[0] / quick[1])
+
+
+async def _start(
+    stack: contextlib.AsyncExitStack, root: Path, cores: Sequence[int], counts: Counts
+) -> tuple[Cluster, Child]:
+    """A warm ring of the package in this folder, and its caller."""
+    ring = await stack.enter_async_context(Cluster(root, shared=counts.from_worker))
+    with _on(cores[:1]):
+        for name in string.ascii_lowercase[: counts.members - counts.from_member]:
+            await ring.join(name)
+    with _on(cores[-1:]):
+        caller = await _caller(ring, counts)
+    await caller.run(_peak, counts)
+    return ring, caller
+
+
+async def _watch_spike(
+    ring: Cluster, caller: Child, counts: Counts, peak: float, times: int
+) -> Report:
+    """Run a spike, and add the growth of the members' memory to its figures."""
+    held = {pid: machine.resident_bytes(pid) for pid in ring.pids.values() if pid != caller.pid}
+    spike = caller.run(_spike, counts, peak, times)
+    (figures, errors), most = await machine.with_peak_memory(spike, held, interval=2.0)
+    if machine.HAS_PROC and held:
+        figures["memory.growth"] = max(most[pid] - held[pid] for pid in held) / MiB
+    return figures, errors
 
 
 @contextlib.contextmanager
