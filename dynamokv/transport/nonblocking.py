@@ -63,6 +63,9 @@ if KEEPS_GIL:
     import ctypes
 
     _msg_data.restype = ctypes.POINTER(ctypes.c_char)
+    # These take only an array, which is passed as a pointer anyway. A declared type would be
+    # checked in each call, and that takes as long as the call.
+    _msg_init.argtypes = _msg_data.argtypes = _msg_more.argtypes = _msg_close.argtypes = None
     # ``zmq_msg_t``: 64 opaque bytes, aligned as a pointer.
     _Message = ctypes.c_uint64 * 8
     _Int = ctypes.c_int * 1
