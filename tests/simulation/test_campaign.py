@@ -23,6 +23,7 @@ COMMON_STATES = {
     "collecting": {"collected"},
     "disks": {"calls judged on a withdrawn member", "trees replayed from their journal"},
     "floors": {"floors raised"},
+    "regrouping": {"regrouped", "member down in a regrouping"},
     "removals": {"removed by the ring", "returned as a new member"},
     "sloppy": {"coordinated by a fallback member", "puts that had to succeed"},
     "slow-disks": {"calls judged: all disks slow", "cold reads"},

@@ -78,6 +78,8 @@ STATES: Final[dict[str, str]] = {
     "move aborted": "a partition keeps its owners after all",
     "move postponed": "a joint move returns to copying, because a new owner is away",
     "several changes at once": "one record settles some moves, and begins others",
+    "regrouped": "a regrouping ends while faults go on",
+    "member down in a regrouping": "a member fails while a round of regrouping runs",
     "members_replaced": "a process takes the place of a member that is gone",
     "old member refused": "a member that was replaced comes back, and is told",
     "opened with less than there was": "a store says at its opening that it forgot something",

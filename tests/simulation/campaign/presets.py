@@ -488,6 +488,14 @@ PRESETS: Final = {
     ),
     "leases": LEASES,
     "removals": REMOVALS,
+    "regrouping": replace(
+        CAMPAIGN,
+        layout=CAMPAIGN.layout
+        | {"ring": rings((4, 2), (6, 2), (6, 3), (6, 3)), "partitions": [8, 16]}
+        | {"distance": one_in(8, partial(in_sites, shapes=[(2, "aaaabb")]), {})},
+        featured=["regrouping"],
+        rare_states=("regrouped", "member down in a regrouping"),
+    ),
     "bounded": BOUNDED,
     "disks": DISKS,
     "slow-disks": replace(

@@ -40,6 +40,7 @@ from tests.simulation.campaign.checkers.removals import RemovalChecks
 from tests.simulation.campaign.checkers.survival import Survival
 from tests.simulation.campaign.coverage import Coverage
 from tests.simulation.campaign.detector_checks import DetectorChecks, doubts
+from tests.simulation.campaign.faults.regrouping import founded_scattered
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.history import History
 from tests.simulation.campaign.inspection import dead_rows, remembered, stored, subscribed
@@ -82,6 +83,7 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
     with (
         small_trees_saved(plan.tree_journal_bytes),
         _floors_above(plan.floors_above),
+        founded_scattered(plan),
         patch.object(limits, "RANGE_ROWS_MAX", plan.range_rows),
         patch.multiple(counters, REST_MIN_MS=shortest_ms, REST_MAX_MS=longest_ms),
     ):

@@ -15,6 +15,7 @@ from tests.simulation.campaign.faults import (
     network,
     owners,
     process,
+    regrouping,
     removals,
     ring,
     sites,
@@ -120,6 +121,7 @@ _ALL: Final[tuple[type[Family], ...]] = (
     owners.SlowHolder,
     owners.OversleepingHolder,
     owners.WritesAtHorizon,
+    regrouping.Regroup,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}
