@@ -17,7 +17,8 @@ Atomic keys need no proof of their own. Their writes are on a majority of the ow
 acknowledged, and no move ends without a copy from one of each majority.
 
 ``hinted_handoff/delivery.py`` sends the hints, and ``range_transfer/handoff.py`` the rows. No proof
-is stored, so a restart before the deletion sends the whole partition.
+is stored, so a restart before the deletion sends the whole partition. Tombstones therefore stay
+until that deletion: a new owner has no horizon yet, and would take the deleted values back.
 """
 
 from __future__ import annotations
@@ -82,6 +83,8 @@ class Custody:
         self._replicated: set[int] | None = None
         self.proofs: dict[int, MoveProof] = {}
         self._noted = 0
+        # The partitions whose rows have their proof, and are still to be deleted.
+        self._released: set[int] = set()
 
     # --- the rule ---------------------------------------------------------------------------------
 
@@ -95,8 +98,9 @@ class Custody:
 
     def holds(self, partition: int) -> bool:
         """Whether this member may have a write of a partition that no comparison of its owners
-        would find."""
-        return self.owes(partition) or self._hints.holds(partition)
+        would find, and may still send it to them."""
+        has_leftovers = partition in self._released and not self._ring.holds(partition)
+        return has_leftovers or self.owes(partition) or self._hints.holds(partition)
 
     @property
     def is_empty(self) -> bool:
@@ -135,6 +139,11 @@ class Custody:
             self.proofs[partition].cursor = following
         else:
             self._forget(partition)
+            self._released.add(partition)
+
+    def on_deleted(self, partition: int) -> None:
+        """The store has no row of this partition any more."""
+        self._released.discard(partition)
 
     def _all_but(self, partition: int) -> set[bytes] | None:
         """The keys whose rows may be missing, if a present owner has copied all others."""

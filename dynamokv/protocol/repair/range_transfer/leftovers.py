@@ -150,6 +150,7 @@ class Leftovers:
                 # In a partition that was here, the store may have passed over many deleted rows.
                 left = 0 if partition in self._left else left - limits.TREE_BEGIN_ROWS
             del self.partitions[partition]
+            state.custody.on_deleted(partition)
             self._dropped.discard(partition)
             if partition in began:
                 # This node may have deleted writes of its own. Under its old id in vector clocks,

@@ -198,7 +198,8 @@ def test_an_owner_that_is_silent_does_not_hold_the_rows_back():
     assert former.kept() == []
 
 
-def test_no_tombstone_is_collected_before_the_handoff():
+def test_no_tombstone_is_collected_before_the_rows_are_handed_off_and_deleted():
+    """A restart between the two sent deleted values to a new owner that had no horizon yet."""
     """The owners would take the rows for deleted ones."""
     former = Former()
     pages = former.pages()
@@ -209,7 +210,9 @@ def test_no_tombstone_is_collected_before_the_handoff():
 
     assert agreed() == []
     former.take(pages, *OWNERS)
-    assert agreed() == [PARTITION]
+    assert (former.kept(), agreed()) == (KEYS, [])
+    former.settle()
+    assert (former.kept(), agreed()) == ([], [PARTITION])
 
 
 def test_a_removed_member_sends_nothing():
