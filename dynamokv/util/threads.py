@@ -83,8 +83,9 @@ def _spawned_greenlet() -> Any:
     if ``gc.get_referrers`` finds no owner, as during a collection or after ``gc.freeze()``. The
     frame would free it a second time.
     """
-    greenlet = sys.modules.get("greenlet")
-    current = greenlet and greenlet.getcurrent()
+    # Another thread may still be importing the module.
+    getcurrent = getattr(sys.modules.get("greenlet"), "getcurrent", None)
+    current = getcurrent and getcurrent()
     return current if current and current.parent is not None else None
 
 

@@ -1,10 +1,22 @@
 """The threads of this library."""
 
 import inspect
+import sys
+from types import ModuleType
 
 import pytest
 
 from dynamokv.util.threads import OwnThread
+
+
+def test_a_thread_starts_while_another_one_imports_greenlet(monkeypatch) -> None:
+    """The thread that opens the store died of an ``AttributeError``, and the join timed out."""
+    monkeypatch.setitem(sys.modules, "greenlet", ModuleType("greenlet"))
+    ran = []
+    thread = OwnThread("dynamokv-test", lambda: ran.append(True))
+    thread.start()
+    thread.join()
+    assert ran
 
 
 def test_no_frame_keeps_the_main_greenlet_of_a_thread() -> None:
