@@ -15,6 +15,7 @@ The case `even` makes the same number of gets and puts in each process, of unifo
 Only rings of one size run at a time, and they take short turns. The CPU time is that of a ring's
 members and callers, with the compactions that its turn causes. Messages are the frames that members
 send. An unmeasured lead-in before each turn lets the previous ring finish its background work.
+In B and C, waiting rings still renew their leases, so their share of the CPU time is reported.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ CASES: Final = ("A", "B", "C", EVEN)
 
 CONTROL_SIZE: Final = 3
 SETTLE_SECONDS: Final = 300.0
+REPAIR_SECONDS: Final = 5.0
 
 OTHERS: Final = {"control": "the control", "revision": "the other revision"}
 SUFFIXES: Final = {OURS: ""} | {name: f", of {title}" for name, title in OTHERS.items()}
@@ -84,6 +86,11 @@ TARGETS: Final = {
         name: Target("the busiest member limits the ring", at_most=1.25)
         for name in FIGURES
         if name.endswith(f"{OURS}.busiest")
+    },
+    **{
+        name: Target("they take cores from the measured ring: try --no-control", at_most=10)
+        for name in FIGURES
+        if name.endswith(".idle")
     },
     "sizes.failed": Target("a closed loop overloads no ring", at_most=0),
     "sizes.wrong": Target("a read returns a value that was written", at_most=0, required=True),
@@ -241,6 +248,8 @@ async def _sides(
         progress(f"loading {counts.keys:,} records")
         for ring in (ring for side in sides.values() for ring in side.rings):
             await replace(ring, instances=ring.instances[:1]).load()  # All would overload it.
+        for member in (member for side in sides.values() for member in side.members):
+            await member.run(_finish_repairs)
         yield sides
 
 
@@ -280,6 +289,14 @@ async def _settle(member: MemberBinding) -> None:
     async with asyncio.timeout(SETTLE_SECONDS):
         while not (status := member.handle.status())["ready"] or status["changes"]:  # noqa: ASYNC110
             await asyncio.sleep(background.POLL_SECONDS)
+
+
+async def _finish_repairs(member: MemberBinding) -> None:
+    """Wait for the comparisons that follow joins. Any that remain show in the figure ``idle``."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(REPAIR_SECONDS):
+            while member.handle.status()["trees"]["waiting"]:  # noqa: ASYNC110
+                await asyncio.sleep(background.POLL_SECONDS)
 
 
 async def _regroup(member: MemberBinding) -> None:
