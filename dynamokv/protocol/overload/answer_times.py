@@ -98,12 +98,14 @@ class AnswerTimes:
         gets: of coordinators.
         lags: by peer, its lag in seconds and when that expires. An expired lag stays until the
             peer answers in time.
+        heard_at: by peer, when its last answer came.
     """
 
     def __init__(self, on_reads: Callable[[list[float]], None], trips: RoundTrips) -> None:
         self._round_trips = trips
         self.reads, self.gets, writes = RecentAnswers(on_reads), RecentAnswers(), RecentAnswers()
         self.lags: dict[bytes, tuple[float, float]] = {}
+        self.heard_at: dict[bytes, float] = {}
         self._by_answer: dict[type[Any], RecentAnswers] = {
             m.DigestMatch: self.reads,
             m.Fetched: self.reads,
@@ -118,6 +120,9 @@ class AnswerTimes:
         recent = self._by_answer.get(kind)
         if recent is None:
             return
+        self.heard_at[peer] = now
+        if peer in self._round_trips.rising:
+            self._round_trips.refute_rise(peer, seconds)
         if self._round_trips.distances:
             seconds = self._round_trips.beyond(peer, seconds)
             if seconds > NEAR_SECONDS and kind in (m.GetDone, m.PutDone):
@@ -149,8 +154,9 @@ class AnswerTimes:
         return {peer: lag for peer, lag in current.items() if lag > similar}
 
     def forget(self, peer: bytes) -> None:
-        """Drop the lag of a peer whose connection has ended."""
+        """Drop what is known of a peer whose connection has ended."""
         self.lags.pop(peer, None)
+        self.heard_at.pop(peer, None)
 
     def _average(self, peer: bytes, excess: float, now: float) -> None:
         before, _ = self.lags.pop(peer, (0.0, now))

@@ -34,17 +34,18 @@ class Hedging:
 
     Attributes:
         delay: seconds after which the answer of a near owner is late.
+        percentile: the same without the floor and the limit; 0 until it is known.
         budget: tokens for asking one more owner.
     """
 
     def __init__(self, hedge_after: float) -> None:
-        self.delay = hedge_after
+        self.delay, self.percentile = hedge_after, 0.0
         self.budget = RetryBudget(limits.HEDGE_SHARE, limits.HEDGE_BURST)
         self._longest = hedge_after
 
     def adapt(self, ordered: list[float]) -> None:
         """Take the delay from the sorted times of recent reads."""
-        late = ordered[int(PERCENTILE * len(ordered))]
+        self.percentile = late = ordered[int(PERCENTILE * len(ordered))]
         self.delay = min(self._longest, max(limits.HEDGE_FLOOR_SECONDS, late))
 
     def early(self, outlier: float, delay: float) -> float:

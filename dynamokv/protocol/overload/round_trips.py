@@ -7,7 +7,8 @@ level.
 Rules:
     - A quicker answer lowers the estimate at once.
     - The estimate rises only if several later answers in a row took equally long. A longer route
-      delays all answers alike, and a queue does not.
+      delays all answers alike, and a queue does not. A quicker answer to any request also shows
+      that it was a queue, and saves the probes that would have to show it.
     - A member within ``NEAR_SECONDS`` has no *distance*. So in a local network all members are
       equally near, and every wait is its constant.
     - A wait for peers is its constant plus twice the distance of the farthest (``patience``). A
@@ -79,6 +80,11 @@ class RoundTrips:
                 self.rising[peer] = slower
         self._samples[peer] = samples = self._samples.get(peer, 0) + 1
         return samples < SAMPLES and peer in self.distances
+
+    def refute_rise(self, peer: bytes, seconds: float) -> None:
+        """Drop the peer's slow answers, if a request has been answered clearly sooner."""
+        if SPREAD_FACTOR * seconds < self.rising.get(peer, [0.0])[-1]:
+            self.rising.pop(peer, None)
 
     def beyond(self, peer: bytes, seconds: float) -> float:
         """What any answer took beyond the peer's distance. A quicker one lowers the distance."""

@@ -49,6 +49,15 @@ def test_a_longer_route_counts_once_answers_in_a_row_agree() -> None:
     assert (trips.distances, trips.rising) == ({A: 0.151}, {})
 
 
+@pytest.mark.parametrize(("took", "is_rising"), [(0.1, False), (0.145, True), (0.3, True)])
+def test_a_quicker_answer_to_a_request_shows_that_a_probe_has_queued(took, is_rising) -> None:
+    """Under load all round trips seemed to rise, so all members were probed before their turn."""
+    trips = measured(a=0.001)
+    trips.measure(A, 0.15)
+    AnswerTimes(lambda _: None, trips).answered(A, GetDone, took, 0.0)
+    assert (A in trips.rising) == is_rising
+
+
 def test_a_first_distance_is_measured_again_at_once() -> None:
     trips = RoundTrips()
     assert [trips.measure(A, 0.15) for _ in range(SAMPLES)] == [True] * (SAMPLES - 1) + [False]

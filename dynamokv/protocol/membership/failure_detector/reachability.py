@@ -7,6 +7,9 @@ Rules:
       ``state.peers.slow``: up, but the coordinator asks other replicas first where it can choose.
     - A node probes others only when it is a member that serves. It answers probes earlier, also
       while it is joining.
+    - A member that is late for a read is probed before its turn, but only once it has answered
+      nothing for as long as slow reads take. A busy member keeps answering, and a frozen one does
+      not. The probes of the round go on under load, because they carry the gossip.
     - If a verdict changes, outstanding requests continue, because they may yet be answered. If the
       connection breaks, they have failed.
     - If a member is up again, it may have missed writes. So may one that was slow, because the
@@ -197,8 +200,12 @@ class Reachability(Mechanism):
         if not self.is_probing:
             return []
         out: Outgoing = []
+        load = self.state.load
         for peer in late_peers:
-            out += self.detector.doubt(peer, now)
+            if now >= self._silent_at(peer):
+                out += self.detector.doubt(peer, now)
+            elif load.credit.is_behind(peer, now - load.hedging.delay, now):
+                self.state.peers.late[peer] = None
         if now >= self.detector.next_deadline():
             out += self.detector.tick(now)
         return self._route(out)
@@ -206,7 +213,15 @@ class Reachability(Mechanism):
     @property
     def due(self) -> float:
         """When ``tick`` has something to do, in monotonic seconds."""
-        return self.detector.next_deadline() if self.is_probing else inf
+        if not self.is_probing:
+            return inf
+        return min([self.detector.next_deadline(), *map(self._silent_at, self.state.peers.late)])
+
+    def _silent_at(self, peer: NodeId) -> float:
+        """When a member's last answer stops standing in for a probe. A probe suppresses the next
+        for ``answer_within``, so half of that delays a verdict no more than constant probing."""
+        load, longest = self.state.load, self.detector.settings.answer_within / 2
+        return load.answer_times.heard_at.get(peer, -inf) + min(load.hedging.percentile, longest)
 
     def _route(self, out: Outgoing, lost: NodeId | None = None) -> list[Effect]:
         """Turn outgoing messages into effects, and apply the verdicts that changed. ``lost`` is a

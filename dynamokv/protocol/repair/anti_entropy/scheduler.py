@@ -367,8 +367,9 @@ class AntiEntropyScheduler(Mechanism):
         # Each write advances the hybrid clock.
         before, self._written_at = self._written_at, self.state.hybrid.last
         # Without writes, the roots are almost certainly equal. The round then takes as long, but
-        # goes in a few large steps of one message each.
-        least = ROOTS_MAX if before == self._written_at else 1
+        # goes in a few large steps of one message each. Writes have to be hashed first, so with
+        # them, a step is the smallest that goes in one message.
+        least = ROOTS_MAX if before == self._written_at else limits.EXCHANGES_PER_PEER + 1
         for peer, partition in self.rounds.next(self.state.peers.up, now, least):
             if self._abroad.is_routine(peer, partition):
                 self._schedule(peer, partition)

@@ -300,6 +300,46 @@ def test_who_is_late_for_a_read_is_probed_at_once_and_not_for_each() -> None:
     assert lone.state.peers.late == {}
 
 
+def late_but_answering(reads_take: float) -> tuple[SingleNode, NodeId, int]:
+    """A peer has answered one read 40 ms ago, and is late for another, whose id is returned."""
+    lone = answering(2)
+    [peer] = lone.peers
+    lone.after(DEFAULT.period)
+    ack(lone, peer)
+    lone.node.reach.detector.settings = DetectorSettings(period=1000.0)
+    lone.after(DEFAULT.period)
+    ack(lone, peer)
+    lone.wait(DEFAULT.answer_within)
+    lone.state.load.hedging.adapt([reads_take])
+    first, second = (sent(m.Fetch, lone.get(ticket=it))[peer].id for it in (1, 2))
+    lone.receive(peer, m.DigestMatch(first))
+    lone.probes.clear()
+    lone.after(0.04)
+    return lone, peer, second
+
+
+def test_a_busy_member_that_keeps_answering_is_not_probed() -> None:
+    lone, peer, late = late_but_answering(reads_take=0.1)
+    lone.receive(peer, m.DigestMatch(late))
+    lone.after(0.07)
+    assert (lone.probes, lone.state.peers.late) == ([], {})
+
+
+@pytest.mark.parametrize(("reads_take", "silence"), [(0.1, 0.1), (5.0, DEFAULT.answer_within / 2)])
+def test_a_busy_member_that_falls_silent_is_probed(reads_take: float, silence: float) -> None:
+    lone, peer, _ = late_but_answering(reads_take)
+    left = lone.node.reach.due - lone.state.clock.monotonic()
+    assert (lone.probes, left) == ([], pytest.approx(silence - 0.04))
+    lone.after(left + 0.001)
+    lone.after(DEFAULT.answer_within + 0.001)
+    assert lone.state.peers.slow == {peer}
+
+
+def test_where_reads_are_quick_an_answer_delays_no_probe() -> None:
+    lone, peer, _ = late_but_answering(reads_take=0.001)
+    assert [probe.peer for probe in lone.probes] == [peer]
+
+
 def test_a_forward_prefers_owners_that_are_not_slow() -> None:
     lone = answering(5)
     name = lone.name(mine=False)

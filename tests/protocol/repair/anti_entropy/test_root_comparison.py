@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dynamokv.limits import EXCHANGE_RETRY_SECONDS, EXCHANGE_ROUND_SECONDS
-from dynamokv.merkle.messages import CompareRoots, SameRoots
+from dynamokv.merkle.messages import CompareRoot, CompareRoots, SameRoots
 from dynamokv.protocol.repair.anti_entropy.root_comparison import ROOTS_MAX
 from tests.protocol.single_node import CLIENT, SingleNode, sent
 from tests.ring.records import renewed, ring_record, with_all_voters
@@ -19,6 +19,24 @@ def asking() -> tuple[SingleNode, bytes, CompareRoots]:
         if asked:
             return lone, *asked.popitem()
     raise AssertionError("it asks once in a round")
+
+
+def test_under_writes_a_round_still_compares_several_roots_in_each_message() -> None:
+    """Each partition had its own question and answer, some fifty messages a second in a ring."""
+    lone = SingleNode(topology=ring_record(2, n=2, partitions=32), n=2, partitions=32)
+    for partition in range(32):
+        lone.state.trees.begin_empty(partition)
+    lone.state.trees.fresh.clear()
+    lone.node.anti_entropy._later.clear()
+    compared: list[int] = []
+    for _ in range(round(1.2 * EXCHANGE_ROUND_SECONDS)):
+        lone.state.hybrid.last += 1
+        effects = lone.after(1.0)
+        assert not sent(CompareRoot, effects)
+        for peer, asked in sent(CompareRoots, effects).items():
+            compared += asked.partitions
+            lone.receive(peer, SameRoots(asked.id, asked.partitions))
+    assert {*compared[-16:]} == {*range(0, 32, 2)}, "the peer drives the other half"
 
 
 def test_only_members_are_answered() -> None:
