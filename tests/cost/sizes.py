@@ -13,6 +13,7 @@ import sys
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
+from unittest.mock import patch
 
 from benchmarks.micro import samples
 from dynamokv.api.sessions import waiters
@@ -85,7 +86,8 @@ def _costs_of(size):
 
 
 def costs_by_size(sizes=SIZES):
-    found = {size: dict(_costs_of(size)) for size in sizes}
+    with patch.object(samples, "SystemRng", lambda: random):  # so that each run counts the same
+        found = {size: dict(_costs_of(size)) for size in sizes}
     if {3, 12} <= found.keys():
         found["12 / 3"] = {it: round(found[12][it][0] / found[3][it][0], 2) for it in found[3]}
     return {f"{size} members: {it}": row[it] for size, row in found.items() for it in row}

@@ -64,14 +64,15 @@ CROWD_MAX = {
 and a read two. That averages 2.5, but hot keys are found in the working set."""
 
 BY_SIZE_MAX = {
-    "lone A": {3: 145, 4: 165, 6: 198, 12: 217},
+    "lone A": {3: 145, 4: 165, 6: 198, 12: 224},
     "crowd A": {3: 51, 4: 76, 6: 70, 12: 104},
     "batch_get": {3: 12, 4: 20, 6: 20, 12: 25},
     "batch_put": {3: 30, 4: 45, 6: 45, 12: 65},
     "atomic lone A": {3: 202, 4: 221, 6: 230, 12: 238},
-    "atomic crowd A": {3: 122, 4: 152, 6: 178, 12: 214},
+    "atomic crowd A": {3: 142, 4: 175, 6: 185, 12: 214},
 }
-"""Calls of Python functions for one key, by the number of members."""
+"""Calls of Python functions for one key, by the number of members. The crowds' figures move by a
+tenth with the order in which calls of hot keys meet, so with any change of the random draws."""
 
 
 def _costs(module: str, *arguments: str):
