@@ -87,6 +87,12 @@ def test_pages_gives_both_revisions_turns_on_a_network(against):
     assert "pages.1ms.round_trip" in found
 
 
+def test_overload_compares_the_quick_calls_of_both_revisions(against):
+    found = against("overload --times 2")
+    assert found["spike.2.quick.against"] > 0
+    assert found["spike.2.peak.against"] > 0
+
+
 def test_another_workload_runs_once_in_each_revision(against):
     found = against("services --shapes idle --stores member --instances 1")
     assert found.keys() == {f"services.idle.member.{part}.against" for part in ("mean", "p99")}
