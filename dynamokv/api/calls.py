@@ -27,7 +27,7 @@ from dynamokv.runtime.system.clocks import SystemClock
 from dynamokv.types import REGIONAL, SINGLES, SLOPPY, Consistency
 from dynamokv.types import Level as Level
 from dynamokv.util import forks
-from dynamokv.util.classes import NamedTuple
+from dynamokv.util.classes import NamedTuple, constructor
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.wire import messages as m
@@ -77,6 +77,9 @@ _RESERVED: Final = (
     f"the key contains the bytes {_SEPARATOR.hex()}, which mark counters and the items of ordered "
     "buckets: use kv.counters() or bucket.ordered() for those, or else encode the key, as by hex()"
 )
+
+_new_get_request = constructor(m.GetRequest)
+_new_put_request = constructor(m.PutRequest)
 
 
 class CallingProcess(Protocol):
@@ -338,7 +341,9 @@ def get_request(
     level = scope.level if consistency is None else scope.level_of(consistency)
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)
     sealed, names = scope.resolver is keep_all, [scope.name(key)]
-    return m.GetRequest(0, 0, budget_ms, level, sealed, names)
+    return _new_get_request(
+        id=0, version=0, budget_ms=budget_ms, level=level, sealed=sealed, names=names
+    )
 
 
 def read_here(
@@ -563,19 +568,18 @@ def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -
     name, data = scope.name(key), encode_value(value, scope.serializer)
     if scope.evict:
         data = evictable_value(data)
-    # Without keywords, which double the cost of a constructor.
-    return m.PutRequest(
-        0,  # id
-        0,  # version
-        options.budget_ms,
-        options.level,
-        options.sloppy,
-        options.delete,
-        options.ttl_ms,
-        [name],
-        [data],
-        [] if context is None else [checked_context(context)],
-        options.expires_ms,
+    return _new_put_request(
+        id=0,
+        version=0,
+        budget_ms=options.budget_ms,
+        level=options.level,
+        sloppy=options.sloppy,
+        delete=options.delete,
+        ttl_ms=options.ttl_ms,
+        names=[name],
+        values=[data],
+        contexts=[] if context is None else [checked_context(context)],
+        expires_ms=options.expires_ms,
     )
 
 

@@ -13,9 +13,14 @@ Rules:
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, TypeAlias
+from collections.abc import Callable
+from types import MethodType
+from typing import TYPE_CHECKING, ParamSpec, TypeAlias, TypeVar
 
 from dynamokv.version import IS_KNOWN_PYTHON
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 if TYPE_CHECKING or not IS_KNOWN_PYTHON:
     from typing import NamedTuple as NamedTuple
@@ -89,3 +94,10 @@ if TYPE_CHECKING:
     AnyNamedTuple: TypeAlias = NamedTuple
 else:
     AnyNamedTuple = tuple  # ``typing.NamedTuple`` is a function, which no union accepts
+
+
+def constructor(cls: Callable[P, T]) -> Callable[P, T]:
+    """A function that builds this named tuple, with the same checks as a call of the class, in
+    about half the time. A call of a class leaves the interpreter's loop, and packs its keywords
+    into a dict. It is meant for the messages and effects of every get and put."""
+    return MethodType(cls.__new__, cls)

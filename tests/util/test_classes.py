@@ -13,7 +13,7 @@ from typing import NamedTuple as Original
 
 import pytest
 
-from dynamokv.util.classes import NamedTuple
+from dynamokv.util.classes import NamedTuple, constructor
 from tests.documents import ROOT
 
 
@@ -115,3 +115,14 @@ with dynamokv.join(data_dir=sys.argv[1], partitions=8) as kv:
 def test_an_unknown_python_runs_a_ring_on_the_standard_tuples_and_loop(tmp_path: Path) -> None:
     command = [sys.executable, "-c", ON_A_LATER_PYTHON, str(tmp_path)]
     assert subprocess.check_output(command, cwd=ROOT, text=True, timeout=50) == "value\n"
+
+
+def test_a_constructor_builds_and_checks_as_its_class_does():
+    class Pair(NamedTuple):
+        left: int
+        right: int = 2
+
+    new_pair = constructor(Pair)
+    assert repr(new_pair(left=1)) == "Pair(left=1, right=2)"
+    with pytest.raises(TypeError, match="left"):
+        new_pair(right=1)

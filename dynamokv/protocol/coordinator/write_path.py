@@ -27,8 +27,14 @@ from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.node_state import MemberState, NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import grows
+from dynamokv.util.classes import constructor
 from dynamokv.wire.messages import Message
 from dynamokv.wire.stored.keys import partition_of
+
+_new_send = constructor(Send)
+_new_write = constructor(Write)
+_new_write_failed = constructor(WriteFailed)
+_new_written = constructor(Written)
 
 
 def admit(
@@ -59,8 +65,8 @@ def replicate(
     effects: list[Effect] = []
     if rows is not None:
         staged = state.reader.stage(rows)  # Later writes see the rows before they are durable.
-        failed = WriteFailed(id, "")  # The runtime fills in the reason.
-        effects.append(Write(staged, Written(id), failed))
+        failed = _new_write_failed(id, reason="")  # The runtime fills in the reason.
+        effects.append(_new_write(staged, _new_written(id), failed))
     for peer in peers:
-        effects.append(Send(peer, message))
+        effects.append(_new_send(peer, message))
     return effects + state.sent_with_write(peers)

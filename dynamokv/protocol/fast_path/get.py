@@ -15,9 +15,14 @@ from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastRead
 from dynamokv.types import SLOPPY
+from dynamokv.util.classes import constructor
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import Fetch, GetDone, GetRequest
 from dynamokv.wire.stored.record import digests, fitting
+
+_new_fetch = constructor(Fetch)
+_new_get_done = constructor(GetDone)
+_new_send = constructor(Send)
 
 
 def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Effect] | None:
@@ -55,8 +60,8 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     state.requests.read_turn = rotation + 1
     load.hedging.budget.earn()  # hedged requests are limited to a share of all reads
     id = quorums.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
-    fetch = Fetch(id, get.version, request.budget_ms, keys, digests(found))
-    get.sent = [Send(peer, fetch)]
+    fetch = _new_fetch(id, get.version, request.budget_ms, keys, digests(found))
+    get.sent = [_new_send(peer, fetch)]
     return get.sent
 
 
@@ -85,7 +90,14 @@ class FastGet(FastRead):
         state.after_read(self.began, self.keys, found, self.yes)
         # A caller that means to write back asks for *seals*: checksums of the causal contexts.
         seals = seals_of(state, self.keys, found) if self.request.sealed else []
-        done = GetDone(self.origin.id, self.epoch, MAJORITY, self.yes, found, seals)
+        done = _new_get_done(
+            id=self.origin.id,
+            epoch=self.epoch,
+            needed=MAJORITY,
+            replicas=self.yes,
+            records=found,
+            seals=seals,
+        )
         return [answer(self.origin, done)]
 
     def full(self, state: ExtendedState) -> GetOp:

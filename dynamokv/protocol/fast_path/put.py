@@ -31,6 +31,7 @@ from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuor
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import SLOPPY
+from dynamokv.util.classes import constructor
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import PutDone, PutError, PutRequest, Replicate
 from dynamokv.wire.schema import needs_no_owner
@@ -38,6 +39,10 @@ from dynamokv.wire.stored.counters import INCREMENT
 from dynamokv.wire.stored.keys import partition_of
 
 _RECORD, _CONTEXT = attrgetter("record"), attrgetter("token")
+
+_new_acknowledged_records = constructor(AcknowledgedRecords)
+_new_put_done = constructor(PutDone)
+_new_replicate = constructor(Replicate)
 
 
 def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Effect] | None:
@@ -80,12 +85,22 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         state.load.large_records.hold(id, sent_bytes - size)  # the siblings that it keeps
     # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.
     put.coordinator, put.asked, put.yes = state.node_id, owners, []
-    # No keywords, which double the cost of a constructor. The reply is not sloppy, nor hinted.
-    put.reply = PutDone(origin.id, put.epoch, MAJORITY, put.yes, False, [], contexts, errors)
+    put.reply = _new_put_done(
+        id=origin.id,
+        epoch=put.epoch,
+        needed=MAJORITY,
+        replicas=put.yes,
+        sloppy=False,
+        hinted=[],
+        contexts=contexts,
+        errors=errors,
+    )
     # The reply waits until no holder of a read lease, which serves reads from its own copy, has
     # older records.
-    put.written = AcknowledgedRecords(keys, records, put.yes, owners, False, True)  # not read, new
-    message = Replicate(id, state.ring.version, request.budget_ms, keys, records)
+    put.written = _new_acknowledged_records(
+        keys, records, confirmed=put.yes, awaited=owners, is_new=True
+    )
+    message = _new_replicate(id, state.ring.version, request.budget_ms, keys, records)
     put.sent = effects = replicate(state, id, zip(keys, records, strict=True), message, others)
 
     # ``make_plain`` may have found a stored record damaged. The sign of that is a new actor id

@@ -49,6 +49,7 @@ from dynamokv.protocol.overload.memory import any_grows, atomic_grows, put_grows
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
+from dynamokv.util.classes import constructor
 from dynamokv.wire.messages import (
     REPAIR,
     DigestMatch,
@@ -86,6 +87,12 @@ PARTITIONS_AHEAD: Final = 8
 SKIPPED_PER_ROW: Final = 4
 """To leave out this many dead rows of a listing takes about as long as to send one row."""
 
+_new_digest_match = constructor(DigestMatch)
+_new_refused = constructor(Refused)
+_new_replicated = constructor(Replicated)
+_new_send = constructor(Send)
+_new_write = constructor(Write)
+
 
 class _ResumedKeys(list[bytes]):
     """The keys of a message whose first ``merged`` records were served in earlier steps."""
@@ -102,9 +109,9 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
     times = direct_times(state, keys, found, purpose)
     if not (id and all(times)) or (purpose is REPAIR and peer in state.ring.abroad):
         return _merge(state, peer, message, times)
-    failed = Send(peer, Refused(id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
+    failed = _new_send(peer, _new_refused(id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
     rows = state.reader.stage(zip(keys, found, strict=True))
-    return [Write(rows, Send(peer, Replicated(id)), failed)]
+    return [_new_write(rows, _new_send(peer, _new_replicated(id)), failed)]
 
 
 def grows(state: NodeState, message: Any) -> bool:
@@ -307,7 +314,7 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
             return _fetch_page(state, peer, message)
         ours = theirs and records.digests(map(state.reader.visible_head, keys))
         if theirs and ours == theirs:
-            return [Send(peer, DigestMatch(message.id))]
+            return [_new_send(peer, _new_digest_match(message.id))]
         # If the records are too large for one answer, only the first ones are sent.
         if theirs and state.features.supports(peer, Feature.HOT_KEYS):
             shown = _differing(read, keys, [*map(ne, ours, theirs)])
@@ -316,7 +323,7 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
     except StorageError as error:
         state.health.on_failed_read(map(partition_of, message.keys))
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
-    return [Send(peer, Fetched(message.id, shown))]
+    return [_new_send(peer, Fetched(message.id, shown))]
 
 
 def _differing(
