@@ -317,8 +317,8 @@ class DiskWorkingSet:
             elif key >= row_keys.BALLOTS:
                 self._own[key] = row
             self.added_bytes += len(row) + ENTRY_BYTES if row else ENTRY_BYTES
-        for outdated in filter(None, (self._heads, self._errors, self._fetching)):
-            for key in outdated.keys() & rows.keys():
+        for outdated in (self._heads, self._errors, self._fetching):
+            for key in outdated.keys() & rows.keys() if outdated else ():
                 del outdated[key]
         self._rows |= rows
         if self._ranges.fetched:
