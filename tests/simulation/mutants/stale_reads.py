@@ -77,8 +77,8 @@ STALE_READS = (
         "a put on the fast path waits for no holder",
         Edit(
             "dynamokv.protocol.fast_path.put:start",
-            "(keys, records, confirmed=",
-            "((), records, confirmed=",
+            "keys, records, confirmed=",
+            "(), records, confirmed=",
         ),
         "leases",
     ),
