@@ -38,6 +38,7 @@ SUMMARIES: Final = {
     "regions": "round trips, traffic, a cut and the first copy between distant regions",
     "scale": "gossip, joins and memory of up to 1,000 members, in virtual time",
     "scale.borrowers": "messages for leases and loans with 30 members and 300 clients",
+    "scale.placement": "sets of owners, the failures that they survive, and what regrouping moves",
 }
 """The module of each workload and part, with its line in ``--help``."""
 

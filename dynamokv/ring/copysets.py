@@ -9,8 +9,8 @@ or makes a member or zone necessary in all further sets. So there are no more se
 equal members form disjoint *teams* of n, of which the last one takes in those that are left over.
 
 Rules:
-    - A ring regroups if it then has disjoint teams, if that moves at most one member's share, or if
-      it has far more sets than necessary. Regrouping after every join would triple the join's cost,
+    - The few sets that a join or removal adds are left alone, unless gathering them yields disjoint
+      teams or moves at most one member's share. Regrouping after each change would triple its cost,
       whereas n newcomers in a row form a team almost by themselves.
     - Each *round* ends in a balanced table. So no ordinary plan, of any release, undoes it.
     - Each round adds to the pairs of partitions with the same owners. So regrouping ends.
@@ -24,23 +24,36 @@ from __future__ import annotations
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Sequence, Set
 from fractions import Fraction
-from itertools import chain
+from itertools import chain, zip_longest
 from math import ceil, comb
-from typing import Final, TypeAlias
+from typing import Final
 
-from dynamokv.ring.owner_table import COPY, OwnerTable
-
-Copyset: TypeAlias = tuple[int, ...]
-"""The owners of a partition, as indices of members in ascending order."""
-
+from dynamokv.ring.owner_table import COPY, Copyset, OwnerTable
 
 ROUNDS_FOR_ALL_COPIES: Final = 5
 """A round moves about a fifth of all copies at most. Members need disk space for what they receive,
 because they delete what they give away only afterwards."""
 
-SCATTER_MAX: Final = 5
-"""A ring with this many times the sets that it could have regroups, whatever that moves. A single
-join leaves at most four times as many."""
+GAIN_MIN: Final = Fraction(3, 2)
+"""The *gain* is the number of present sets over that of gathered ones. Less is worth no move."""
+
+GAIN_POSTPONED: Final = 6
+SHARES_POSTPONED: Final = 6
+"""Regrouping is postponed only below this gain, and this many members' shares to move. One join or
+removal leaves a gain of about four, and up to three shares."""
+
+
+def gather_at_once(table: OwnerTable) -> None:
+    """Gather a repaired table whose partitions have no data yet, so that moves cost nothing.
+
+    The sets take turns. So a listing asks all members from its start, and regions of the same size
+    have as few sets together as each has alone.
+    """
+    present = table.copysets()
+    sizes = _sizes(table, present)
+    if len(sizes) < len(set(present)):
+        turns = zip_longest(*[[owners] * size for owners, size in sizes.items()])
+        table.assign(filter(None, chain(*turns)))
 
 
 def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
@@ -49,7 +62,7 @@ def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
     Returns:
         Whether there is a round worth making. If not, the table is to be discarded.
     """
-    present = [tuple(sorted(owners)) for owners in table.held]
+    present = table.copysets()
     target = _assigned(present, _sizes(table, present))
     copied = sum([len(set(new) - set(old)) for old, new in zip(present, target, strict=True)])
     moved = Fraction(copied, sum(map(len, present)))
@@ -61,7 +74,7 @@ def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
         sample = {partition: new for new, _, partition in moves[::rounds]}
         table.assign([sample.get(partition, old) for partition, old in enumerate(present)])
         table.balance(leaders)
-        if _pairs_together(table.held) > _pairs_together(present):
+        if _pairs_together(table.copysets()) > _pairs_together(present):
             return True
     return False
 
@@ -70,14 +83,14 @@ def _pays(present: Set[Copyset], target: Set[Copyset], *, shares_moved: Fraction
     """Whether the target is worth its moves, given as a multiple of the mean member's share."""
     if sum(map(len, target)) == len(set(chain(*target))):  # The sets are disjoint.
         return True
-    return len(present) >= len(target) * (
-        1 + shares_moved / 2 if shares_moved <= 1 else SCATTER_MAX
-    )
+    gain = Fraction(len(present), len(target))
+    is_postponed = gain < GAIN_POSTPONED and 1 < shares_moved < SHARES_POSTPONED
+    return gain >= GAIN_MIN and not is_postponed
 
 
-def _pairs_together(held: Iterable[Sequence[int]]) -> int:
+def _pairs_together(sets: Iterable[Copyset]) -> int:
     """The pairs of partitions that have the same owners."""
-    return sum([comb(size, 2) for size in Counter(map(frozenset, held)).values()])
+    return sum([comb(size, 2) for size in Counter(sets).values()])
 
 
 def _sizes(table: OwnerTable, present: Sequence[Copyset]) -> Counter[Copyset]:
@@ -110,10 +123,7 @@ class Unplaced:
         self._zones = zones
         self._due = +due
         self._zone_due = Counter([zones[member] for member in due.elements()])
-        self._shared: defaultdict[int, Counter[int]] = defaultdict(Counter)
-        for owners in present:
-            for member in owners:
-                self._shared[member].update(owners)
+        self._sets_of = _by_member(present)
 
     def divide(self, preferred: Iterable[Copyset]) -> Counter[Copyset]:
         """Set -> the number of its partitions. The preferred sets are tried before new ones."""
@@ -129,7 +139,7 @@ class Unplaced:
 
     def _place(self, owners: Copyset) -> int:
         """Give a set as many partitions as possible, and return their number."""
-        if not all(member in self._due for member in owners):
+        if not all(map(self._due.__contains__, owners)):
             return 0
         demands = (
             (self._due, Counter(owners)),
@@ -145,10 +155,15 @@ class Unplaced:
         return size
 
     def _room(self, due: Counter[int], copies: Counter[int]) -> int:
-        """How many partitions can have these numbers of copies, by member or by zone."""
-        outside = max([count for holder, count in due.items() if holder not in copies], default=0)
-        off = [abs(due[holder] - count * self._partitions) for holder, count in copies.items()]
-        return max(0, self._partitions - max(outside, *off))
+        """How many partitions can have these numbers of copies, by member or by zone.
+
+        A holder's *gap* is how far it would miss its due if all partitions had these numbers. Each
+        partition that is left for other sets can close every gap by one copy.
+        """
+        gap = max([abs(due[holder] - count * self._partitions) for holder, count in copies.items()])
+        if gap < max(due.values()):  # Otherwise no other holder is a limit, which saves the search.
+            gap = max([gap, *[count for holder, count in due.items() if holder not in copies]])
+        return max(0, self._partitions - gap)
 
     def _new_set(self) -> Copyset:
         """A set that has room, of members that share many partitions already."""
@@ -158,26 +173,34 @@ class Unplaced:
             shared = Counter[int]()
             for member in owners:
                 lacking[self._zones[member]] -= self._partitions
-                shared.update(self._shared[member])
+                shared.update(chain(*self._sets_of[member]))
             needed = self._partitions if max(lacking.values()) >= self._partitions else 1
             able = [m for m in self._due if lacking[self._zones[m]] >= needed and m not in owners]
             owners.append(max(able, key=lambda member: (shared.get(member, 0), self._due[member])))
         return tuple(sorted(owners))
 
 
-def _assigned(present: Sequence[Copyset], sizes: Counter[Copyset]) -> list[Copyset]:
-    """A set for each partition. Those that can keep the most owners choose first."""
+def _by_member(sets: Iterable[Copyset]) -> defaultdict[int, list[Copyset]]:
     sets_of = defaultdict(list)
-    for owners in sizes:
+    for owners in sets:
         for member in owners:
             sets_of[member].append(owners)
-    overlaps = {it: Counter(chain(*[sets_of[member] for member in it])) for it in present}
+    return sets_of
+
+
+def _assigned(present: Sequence[Copyset], sizes: Counter[Copyset]) -> list[Copyset]:
+    """A set for each partition. Those that can keep the most owners choose first."""
+    sets_of = _by_member(sizes)
+    fitting: defaultdict[int, dict[int, list[Copyset]]] = defaultdict(dict)
+    for partition, owners in enumerate(present):
+        overlapping = [it for member in owners for it in sets_of[member]]
+        for it in dict.fromkeys(overlapping):
+            fitting[overlapping.count(it)].setdefault(partition, []).append(it)
     room, chosen = Counter(sizes), dict[int, Copyset]()
-    for kept in range(len(present[0]), 0, -1):
-        for partition, owners in enumerate(present):
-            fitting = [it for it, count in overlaps[owners].items() if count == kept and room[it]]
-            if fitting and partition not in chosen:
-                chosen[partition] = max(fitting, key=room.__getitem__)
-                room[chosen[partition]] -= 1
+    for kept in sorted(fitting, reverse=True):
+        for partition, sets in fitting[kept].items():
+            if partition not in chosen and room[best := max(sets, key=room.__getitem__)]:
+                chosen[partition] = best
+                room[best] -= 1
     rest = room.elements()
     return [chosen.get(partition) or next(rest) for partition in range(len(present))]

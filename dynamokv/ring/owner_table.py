@@ -22,9 +22,12 @@ from collections import Counter, deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain
 from math import ceil, floor
-from typing import Final
+from typing import Final, TypeAlias
 
 from dynamokv.ring.quotas import Weighted, zones_of
+
+Copyset: TypeAlias = tuple[int, ...]
+"""The owners of a partition, in ascending order."""
 
 COPY: Final = 1 << 20
 """One copy of a partition, in the integers that loads are compared in. Fractions are too slow, and
@@ -90,7 +93,11 @@ class OwnerTable:
             self._shrink(partition, self._low, self._replicas)
             self._grow(partition, self._high, self._replicas, teams)
 
-    def assign(self, held: Iterable[Sequence[int]]) -> None:
+    def copysets(self) -> list[Copyset]:
+        """Partition -> its set of owners."""
+        return [tuple(sorted(mine)) for mine in self.held]
+
+    def assign(self, held: Iterable[Copyset]) -> None:
         """Give the partitions these owners, which are in the right zones."""
         for partition, owners in enumerate(held):
             for member in [it for it in self.held[partition] if it not in owners]:
@@ -149,21 +156,21 @@ class OwnerTable:
                 excess[leader] += COPY
         teams = self._teams()
         gives: list[list[tuple[bool, bool, int, int]]] = [[] for _ in self.shares]
-        for partition, (leader, mine) in enumerate(zip(leaders, self.held, strict=True)):
+        for partition, (leader, mine) in enumerate(zip(leaders, self.copysets(), strict=True)):
             surplus = 0
             if leader is not None:
                 surplus = excess[leader]
                 excess[leader] -= COPY
             for member in mine:
-                in_team = teams.get(member) == tuple(sorted(mine))
+                in_team = teams.get(member) == mine
                 gives[member].append(
                     (in_team, member == leader and surplus <= 0, -surplus, partition)
                 )
         return [deque([partition for *_, partition in sorted(rows)]) for rows in gives]
 
-    def _teams(self) -> dict[int, tuple[int, ...]]:
+    def _teams(self) -> dict[int, Copyset]:
         """Member -> its team, if it has one: the set of owners with over half of its share."""
-        sizes = Counter([tuple(sorted(mine)) for mine in self.held if len(mine) == self._replicas])
+        sizes = Counter([owners for owners in self.copysets() if len(owners) == self._replicas])
         return {
             member: owners
             for owners, size in sizes.items()
@@ -232,7 +239,7 @@ class OwnerTable:
         self._gives[taker].append(partition)
 
     def _grow(
-        self, partition: int, limits: Sequence[int], size: int, teams: Mapping[int, Sequence[int]]
+        self, partition: int, limits: Sequence[int], size: int, teams: Mapping[int, Copyset]
     ) -> None:
         """Add members of zones below their limits, until there are ``size`` owners: those of the
         owners' teams that lack a copy, or else the lowest."""
@@ -285,8 +292,8 @@ class OwnerTable:
     def _rank(self, member: int) -> tuple[int, int, int]:
         """The place in ``_order``, which goes from the lowest member to the highest.
 
-        Equals are in another order after each copy. Otherwise the same members would share all
-        their partitions, and the loss of one would burden only two others.
+        Equals are in another order after each copy. So the copies that a repair adds to similar
+        partitions are spread over many members.
         """
         excess = self._excess[member]
         copies = (excess + self.shares[member]) // COPY

@@ -14,7 +14,8 @@ the first reasons go before the others:
 4. A move adds as many owners as copies are missing, and otherwise one. So a request during the move
    asks at most one member more than usual. Later plans contain the partition's other changes.
 5. With ``regroup``, and when nothing else moves, the partitions gather in few sets of owners, in a
-   few rounds (``ring/copysets.py``). Such a move may replace several owners at once.
+   few rounds (``ring/copysets.py``). Such a move may replace several owners at once. A new ring
+   begins with few sets.
 
 Further rules:
     - The result depends on the arguments only: members are sorted by id, and no set is iterated.
@@ -35,7 +36,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import Enum
 
-from dynamokv.ring.copysets import gather
+from dynamokv.ring.copysets import gather, gather_at_once
 from dynamokv.ring.owner_table import COPY, OwnerTable
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
@@ -131,6 +132,8 @@ def plan(
     table.repair()
     leaders = [heirs.get(present[0]) if present else None for present in owners]
     table.balance(leaders)
+    if not any(owners):
+        gather_at_once(table)
 
     changes = _changes(table, chosen, owners)
     if regroup and not changes and not moving and gather(table, leaders):

@@ -66,6 +66,12 @@ def new_ring(ring: Sequence[PlannedMember], partitions: int = 128, n: int = 3) -
     return settled(ring, [()] * partitions, n)[0]
 
 
+def scattered(ring: Sequence[PlannedMember], partitions: int = 128, n: int = 3) -> Owners:
+    """A balanced table with as many sets as chance gives, as earlier releases leave it."""
+    random, ids = Random(len(ring)), [member.node_id for member in ring]
+    return settled(ring, [tuple(random.sample(ids, n)) for _ in range(partitions)], n)[0]
+
+
 def copies(owners: Owners) -> Counter[NodeId]:
     return Counter(owner for each in owners for owner in each)
 
@@ -122,9 +128,9 @@ def test_each_join_from_1_to_100_members_moves_the_newcomers_share_and_no_more()
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("zones", "n"), [("ab", 3), ("abc", 4), ("abcde", 3)])
-def test_one_plan_is_enough_for_a_join(zones: str, n: int) -> None:
+def test_one_plan_is_enough_for_a_join_among_many_sets(zones: str, n: int) -> None:
     ring = members(6, zones=zones)
-    owners = new_ring(ring, n=n)
+    owners = scattered(ring, n=n)
     for number in range(6, 16):
         ring.append(PlannedMember(node_id(number), zones[number % 2], 1 + number % 3))
         for partition, following in plan(ring, owners, n, moves_max=ALL):
@@ -157,14 +163,6 @@ def test_a_ring_that_shrinks_below_n_copies_nothing() -> None:
     assert {move.owners for move in plan(left, owners, 3, moves_max=ALL)} == {ids(1)}
 
 
-@pytest.mark.slow
-def test_the_partners_of_a_member_are_many() -> None:
-    """Otherwise all reads of a lost member, and all copies of its data, would burden two others."""
-    owners = new_ring(members(100), 512)
-    partners = [{other for each in owners if node in each for other in each} for node in ids(0, 50)]
-    assert all(len(each) > 15 for each in partners)
-
-
 def test_a_third_member_helps_where_zones_forbid_a_direct_exchange() -> None:
     """Member 0 has 4 partitions, and should have 2.8. Zone z has a copy of each of them, and its
     members 1 and 2 are the only ones with less than 3. So member 3 or 4 gives them one, and takes
@@ -195,7 +193,7 @@ def test_no_third_member_is_involved_where_all_have_their_share_within_one_parti
 @pytest.mark.parametrize("state", [PlannedState.LEAVING, PlannedState.LOST])
 def test_only_the_partitions_of_a_member_that_goes_move(state: PlannedState) -> None:
     ring = members(10)
-    owners = new_ring(ring)
+    owners = scattered(ring)
     moves = plan(marked(ring, state, 4), owners, 3, moves_max=ALL)
     assert {move.partition for move in moves} == {
         partition for partition, each in enumerate(owners) if node_id(4) in each
