@@ -22,7 +22,7 @@ from dynamokv.ring.record import (
     named,
     replicas_of,
 )
-from tests.ring.records import counted, ids, newcomer, random_history, settled_record
+from tests.ring.records import counted, ids, newcomer, random_history, ring_record, settled_record
 from tests.ring.rings import CONTEXT_KEY, node_id
 
 UP, LEAVING, LOST = MemberState
@@ -499,3 +499,9 @@ def test_a_lost_member_has_no_name_and_no_address() -> None:
     assert named(record, lost.address, lost=True) == new, "one that is not lost comes first"
     assert addresses_of(record) == {m.node_id: m.address for m in (*record.members[:2], new)}
     assert addresses_of(None) == {}
+
+
+def test_sets_of_owners_are_counted_whatever_their_order() -> None:
+    record = ring_record(3, n=2, partitions=4)
+    a, b, c = record.region_of
+    assert replace(record, owners=((a, b), (b, a), (a, b), (b, c))).owner_sets == 2

@@ -8,13 +8,19 @@ from tests.upgrade.test_under_load import Ring
 from tests.waiting import SECONDS, until
 
 
-@pytest.mark.program
+@pytest.mark.parametrize(
+    "idle_restarts",
+    [pytest.param(5, marks=pytest.mark.program), pytest.param(0, marks=pytest.mark.chaos)],
+)
 @pytest.mark.parametrize("old_source", [RELEASE_0_6], indirect=True)
-def test_six_members_are_upgraded_and_regrouped_under_load(old_release, tmp_path):
+def test_six_members_are_upgraded_and_regrouped_under_load(old_release, idle_restarts, tmp_path):
     with Ring(old_release, tmp_path, 6, partitions=16, durability="os") as ring:
         scattered = ring.members[5].ring()
+        for number in range(idle_restarts):
+            ring.stop(number)
+            ring.start(number)
         with ring.under_load():
-            for number in range(6):
+            for number in range(idle_restarts, 6):
                 ring.stop(number)
                 ring.start(number)
                 with pytest.raises(dynamokv.ChangeRefused, match="upgrade all members"):
