@@ -30,6 +30,9 @@ ADVANCE: Final = 500.0
 SAVINGS_MAX: Final = 5000.0
 """What earlier hits may pay for, such as a burst of writes."""
 
+DEFICIT_DECAY: Final = 3 / 4
+"""The share of the deficit that each estimate keeps, so that it covers about one lease time."""
+
 PAUSE_SECONDS: Final = (1.0, 16.0)
 """The least and the most time without leases, after they have cost more than they saved."""
 
@@ -73,22 +76,25 @@ class Balance:
 
     Attributes:
         pays: leases are worth asking for.
+        deficit: by how much recent writes have outweighed reads, while leases do not pay.
         stakes: the weights of reads and writes; its holder keeps them current.
     """
 
     def __init__(self, least: float) -> None:
         self.pays, self.stakes = False, Stakes()
         self._least = least
-        self._amount = self._paused_until = 0.0
+        self.deficit = self._amount = self._paused_until = 0.0
         self._pause = PAUSE_SECONDS[0]
 
     def estimate(self, reads: int, writes: int, now: float) -> None:
         """Account for a time without leases, as if each read could have been saved."""
-        self._add(reads - writes * TRIAL_COST + self._by_distance(reads, writes))
+        gain = reads - writes * TRIAL_COST + self._by_distance(reads, writes)
+        self._add(gain)
         if self._amount <= 0:
             self.pays, self._amount = False, 0.0
         elif not self.pays and self._amount >= self._least and now >= self._paused_until:
             self.pays, self._amount = True, ADVANCE
+        self.deficit = 0.0 if self.pays else self.deficit * DEFICIT_DECAY - gain
 
     def count(self, hits: int, writes: int, renewals: int, now: float) -> None:
         """Account for a time with leases."""

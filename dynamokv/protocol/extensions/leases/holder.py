@@ -125,6 +125,10 @@ class LeaseHolder:
         self._borrowed += count
         self.on_miss(0)
 
+    def is_outweighed(self, reads: int) -> bool:
+        """Whether writes would keep leases from paying, even with this many further reads."""
+        return self._balance.deficit > reads + self._state.settings.lease_reads_min
+
     def tick(self, now: float) -> list[Effect]:
         """Renew the leases that pay, and return the others."""
         if now < self.due:

@@ -16,6 +16,7 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.protocol.base.effects import Effect, Send, Write
+from dynamokv.protocol.extensions.leases.demand import READS_MIN
 from dynamokv.protocol.extensions.leases.holder import RENEWALS, LeaseHolder
 from dynamokv.protocol.extensions.leases.state.answers import OVERDUE_SHARE
 from dynamokv.protocol.extensions.leases.state.loans import LENDING, NEWCOMERS, Loan
@@ -38,6 +39,10 @@ GRANT_BYTES: Final = 512 * 1024
 """A grant takes no further copy beyond this size."""
 
 REFUSAL_MS: Final = 30_000
+
+OUTWEIGHED_MS: Final = 2000
+"""A borrower's pause while writes outweigh reads. Its repeated requests would count as reads, and
+begin leases that do not pay."""
 
 GAP_LEASES: Final = 4
 """A loan that has run out can be renewed for this long, unless a key was recalled meanwhile."""
@@ -71,7 +76,9 @@ class Lender:
         self._holder.on_borrowed(request.hits + len(request.wanted))
         left = state.leases.copies.seconds_left()
         if left <= 0 or not state.leases.leased:
-            return [Send(peer, LoanRefused(NoLoan.NO_LEASES, 0))]
+            is_in_vain = self._holder.is_outweighed(READS_MIN * len(request.wanted))
+            pause_ms = round(OUTWEIGHED_MS * state.settings.lease_time_scale) if is_in_vain else 0
+            return [Send(peer, LoanRefused(NoLoan.NO_LEASES, pause_ms))]
         if (loan := loans.running.get(request.run)) is None:
             if state.leases.copies.durable(LENDING_ROW) != LENDING:
                 return self._write_row()

@@ -38,6 +38,17 @@ def test_a_loan_ends_with_the_leases_and_the_borrower_is_told_less():
     assert only(LoanRefused, lone.loan_to()) == (NoLoan.NO_LEASES, 0)
 
 
+def test_borrowers_pause_while_writes_outweigh_reads():
+    lone = Leasing(read_loans=True)
+    assert only(LoanRefused, lone.loan_to(NAME)).pause_ms == 0
+    lone.state.leases.copies.writes += 100
+    lone.after(0.13)
+    assert only(LoanRefused, lone.loan_to(NAME)).pause_ms == 2000
+    lone.node.read_leases.holder.on_miss(200)
+    lone.after(0.13)
+    assert only(LoanRefused, lone.loan_to(NAME)).pause_ms == 0
+
+
 def test_a_member_refuses_if_loans_are_off_or_it_has_a_rate_limit():
     for lone in (holding(), Leasing(read_lease=0, read_loans=True)):
         assert only(LoanRefused, lone.loan_to()) == (NoLoan.SWITCHED_OFF, 30_000)
