@@ -172,13 +172,17 @@ class RingMap:
                 for it in names
             ]
             return keys, self.shared_owners
-        seed, shift = self.seed, self.shift
-        partitions = [
-            position_of(hashed_part(it) if ITEM_BYTE in it else it, seed) >> shift for it in names
-        ]
+        partitions = self.partitions_of(names)
         keys = [*map(add, map(self.prefixes.__getitem__, partitions), names)]
         shared = {*map(self.requested.__getitem__, partitions)}
         return keys, shared.pop() if len(shared) == 1 else None
+
+    def partitions_of(self, names: Iterable[bytes]) -> list[int]:
+        """The partition of each name."""
+        seed, shift = self.seed, self.shift
+        return [
+            position_of(hashed_part(it) if ITEM_BYTE in it else it, seed) >> shift for it in names
+        ]
 
     def owner_sets(self, keys: Iterable[bytes]) -> tuple[tuple[NodeId, ...], ...]:
         """The distinct groups of owners of these row keys."""

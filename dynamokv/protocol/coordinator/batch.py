@@ -54,6 +54,9 @@ def group(
     by_owners: defaultdict[object, list[int]] = defaultdict(list)
     if names and common_owners(state, names[0], put_level) is None:
         by_owners[None] += range(len(names))
+    elif put_level is None or put_level in state.requests.any_owner_levels:
+        for position, partition in enumerate(state.ring.partitions_of(names)):
+            by_owners[state.ring.requested[partition]].append(position)
     else:
         for position, name in enumerate(names):
             by_owners[common_owners(state, name, put_level)].append(position)

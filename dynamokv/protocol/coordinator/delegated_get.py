@@ -10,8 +10,7 @@ records. After any failure, the get starts again as an ordinary one.
 
 from __future__ import annotations
 
-from math import inf
-
+from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Send, answer
 from dynamokv.protocol.coordinator.get import COLLECT, GetOp
 from dynamokv.protocol.node_state import NodeState
@@ -44,9 +43,9 @@ class DelegatedGet(GetOp):
         load, has_tried, self._has_tried = state.load, self._has_tried, True
         if has_tried or self.reads.is_split:
             return super()._ask_first(state, peers, now)
-        # The delegate needs a round trip of its own, so its answers have their own measure.
-        outlier = load.answer_times.gets.outlier
-        self.backoff = max(load.hedging.delay, outlier if outlier < inf else 0)
+        # This hedge repeats the whole read, so only the slowest answers of coordinators get one.
+        tail = min(load.answer_times.gets.tail, limits.FORWARD_LATE_SECONDS)
+        self.backoff = max(load.hedging.delay, tail)
         late, slow = now - self.backoff, state.peers.slow
         order = state.read_order(peers, self.id, now)
         order.sort(key=lambda it: (load.credit.is_behind(it, late, now), it in slow))

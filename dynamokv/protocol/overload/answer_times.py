@@ -66,21 +66,22 @@ class RecentAnswers:
         usual: their lower quartile, which holds even if most peers are slow.
         late: seconds after which an answer adds to its peer's lag.
         outlier: seconds after which a lagging peer is not waited for.
+        tail: their 99th percentile; 0 until it is known.
         due: answers until the next computation.
     """
 
-    __slots__ = ("_listener", "due", "late", "outlier", "samples", "usual")
+    __slots__ = ("_listener", "due", "late", "outlier", "samples", "tail", "usual")
 
     def __init__(self, listener: Callable[[list[float]], None] | None = None) -> None:
         self.samples: deque[float] = deque(maxlen=SAMPLES)
         self.usual = self.late = self.outlier = inf
-        self.due = FIRST_SAMPLES
+        self.tail, self.due = 0.0, FIRST_SAMPLES
         self._listener = listener
 
     def recompute(self) -> None:
         ordered = sorted(self.samples.copy())
         self.due = min(len(ordered), RECOMPUTE_SAMPLES)
-        self.usual = ordered[len(ordered) // 4]
+        self.usual, self.tail = ordered[len(ordered) // 4], ordered[len(ordered) * 99 // 100]
         self.late = LATE_FACTOR * self.usual + MARGIN_SECONDS
         self.outlier = OUTLIER_FACTOR * self.usual + MARGIN_SECONDS
         if self._listener is not None:

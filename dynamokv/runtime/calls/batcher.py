@@ -26,7 +26,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sized
+from collections.abc import Callable, Sized
 from itertools import chain, repeat
 from math import inf
 from operator import attrgetter
@@ -168,7 +168,7 @@ class Batcher:
     def add(self, ticket: int, request: Any) -> bool:
         """Add a call to a batch, which ``flush`` sends. Returns whether a request was started at
         once."""
-        route: Hashable
+        route: Any
         verb, begun = type(request), False
         if verb is m.GetRequest:
             options, size = _GET_OPTIONS(request), self._read_bytes
@@ -226,7 +226,8 @@ class Batcher:
         state = self._state
         row, owners = state.ring.locate(request.names[0])
         owner = state.ring.owners[partition_of(row)][0]
-        kind = (owner, owners), request.budget_ms
+        # A contended key may take long, so these calls wait only for their own coordinator.
+        kind = (owner, owners), (owner, request.budget_ms)
         batch = self._open.get(kind)
         if batch is None:
             batch = self._open[kind] = _Batch(kind)
@@ -254,7 +255,7 @@ class Batcher:
         is_bound_by_cpu = (
             len(self._calls) >= LOAD_CALLS
             and batch.bytes < len(batch.calls) * LARGE_BYTES
-            and not (batch.is_atomic or self._state.round_trips.distances)
+            and not self._state.round_trips.distances
         )
         pacing, kind, now = self._pacing, batch.kind, self._state.clock.monotonic()
         batch.since = since = min(batch.since, now)

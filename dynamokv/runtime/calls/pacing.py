@@ -32,7 +32,7 @@ WAIT_SECONDS: Final = 0.02
 
 WAIT_SECONDS_MAX: Final = 0.5
 
-PATIENCE: Final = 3
+PATIENCE: Final = 5
 """Under load, a request is waited for until it has taken this multiple of the usual time."""
 
 REQUESTS_MAX: Final = 4

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from itertools import permutations
 from random import Random
-from typing import Any
 
 import pytest
 
@@ -65,21 +64,12 @@ def test_names_of_a_partition_that_moves_travel_by_themselves() -> None:
     lone = SingleNode(5)
     names = names_of(200)
     first = lone.state.ring.locate(names[0])[1]
-    alike = [name for name in names if lone.state.ring.locate(name)[1] == first]
-    alike = [
-        one for one in alike if first_owner(lone.state, one) == first_owner(lone.state, alike[0])
-    ]
+    alike = [it for it in names if first_owner(lone.state, it) == first_owner(lone.state, names[0])]
+    state = lone.state
+    moving, *staying = state.ring.partitions_of(alike)
+    alike[1:] = [name for name, at in zip(alike[1:], staying, strict=True) if at != moving]
     joint = JointOwners(first, (first[0], NodeId(b"newcomer")))
-
-    class State:
-        node_id, owners, shared_owners = NodeId(b"client"), lone.state.ring.owners, None
-        owns_all, requests = False, lone.state.requests
-
-        def locate(self, name: bytes) -> tuple[bytes, tuple[NodeId, ...]]:
-            return lone.state.ring.locate(name)[0], joint if name == alike[0] else first
-
-    state: Any = State()
-    state.ring = state
+    state.ring.requested = tuple(joint if at == moving else first for at in range(8))
     for level in (None, Consistency.ONE, Consistency.QUORUM):
         groups = group(state, alike, [0] * len(alike), level)
         assert groups == [[0], [*range(1, len(alike))]]
