@@ -64,15 +64,15 @@ CROWD_MAX = {
 and a read two. That averages 2.5, but hot keys are found in the working set."""
 
 BY_SIZE_MAX = {
-    "lone A": {3: 145, 4: 165, 6: 198, 12: 224},
-    "crowd A": {3: 51, 4: 76, 6: 70, 12: 104},
-    "batch_get": {3: 12, 4: 20, 6: 20, 12: 25},
-    "batch_put": {3: 30, 4: 45, 6: 45, 12: 65},
+    "lone A": {3: 145, 4: 165, 6: 198, 12: 222},
+    "crowd A": {3: 51, 4: 70, 6: 68, 12: 102},
+    "batch_get": {3: 12, 4: 17, 6: 17, 12: 22},
+    "batch_put": {3: 30, 4: 36, 6: 34, 12: 42},
     "atomic lone A": {3: 202, 4: 221, 6: 230, 12: 238},
-    "atomic crowd A": {3: 142, 4: 175, 6: 185, 12: 214},
+    "atomic crowd A": {3: 145, 4: 168, 6: 187, 12: 214},
 }
-"""Calls of Python functions for one key, by the number of members. The crowds' figures move by a
-tenth with the order in which calls of hot keys meet, so with any change of the random draws."""
+"""Calls of Python functions for one key, by the number of members. The rows of crowds move by a
+tenth with the order of their random delays."""
 
 
 def _costs(module: str, *arguments: str):
