@@ -92,6 +92,7 @@ async def start(
     hosts = await net.hosts(ring, 6 if name == "six" else INSTANCES)
     members = await asyncio.gather(*(ring.spawn(_member, it, name == "secret") for it in hosts))
     ring.members.update(zip((host["address"] for host in hosts), members, strict=True))
+    await members[0].run(MemberBinding.regroup)
     return ring, members[:INSTANCES]
 
 
@@ -104,6 +105,10 @@ class MemberBinding(RingBinding):
 
     def has_ordered_buckets(self) -> bool:
         return hasattr(self.handle, "ordered")
+
+    async def regroup(self) -> None:
+        if hasattr(self.handle, "regroup"):  # Release 0.6 does not have it.
+            await self.handle.regroup()
 
     async def insert_all(self, records: Mapping[str, bytes]) -> None:
         (await self.handle.batch_put(records)).raise_for_errors()

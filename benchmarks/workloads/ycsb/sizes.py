@@ -258,7 +258,7 @@ async def _grow(ring: Cluster, size: int) -> None:
         member = ring.members[name] = await ring.spawn(_bound, stores.member, ring.settings(name))
         ring.addresses[name] = await member.run(_address)
         await member.run(_settle)
-    await member.run(_regroup)
+    await member.run(MemberBinding.regroup)
     for member in ring.members.values():
         await member.run(_settle)
 
@@ -297,11 +297,6 @@ async def _finish_repairs(member: MemberBinding) -> None:
         async with asyncio.timeout(REPAIR_SECONDS):
             while member.handle.status()["trees"]["waiting"]:  # noqa: ASYNC110
                 await asyncio.sleep(background.POLL_SECONDS)
-
-
-async def _regroup(member: MemberBinding) -> None:
-    if regroup := getattr(member.handle, "regroup", None):  # Release 0.6 does not have it.
-        await regroup()
 
 
 def _sets_of_owners(member: MemberBinding) -> int:
