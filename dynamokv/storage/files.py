@@ -27,7 +27,7 @@ from typing import Final
 
 from dynamokv.errors import DataDirLocked, DiskFull, StorageError
 from dynamokv.ports import WouldBlock
-from dynamokv.storage.page_cache import IN_MEMORY, read_cached, this_thread
+from dynamokv.storage.page_cache import IN_MEMORY, LOCAL, open_cached, read_cached, this_thread
 from dynamokv.util import forks
 from dynamokv.util.libc import write_through
 from dynamokv.util.resources import NO_DESCRIPTOR
@@ -76,6 +76,7 @@ class RealFiles:
 
     def __init__(self) -> None:
         self._last_synced: _Directory | None = None
+        self._last_read = "", ""  # a directory, and the type of its file system
 
     def make_dir(self, path: Path) -> None:
         """Create a private directory and its parents, each synced into its own parent."""
@@ -109,9 +110,15 @@ class RealFiles:
 
     def open_read(self, path: Path) -> RealReadFile:
         """Open for reading at any offset."""
-        if not this_thread.may_wait:
-            raise WouldBlock  # to find a file may need the disk too
-        return RealReadFile(path)
+        directory = str(path).rpartition(os.sep)[0]
+        if this_thread.may_wait:
+            file = RealReadFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+            self._last_read = directory, file.kind
+            return file
+        known, kind = self._last_read
+        if directory != known or kind not in LOCAL:
+            raise WouldBlock
+        return RealReadFile(open_cached(str(path)), kind)
 
     def open_append(self, path: Path) -> RealAppendFile:
         """Open for appending at the end, created when absent."""
@@ -169,14 +176,15 @@ class _Directory:
 
 class RealReadFile:
     """``ports.ReadFile`` over a descriptor, not over ``mmap``. A page that the disk has lost raises
-    ``OSError`` here; in a mapping it would kill the process.
+    ``OSError`` here; in a mapping it would kill the process. ``kind`` is its file system's type.
     """
 
     _descriptor = -1
 
-    def __init__(self, path: Path) -> None:
-        self._descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        self._is_in_memory = _is_in_memory(os.fstat(self._descriptor).st_dev)
+    def __init__(self, descriptor: int, kind: str = "") -> None:
+        self._descriptor = descriptor
+        self.kind = kind or _cached_kind_of(os.fstat(descriptor).st_dev)
+        self._is_in_memory = self.kind in IN_MEMORY
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
         """Up to ``size_bytes`` bytes; fewer at the end of the file."""
@@ -272,8 +280,8 @@ class RealAppendFile:
 
 
 @lru_cache(maxsize=16)
-def _is_in_memory(device: int) -> bool:
-    return _kind_of(device) in IN_MEMORY
+def _cached_kind_of(device: int) -> str:
+    return _kind_of(device)
 
 
 def _kind_of(device: int) -> str:

@@ -5,6 +5,9 @@ such a miss starts no read, so a thread has to follow a repeated miss with an or
 
 macOS, and file systems such as overlay and FUSE, lack that flag. There, every read counts as a
 miss, and only the engine's own caches answer at once. A file system in memory never waits.
+
+A table that was closed for lack of descriptors is opened in the same way: since Linux 5.12, an open
+with ``RESOLVE_CACHED`` fails unless the kernel has the whole path in memory.
 """
 
 from __future__ import annotations
@@ -14,8 +17,11 @@ import threading
 from typing import Final
 
 from dynamokv.ports import WouldBlock
+from dynamokv.util import libc
 
 IN_MEMORY: Final = frozenset({"ramfs", "tmpfs"})
+LOCAL: Final = IN_MEMORY | {"ext2", "ext3", "ext4", "f2fs", "xfs"}
+"""File systems that open a cached path without I/O. NFS and FUSE would still ask their server."""
 
 
 class PageMiss(WouldBlock):
@@ -31,12 +37,21 @@ this_thread: Final = _ReadingThread()
 """While a thread clears ``may_wait``, its file access raises ``WouldBlock`` in place of waiting."""
 
 
+def open_cached(path: str) -> int:
+    """Open a file of a ``LOCAL`` file system for reading, if the kernel has its path in memory.
+    Anything else raises ``WouldBlock``, also an error: the ordinary open then reports it."""
+    try:
+        return libc.open_nowait(os.fsencode(path), os.O_RDONLY | os.O_CLOEXEC)
+    except OSError:
+        raise WouldBlock from None
+
+
 def read_cached(descriptor: int, offset: int, size_bytes: int) -> bytes:
     """``os.pread`` of bytes that are all in the page cache. Anything else raises ``WouldBlock``,
     also an error or the end of the file: the ordinary read that follows tells which it was."""
     buffer = bytearray(size_bytes)
     try:
-        if os.preadv(descriptor, (buffer,), offset, os.RWF_NOWAIT) == size_bytes:
+        if libc.read_nowait(descriptor, buffer, offset) == size_bytes:
             return bytes(buffer)
     except BlockingIOError:
         pass

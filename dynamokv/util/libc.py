@@ -9,6 +9,9 @@ from __future__ import annotations
 
 import errno
 import os
+import re
+import struct
+import sys
 from collections.abc import Callable
 from typing import Final
 
@@ -29,8 +32,16 @@ else:
 
 _MFD_CLOEXEC: Final = 1
 _RWF_DSYNC: Final = 2
+_RWF_NOWAIT: Final = 8
+_SYS_OPENAT2: Final = 437
+_AT_FDCWD: Final = -100
+_RESOLVE_CACHED: Final = 0x20
 _NO_OFFSET: Final = -1
 """Write where ``os.write`` would."""
+
+_LINUX: Final = os.uname().release if sys.platform == "linux" else ""
+HAS_RESOLVE_CACHED = [*map(int, re.findall(r"\d+", _LINUX))] >= [5, 12]
+"""An older system is not asked, because its seccomp filter may kill for an unknown call."""
 
 
 def memfd_create(name: str) -> int:
@@ -47,6 +58,25 @@ def write_through(descriptor: int, data: bytes) -> int:
     write = _require("pwritev64v2")
     vector = ctypes.byref(_IOVector(bytes(data), len(data)))
     return _call(write, descriptor, vector, 1, ctypes.c_int64(_NO_OFFSET), _RWF_DSYNC)
+
+
+def read_nowait(descriptor: int, buffer: bytearray, offset: int) -> int:
+    """``os.preadv`` with ``RWF_NOWAIT``: it reads only what the page cache has."""
+    if hasattr(os, "RWF_NOWAIT"):
+        return os.preadv(descriptor, (buffer,), offset, os.RWF_NOWAIT)
+    read = _require("preadv64v2")
+    address = ctypes.addressof(ctypes.c_char.from_buffer(buffer)) if buffer else None
+    vector = ctypes.byref(_IOVector(address, len(buffer)))
+    return _call(read, descriptor, vector, 1, ctypes.c_int64(offset), _RWF_NOWAIT)
+
+
+def open_nowait(path: bytes, flags: int) -> int:
+    """``os.open`` with ``RESOLVE_CACHED``: it fails unless the kernel has the path in memory."""
+    if not HAS_RESOLVE_CACHED:
+        raise OSError(errno.ENOSYS, "RESOLVE_CACHED needs Linux 5.12")
+    syscall, long = _require("syscall"), ctypes.c_long
+    how = struct.pack("QQQ", flags, 0, _RESOLVE_CACHED)
+    return _call(syscall, long(_SYS_OPENAT2), long(_AT_FDCWD), path, how, long(len(how)))
 
 
 def _require(name: str) -> Callable[..., int]:

@@ -18,6 +18,7 @@ from time import monotonic
 import pytest
 
 import dynamokv
+from dynamokv.util import libc
 from tests import waiting
 from tests.chaos.test_frozen_disk import NOTICED_SECONDS, answer
 from tests.support import needs
@@ -44,16 +45,18 @@ def hanging_disk(directory):
         def call(file, *arguments, **options):
             if not answers.is_set():
                 path = Path(f"/proc/self/fd/{file}").readlink() if type(file) is int else file
-                if str(path).startswith(str(directory)):
-                    if name == "preadv":
+                if os.fsdecode(path).startswith(str(directory)):
+                    if name.endswith("_nowait"):
                         raise BlockingIOError
                     answers.wait()
             return real(file, *arguments, **options)
 
         return call
 
-    for name in ("open", "pread", "preadv", "write", "pwritev", "fsync", "fdatasync"):
+    for name in ("open", "pread", "write", "pwritev", "fsync", "fdatasync"):
         setattr(os, name, hanging(name, getattr(os, name)))
+    for name in ("open_nowait", "read_nowait"):
+        setattr(libc, name, hanging(name, getattr(libc, name)))
     return answers
 
 

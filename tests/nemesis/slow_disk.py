@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from dynamokv.storage.files import RealAppendFile, RealFiles
+from dynamokv.util import libc
 from tests.waiting import pass_time
 
 NOTE = "delays"
@@ -43,8 +44,7 @@ def obey(disk, replace=setattr):
         for name in names:
             replace(kind, name, _delayed(getattr(kind, name), write_seconds))
     replace(os, "pread", _delayed(os.pread, read_seconds))
-    if hasattr(os, "RWF_NOWAIT"):
-        replace(os, "preadv", partial(_read_if_cached, os.preadv, read_seconds))
+    replace(libc, "read_nowait", partial(_read_if_cached, read_seconds))
 
 
 def _seconds(note, at):
@@ -64,8 +64,8 @@ def _delayed(function, seconds):
     return delayed
 
 
-def _read_if_cached(preadv, seconds, descriptor, buffers, offset, flags=0):
+def _read_if_cached(seconds, descriptor, buffer, offset):
     """While reads are slow, nothing is in the page cache."""
-    if flags & os.RWF_NOWAIT and seconds():
+    if seconds():
         raise BlockingIOError
-    return preadv(descriptor, buffers, offset, flags & ~os.RWF_NOWAIT)
+    return os.preadv(descriptor, [buffer], offset)

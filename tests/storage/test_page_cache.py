@@ -8,13 +8,16 @@ import pytest
 from dynamokv.ports import WouldBlock
 from dynamokv.storage import files
 from dynamokv.storage.page_cache import this_thread
+from dynamokv.util import libc
+
+needs_cached_opens = pytest.mark.skipif(not libc.HAS_RESOLVE_CACHED, reason="needs Linux 5.12")
 
 
 @pytest.fixture
 def opened(tmp_path, monkeypatch):
     def open_file(*, in_memory=False):
         (tmp_path / "table").write_bytes(b"0123456789")
-        monkeypatch.setattr(files, "_is_in_memory", lambda _: in_memory)
+        monkeypatch.setattr(files, "_cached_kind_of", lambda _: "tmpfs" if in_memory else "ext4")
         file = files.RealFiles().open_read(tmp_path / "table")
         monkeypatch.setattr(this_thread, "may_wait", False)
         return file
@@ -36,7 +39,7 @@ def test_any_refusal_is_left_to_a_thread_that_may_wait(opened, monkeypatch, numb
         raise OSError(number, os.strerror(number))
 
     file = opened()
-    monkeypatch.setattr(os, "preadv", refuse)
+    monkeypatch.setattr(libc, "read_nowait", refuse)
     with pytest.raises(WouldBlock):
         file.read_at(2, 3)
     this_thread.may_wait = True
@@ -45,6 +48,7 @@ def test_any_refusal_is_left_to_a_thread_that_may_wait(opened, monkeypatch, numb
 
 def test_without_the_flag_only_a_file_system_in_memory_is_read(opened, monkeypatch):
     monkeypatch.delattr(os, "RWF_NOWAIT", raising=False)
+    monkeypatch.setattr(libc, "_library", None)
     assert opened(in_memory=True).read_at(2, 3) == b"234"
     this_thread.may_wait = True
     file = opened()
@@ -52,7 +56,48 @@ def test_without_the_flag_only_a_file_system_in_memory_is_read(opened, monkeypat
         file.read_at(2, 3)
 
 
-def test_no_file_is_opened(opened):
-    opened()
+@pytest.fixture
+def read_before(tmp_path, monkeypatch):
+    def file_system(kind):
+        (tmp_path / "table").write_bytes(b"0123456789")
+        monkeypatch.setattr(files, "_cached_kind_of", lambda _: kind)
+        (real := files.RealFiles()).open_read(tmp_path / "table").close()
+        monkeypatch.setattr(this_thread, "may_wait", False)
+        return real
+
+    return file_system
+
+
+@needs_cached_opens
+def test_a_closed_file_is_opened_again_without_a_thread(read_before, tmp_path):
+    """Each read of a table that had lost its descriptor went to a thread."""
+    assert read_before("ext4").open_read(tmp_path / "table").size() == 10
+
+
+@needs_cached_opens
+def test_a_path_that_the_kernel_has_not_cached_is_not_looked_up(tmp_path):
+    with pytest.raises(BlockingIOError):
+        libc.open_nowait(bytes(tmp_path / "never asked for"), os.O_RDONLY)
+
+
+@pytest.mark.parametrize(
+    ("kind", "name"),
+    [
+        ("nfs4", "table"),
+        ("fuse", "table"),
+        ("", "table"),
+        ("ext4", "gone"),
+        ("ext4", "mount/table"),
+    ],
+)
+def test_an_open_that_may_wait_or_that_fails_is_left_to_a_thread(read_before, tmp_path, kind, name):
+    (tmp_path / "mount").mkdir()
+    (tmp_path / "mount/table").touch()
     with pytest.raises(WouldBlock):
-        opened()
+        read_before(kind).open_read(tmp_path / name)
+
+
+def test_an_old_kernel_leaves_each_open_to_a_thread(read_before, tmp_path, monkeypatch):
+    monkeypatch.setattr(libc, "HAS_RESOLVE_CACHED", False)
+    with pytest.raises(WouldBlock):
+        read_before("ext4").open_read(tmp_path / "table")

@@ -14,6 +14,7 @@ from tests.support import needs
 def old_build(monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
     monkeypatch.delattr(os, "RWF_DSYNC", raising=False)
+    monkeypatch.delattr(os, "RWF_NOWAIT", raising=False)
 
 
 @needs.linux
@@ -27,6 +28,24 @@ def test_a_file_is_made_and_written(request, is_old):
         assert os.pread(descriptor, 10, 0) == b"a\0bc"
     with pytest.raises(OSError, match=os.strerror(errno.EBADF)):
         libc.write_through(-1, b"a")
+
+
+@needs.linux
+@pytest.mark.usefixtures("old_build")
+def test_an_old_build_reads_without_waiting(tmp_path, monkeypatch):
+    """Under conda's Python, every read from the page cache counted as a miss."""
+    real, flags, buffer = libc._require("preadv64v2"), [], bytearray(4)
+
+    def read(*arguments):
+        flags.append(arguments[-1])
+        return real(*arguments[:-1], 0)  # this file system may lack the flag
+
+    monkeypatch.setattr(libc, "_library", SimpleNamespace(preadv64v2=read))
+    (tmp_path / "table").write_bytes(b"01a\0b")
+    with (tmp_path / "table").open("rb") as file:
+        assert libc.read_nowait(file.fileno(), buffer, 2) == 3
+        assert libc.read_nowait(file.fileno(), bytearray(), 2) == 0
+    assert (buffer, flags) == (b"a\0b\0", [8, 8])
 
 
 def test_the_kernel_is_asked_to_sync(monkeypatch):

@@ -10,6 +10,7 @@ import pytest
 
 import dynamokv
 from dynamokv.runtime.cold_reads import read_pool
+from dynamokv.util import libc
 from tests.support.handles import runtime_of
 from tests.waiting import SECONDS, until
 
@@ -21,7 +22,11 @@ VALUE = os.urandom(2500)  # too small for a head, which the scan for a tree may 
 
 @pytest.fixture(autouse=True)
 def on_a_disk(monkeypatch):
-    monkeypatch.setattr("dynamokv.storage.files._is_in_memory", lambda _: False)
+    monkeypatch.setattr("dynamokv.storage.files._cached_kind_of", lambda _: "fuse")
+
+
+def unsupported(*_):
+    raise OSError(errno.EOPNOTSUPP, "no")
 
 
 @asynccontextmanager
@@ -64,7 +69,7 @@ def test_cold_reads_overlap_while_cached_keys_are_served(tmp_path, monkeypatch, 
         async with member_with_table(tmp_path) as kv:
             with monkeypatch.context() as patch:
                 patch.setattr(os, "pread", slow_read)
-                patch.setattr(os, "preadv", no_wait)
+                patch.setattr(libc, "read_nowait", no_wait)
                 cold = asyncio.gather(*CALLS[calls](kv))
                 assert await asyncio.create_task(kv.get("cached")) == 1
                 await asyncio.to_thread(until, lambda: len(readers) >= len(KEYS) - 1, "all reads")
@@ -86,7 +91,7 @@ def test_listings_and_inspection_open_and_read_no_table_on_the_loop(tmp_path, mo
         async with member_with_table(tmp_path) as kv:
             runtime_of(kv).committer.engine.store.open_files.cached.clear()
             with monkeypatch.context() as patch:
-                patch.delattr(os, "RWF_NOWAIT", raising=False)
+                patch.setattr(libc, "read_nowait", unsupported)
                 patch.setattr(os, "pread", noted(os.pread))
                 patch.setattr(os, "open", noted(os.open))
                 assert {key async for key in kv.keys("key")} == {*KEYS}
@@ -102,7 +107,7 @@ def test_a_process_without_spare_threads_still_reads(tmp_path, monkeypatch):
 
     async def main():
         async with member_with_table(tmp_path) as kv:
-            monkeypatch.delattr(os, "RWF_NOWAIT", raising=False)
+            monkeypatch.setattr(libc, "read_nowait", unsupported)
             assert await kv.get(KEYS[0]) == VALUE
 
     monkeypatch.setattr(read_pool, "OwnThread", refuse)

@@ -7,7 +7,7 @@ import mmap
 import os
 import time
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final
 
 READ_SECONDS: Final = 0.005
 
@@ -15,7 +15,9 @@ READ_SECONDS: Final = 0.005
 @contextlib.contextmanager
 def slow_disk() -> Iterator[None]:
     """Delay the positioned reads of this process, beginning with an empty page cache."""
-    pread, preadv, fadvise = os.pread, os.preadv, os.posix_fadvise
+    from dynamokv.util import libc  # a compared revision may lack it
+
+    pread, read_nowait, fadvise = os.pread, libc.read_nowait, os.posix_fadvise
     arrivals: dict[tuple[int, int], float] = {}
 
     def fetch(file: int, offset: int, size: int) -> float:
@@ -30,22 +32,22 @@ def slow_disk() -> Iterator[None]:
             time.sleep(seconds)
         return pread(file, size, offset)
 
-    def read_into(file: int, buffers: Any, offset: int, flags: int = 0) -> int:
-        size = sum(map(len, buffers))
-        if seconds := fetch(file, offset, size):
+    def read_into(file: int, buffer: bytearray, offset: int) -> int:
+        size = len(buffer)
+        if fetch(file, offset, size):
             fadvise(file, offset, size, os.POSIX_FADV_WILLNEED)  # The real disk reads meanwhile.
-            if flags & os.RWF_NOWAIT:
-                raise BlockingIOError
-            time.sleep(seconds)
-        return preadv(file, buffers, offset, flags)
+            raise BlockingIOError
+        return read_nowait(file, buffer, offset)
 
     def advise(file: int, offset: int, size: int, advice: int) -> None:
         if advice == os.POSIX_FADV_WILLNEED:
             fetch(file, offset, size)
         fadvise(file, offset, size, advice)
 
-    vars(os).update(pread=read, preadv=read_into, posix_fadvise=advise)
+    vars(os).update(pread=read, posix_fadvise=advise)
+    vars(libc).update(read_nowait=read_into)
     try:
         yield
     finally:
-        vars(os).update(pread=pread, preadv=preadv, posix_fadvise=fadvise)
+        vars(os).update(pread=pread, posix_fadvise=fadvise)
+        vars(libc).update(read_nowait=read_nowait)
