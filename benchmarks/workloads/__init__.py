@@ -31,6 +31,7 @@ SUMMARIES: Final = {
     "storage": "the LSM engine against RocksDB; with --large, a ring of 5 GB a member",
     "storage.cold": "gets from the disk among ten million rows, against RocksDB",
     "storage.collecting": "expiries beside ten times the data; a listing among dead keys",
+    "storage.busy": "steady writes while all cores are busy; what compactions cost",
     "healing": "repair of a member that was killed or lost its disk",
     "healing.idle": "CPU time and disk writes of a ring without calls; how soon it notices a death",
     "joining": "the rate of a join, against a Redis replica; changes of members under load",
@@ -51,6 +52,7 @@ ALIASES: Final = {
     "peers": "ycsb --parts peers",
     "latency": "ycsb --parts latency",
     "sustained": "ycsb --parts sustained",
+    "life": "storage --parts life",
     "spike": "overload",
     "many": "ycsb --parts sustained",
     "copies": "leases --parts copies",
@@ -70,6 +72,7 @@ NEEDS: Final = {
     ),
     "clearing": ("django", ("django",)),
     "eviction": ("django", ("django",)),
+    "busy": ("rocksdb", ("rocksdict",)),
     "cold": ("rocksdb", ("rocksdict",)),
     "storage": ("rocksdb", ("rocksdict",)),
 }

@@ -4,6 +4,10 @@ There is no member and no network. Each engine runs in its own process, with the
 and durability, and the two take turns. Each round starts with empty stores. A step lasts until the
 engine's background work is done, so that this work does not disturb the next measurement.
 
+That is the part `calls`. The part `life` drives a member through the API: overwrites, a queue,
+rest, deletes and sessions. It reports bytes read and written, CPU time and peak disk for each
+engine, in a model whose sizes are divided by --scale. That needs Linux.
+
 With --large, a ring of three with the default settings is loaded through the API instead, and goes
 through --steps. Each prints its bytes read and written, CPU time, peak memory and peak disk as it
 ends. That needs Linux, and free disk of five times --megabytes.
@@ -22,7 +26,7 @@ from benchmarks.harness import page
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
 from benchmarks.harness.machine import HAS_PROC, resident_bytes, with_peak_memory
 from benchmarks.harness.report import shown
-from benchmarks.workloads.storage import large
+from benchmarks.workloads.storage import large, life
 from benchmarks.workloads.storage.engines import ENGINES, Budget
 from benchmarks.workloads.storage.steps import Steps, key_of
 from dynamokv.bench.child import Processes
@@ -110,6 +114,10 @@ class Counts:
     scans: partitions that are scanned, of 512.
     groups: synced puts of 64 rows.
     steady: puts at a steady rate, before all rows are overwritten `overwrites` times.
+    gigabytes: of values at each of the `members` in `life`, before the division by `scale`.
+    passes: how often `life` overwrites its values, which have `value_bytes`, or else 1,000.
+    jobs: that go through its queue.
+    seconds: of its sessions, and of its week of rest. Its waits are in proportion.
     large: measure a large ring. The remaining options are for that.
     megabytes: of values at each member, but at most `rows` values.
     value_bytes: 0 runs one ring with values of 50,000 bytes, and one with 100.
@@ -125,6 +133,15 @@ class Counts:
     groups: int = 500
     steady: int = 400_000
     overwrites: int = 5
+    parts: tuple[str, ...] = ("calls", "life")
+    stories: tuple[str, ...] = life.STORIES
+    engines: tuple[str, ...] = life.ENGINES
+    gigabytes: float = 3.2
+    scale: int = 256
+    members: int = 1
+    passes: float = 2.0
+    jobs: int = 10_000
+    seconds: float = 30.0
     large: bool = False
     megabytes: int = 5000
     value_bytes: int = 0
@@ -141,6 +158,10 @@ QUICK: Final = Counts(
     groups=4,
     steady=200,
     overwrites=2,
+    parts=("calls",),
+    gigabytes=0.1,
+    jobs=100,
+    seconds=1.0,
     megabytes=2,
     value_bytes=large.LARGE_VALUE_BYTES,
     shrink_seconds=1.0,
@@ -152,6 +173,13 @@ async def measure(counts: Counts, results: Results) -> None:
     if counts.large:
         await large.measure(counts, results)
         return
+    if "calls" in counts.parts:
+        await _calls(counts, results)
+    if "life" in counts.parts:
+        await life.measure(counts, results)
+
+
+async def _calls(counts: Counts, results: Results) -> None:
     for number in rounds(counts.rounds):
         for size in SIZES:
             progress(f"values of {size}")
