@@ -27,6 +27,9 @@ FIGURES: Final = {
     "cold.revision": Figure(REAL, "other revision", "gets/s"),
     "cold.over_rocksdb": Figure(REAL, "lsm / rocksdb", "x"),
     "cold.over_revision": Figure(REAL, "lsm / other revision", "x"),
+    "cold.cpu.lsm": Figure(REAL, "CPU time of a get, lsm", "us"),
+    "cold.cpu.rocksdb": Figure(REAL, "CPU time of a get, rocksdb", "us"),
+    "cold.cpu.revision": Figure(REAL, "CPU time of a get, other revision", "us"),
     "cold.slow.one": Figure(SLOW, "one caller", "gets/s"),
     "cold.slow.many": Figure(SLOW, "64 callers", "gets/s"),
     "cold.slow.over_one": Figure(SLOW, "64 callers / one", "x"),
@@ -94,7 +97,10 @@ async def _take_turns(members: dict[str, Child], counts: Counts, results: Result
         await member.run(ColdMember.gets, count=counts.warm_up)
     for turn in range(3 * counts.rounds):
         order = sorted(members, reverse=bool(turn % 2))
-        rates = {it: await members[it].run(ColdMember.cold_gets, counts.turn) for it in order}
+        rates = {}
+        for name in order:
+            rates[name], cpu = await members[name].run(ColdMember.cold_gets, counts.turn)
+            results.add(f"cold.cpu.{name}", cpu)
         for name, rate in rates.items():
             results.add(f"cold.{name}", rate)
             if name != "lsm":

@@ -59,14 +59,18 @@ class ColdMember(contextlib.AsyncExitStack):
         await asyncio.gather(*(caller() for _ in range(callers)))
         return done / (time.perf_counter() - started)
 
-    async def cold_gets(self, seconds: float) -> float:
-        """``gets``, after the member's files were dropped from the page cache."""
+    async def cold_gets(self, seconds: float) -> tuple[float, float]:
+        """Gets per second, and the microseconds of CPU time for each, after the member's files
+        were dropped from the page cache."""
         for path in self._directory.iterdir():
             # Closing any descriptor of a lock file would release its POSIX lock.
             if path.name.startswith("table-") or path.suffix == ".sst":
                 with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
                     os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        return await self.gets(seconds=seconds)
+        started, used = time.perf_counter(), time.process_time()
+        rate = await self.gets(seconds=seconds)
+        cores = (time.process_time() - used) / (time.perf_counter() - started)
+        return rate, cores / rate * 1e6
 
     async def slow_gets(self, seconds: float) -> dict[str, float]:
         """On a slow disk: the rates of one and of many callers, and the p99 of cached keys."""
