@@ -23,7 +23,8 @@ Workarounds for rocksdict:
   more rows, while ``iter()`` has a status to check.
 - A scan keeps the object of its upper bound. rocksdict 0.3.29 gives RocksDB a pointer into it, and
   keeps no reference, so the scan would end wherever the freed memory says.
-- A reverse walk checks its lower bound itself, because that option has no effect in 0.3.29.
+- A reverse walk checks its lower bound itself, because that option sets the upper one in 0.3.29.
+  It stops at the range's first row, since a further step would pass all deleted rows below it.
 - Snapshots serve single keys only. Iterators of a snapshot in rocksdict 0.3.29 read the present
   state.
 """
@@ -524,8 +525,8 @@ def _mentions(text: str, signs: tuple[str, ...], numbers: Iterable[int]) -> bool
     return any(sign in text for sign in (*signs, *map(os.strerror, numbers)))
 
 
-SHORT_PIECE_BYTES: Final = 1 * KiB
-"""What a walk reads ahead: a few rows, because it mostly ends soon."""
+PROBE_MARKERS: Final = 128
+"""The most deleted rows that a reverse walk passes to find the first row of its range."""
 
 PIECE_BYTES: Final = 64 * KiB
 """Read-ahead of a scan: large enough for few calls, small enough to discard."""
@@ -560,7 +561,7 @@ class Pieces:
     """Reads the rows with start <= key < end in pieces, as of its creation. The iterator is
     released at its end, or by ``close``: an open one would keep the directory locked.
 
-    With ``is_short``, it reads little ahead, and adds its blocks to the cache.
+    With ``is_short``, it reads nothing ahead, and adds its blocks to the cache.
     """
 
     def __init__(
@@ -577,15 +578,21 @@ class Pieces:
         bounds.set_iterate_upper_bound(end)
         bounds.fill_cache(is_short)  # type: ignore[call-arg]  # its stub lacks the argument
         rows = store.iter(bounds)
-        if reverse:
-            rows.seek_to_last()
-        else:
+        if not reverse:
             rows.seek(start)
+        else:
+            bounds.set_max_skippable_internal_keys(PROBE_MARKERS)
+            (probe := store.iter(bounds)).seek(start)
+            with contextlib.suppress(Exception):  # it gave up, or met damage that the walk reports
+                probe.status()
+                start = probe.key() if probe.valid() else end
+            if start < end:
+                rows.seek_to_last()
+        self._last: bytes | None = None  # the iterator stays on this key until more is needed
         self._rows: rocksdict.RdictIter | None = rows
-        self._start = start
-        self._end = end  # the iterator points into this object
+        self._start, self._end = start, end  # the iterator points into the object ``end``
         self._reverse = reverse
-        self._piece_bytes = SHORT_PIECE_BYTES if is_short else PIECE_BYTES
+        self._piece_bytes = 1 if is_short else PIECE_BYTES
         self._directory = directory
 
     def take(self) -> list[tuple[bytes, bytes]]:
@@ -595,20 +602,15 @@ class Pieces:
             raise StorageError(f"cannot continue a scan of {self._directory}: {CLOSED}")
         taken: list[tuple[bytes, bytes]] = []
         size_bytes = 0
-        key_here, value_here, advance = (
-            rows.key,
-            rows.value,
-            rows.prev if self._reverse else rows.next,
-        )
-        while (
-            size_bytes < self._piece_bytes
-            and (key := key_here()) is not None
-            and key >= self._start
-        ):
-            value = value_here()
-            taken.append((key, value))
-            size_bytes += len(key) + len(value)
-            advance()
+        advance, final = (rows.prev, self._start) if self._reverse else (rows.next, self._end)
+        while size_bytes < self._piece_bytes and self._last != final:
+            if self._last is not None:
+                advance()
+            if (key := rows.key()) is None or key < self._start:
+                self._last = final
+                break
+            taken.append((key, value := rows.value()))
+            self._last, size_bytes = key, size_bytes + len(key) + len(value)
         if not taken:
             try:
                 rows.status()

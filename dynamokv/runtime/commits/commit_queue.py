@@ -226,10 +226,10 @@ class CommitQueue(StoreView):
         """A job has ended: release its effects, and start the next job. ``writes`` is empty after
         a task or a flush, and None after a probe."""
         self._busy = False
-        self.staged = dict(self._next_rows)
         if not writes:
             self._stored.clear()  # a task may have deleted these rows
         released = [] if writes is None else self._outcomes(writes, error)
+        self.staged = dict(self._next_rows)
         # Callers wait for acknowledgements, so these need not wait for the listener. Anything else
         # might look at the Merkle trees.
         only_answers = self.answers_first and _ACKNOWLEDGEMENTS.issuperset(map(type, released))
@@ -250,6 +250,9 @@ class CommitQueue(StoreView):
     def _outcomes(self, writes: list[Write], error: str) -> list[After]:
         """Count a batch that was applied or refused. Returns the effects to release."""
         self.commits += 1
+        self._gaps.learner = None
+        if self._gaps.known:
+            self._gaps.split(self.staged)
         if self._cache is not None:
             self._cache.on_batch(is_applied=not error)
         changes, self._changes = self._changes, None
@@ -335,6 +338,8 @@ class CommitQueue(StoreView):
         """
 
         def finish(error: str) -> None:
+            for changed in changes:
+                self._gaps.forget(*changed)
             if on_end is not None:
                 on_end(error)
             self._end_job([], "" if on_end else error)

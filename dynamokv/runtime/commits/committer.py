@@ -30,6 +30,8 @@ from dynamokv.ports import StorageEngine
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job, log, text_of
 from dynamokv.runtime.threads.event_loop import MayBlock
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
+from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from dynamokv.util import gil
 from dynamokv.util.resources import start_thread
@@ -67,6 +69,8 @@ class Committer(CommitQueue):
     ) -> None:
         super().__init__(engine, durability)
         self.read_through(rows)
+        if not isinstance(engine, (LSMEngine, MemoryEngine)):
+            self._gaps.timer = perf_counter  # other engines may pass deletion markers silently
         self.loop = loop
         # Only a loop of this library writes inline, never that of an application.
         self._own_loop = loop if isinstance(loop, MayBlock) else None

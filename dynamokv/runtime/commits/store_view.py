@@ -23,6 +23,7 @@ from operator import itemgetter
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import Quarantines, Range, Row, Staged, StorageEngine, WholeStore, WorkingSet
+from dynamokv.runtime.commits.gaps import Gaps
 from dynamokv.runtime.commits.heads import heads_of
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -56,7 +57,6 @@ class StoreView:
     Attributes:
         visible, visible_head: the applied record of a key, or its head.
         cached: ``visible``, for any thread.
-        walk_heads: the visible heads of a range, in either direction.
         quarantined: returns the ranges that the engine cannot read, because files are damaged.
         staged: the rows whose write is queued or under way.
         on_stage: if set, it gets the rows of each ``stage``.
@@ -71,7 +71,8 @@ class StoreView:
         self._heads = heads_of(engine)
         # Bound methods, without a wrapper: every read at every replica calls one.
         self.visible = self.cached = engine.get
-        self.visible_head, self.walk_heads = self._heads.get, self._heads.walk
+        self.visible_head, self._walk = self._heads.get, self._heads.walk
+        self._gaps = Gaps()
         self.quarantined: Callable[[], Sequence[Range]] = (
             engine.quarantined if isinstance(engine, Quarantines) else tuple
         )
@@ -88,7 +89,7 @@ class StoreView:
         and the core's step is repeated."""
         if rows is not None:
             self.working_set = self._cache = rows
-            self.visible, self.cached, self.walk_heads = rows.get, rows.cached, rows.walk_heads
+            self.visible, self.cached, self._walk = rows.get, rows.cached, rows.walk_heads
             self.visible_head = partial(rows.get, head=True)
             # Within ``attempt``, a row that is only on the disk raises ``WouldBlock``.
             self._stored = _StoredRows(partial(rows.attempt, self.visible_head))
@@ -154,6 +155,14 @@ class StoreView:
         if self._cache is not None:
             return self._cache.scan_heads(start, end)
         return self._heads.scan(start, end, snapshot=False)
+
+    def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        """The visible heads of a range, in either direction."""
+        if any(start < high and low < end for low, high in (*self.changing, *self.quarantined())):
+            return self._walk(start, end, reverse=reverse)
+        if self._gaps.known:  # the engine may show a staged row before its batch has ended
+            self._gaps.split([key for key in self.staged if start <= key < end])
+        return self._gaps.walk(self._walk, start, end, reverse=reverse)
 
     def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[tuple[bytes, bytes]]:
         """The visible rows of a range, or their heads, without any later write."""

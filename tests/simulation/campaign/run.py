@@ -85,6 +85,7 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
         _floors_above(plan.floors_above),
         founded_scattered(plan),
         patch.object(limits, "RANGE_ROWS_MAX", plan.range_rows),
+        patch("dynamokv.runtime.commits.gaps.COST_MIN", 1 / 8),  # one marker makes a gap
         patch.multiple(counters, REST_MIN_MS=shortest_ms, REST_MAX_MS=longest_ms),
     ):
         run.play()

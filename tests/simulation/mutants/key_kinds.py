@@ -71,6 +71,29 @@ KEY_KINDS: Final = (
         "ordered",
     ),
     Mutant(
+        "a gap hides a later write",
+        Edit(
+            "dynamokv.runtime.commits.commit_queue:CommitQueue._outcomes",
+            "self._gaps.split(self.staged)",
+            "pass",
+        ),
+        "ordered",
+    ),
+    Mutant(
+        "a gap hides an ingested table",
+        Edit(
+            "dynamokv.runtime.commits.commit_queue:CommitQueue.add_task",
+            "self._gaps.forget(*changed)",
+            "pass",
+        ),
+        "runtime/commits/test_gaps.py::test_no_gap_hides_a_row",
+    ),
+    Mutant(
+        "an outdated walk adds a gap",
+        Edit("dynamokv.runtime.commits.gaps:Gaps._learn", "token is not self.learner", "False"),
+        "runtime/commits/test_gaps.py::test_no_gap_hides_a_row",
+    ),
+    Mutant(
         "a counter folds without a horizon",
         Edit(
             "dynamokv.protocol.coordinator.counters:CounterWrite._fold",

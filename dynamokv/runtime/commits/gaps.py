@@ -1,0 +1,110 @@
+"""A negative cache of key ranges, so that walks pass a run of deleted rows only once.
+
+An engine keeps a marker for each deleted row until a compaction drops it, and each poll of a queue
+would pass them all. A *gap* is a range in which a walk has found no row, at some cost. Later walks
+skip it. Gaps are kept in memory, and only the event loop uses them.
+
+Rules:
+    - A write splits its gap. Each part gets half of the cost, and cheap parts are forgotten.
+      Otherwise a queue that fills again would have a gap between every two rows.
+    - A walk adds no gap once a write has ended or another walk has begun: its rows may be outdated.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+from dynamokv.ports import Row
+
+COST_MIN: Final = 32
+"""Costs count deletion markers. To pass fewer is cheaper than to begin a new walk behind them."""
+
+MARKER_SECONDS: Final = 5e-6
+"""The time that counts as one marker, in an engine that does not show its markers."""
+
+GAPS_MAX: Final = 32_768
+"""Beyond this, the oldest gap is forgotten. With usual keys, they take 8 MB."""
+
+
+class Gaps:
+    """The gaps of one store, which neither overlap nor touch."""
+
+    def __init__(self) -> None:
+        self.known: dict[bytes, tuple[bytes, float]] = {}  # end and cost by start, oldest first
+        self.learner: object = None  # the token of the walk that may add gaps; a write resets it
+        self.timer: Callable[[], float] | None = None  # for an engine that hides its markers
+        self._starts: list[bytes] = []
+
+    def walk(
+        self, read: Callable[..., Iterator[Row]], start: bytes, end: bytes, *, reverse: bool
+    ) -> Iterator[Row]:
+        """Walk the parts of a range between its gaps with ``read``, and note new gaps."""
+        token = self.learner = object()
+        timer = self.timer
+        while (low := start) < (high := end):
+            if not (near := self._overlapping(start, end)):
+                start = end
+            elif reverse:
+                low = self.known[end := near[-1]][0]
+            else:
+                start = self.known[high := near[0]][0]
+            if low >= high:
+                continue
+            # From here on, ``low`` or ``high`` follows the walk, to where the next gap may begin.
+            cost, since = 0.0, timer() if timer else 0.0
+            for key, row in read(low, high, reverse=reverse):
+                cost += (timer() - since) / MARKER_SECONDS if timer else row is None
+                after = key + b"\0"
+                if row is not None and cost >= COST_MIN:
+                    self._learn(token, *((after, high) if reverse else (low, key)), cost)
+                # A marker is noted at once, because the caller may stop at any key.
+                passed = (key, high) if reverse else (low, after)
+                if row is not None or self._learn(token, *passed, cost):
+                    low, high, cost = (low, key, 0) if reverse else (after, high, 0)
+                yield key, row
+                since = timer() if timer else 0.0
+            cost += (timer() - since) / MARKER_SECONDS if timer else 0
+            self._learn(token, low, high, cost)
+
+    def split(self, keys: Iterable[bytes]) -> None:
+        """These keys may have rows now."""
+        for key in keys:
+            self.forget(key, key + b"\0")
+
+    def forget(self, start: bytes, end: bytes) -> None:
+        """This range may have rows now."""
+        while near := self._overlapping(start, end):
+            high, cost = self._pop(low := near[0])
+            self._add(low, start, cost / 2)
+            self._add(end, high, cost / 2)
+
+    def _overlapping(self, start: bytes, end: bytes) -> list[bytes]:
+        at = bisect_right(starts := self._starts, start)
+        if at and self.known[starts[at - 1]][0] > start:
+            at -= 1
+        return starts[at : bisect_left(starts, end, at)]
+
+    def _learn(self, token: object, start: bytes, end: bytes, cost: float) -> bool:
+        """Merge an empty range with the gaps that it touches. Returns whether it is in a gap."""
+        if token is not self.learner:
+            return False
+        at = bisect_left(self._starts, start)
+        for low in self._starts[max(at - 1, 0) : at + 1]:
+            if low <= end and start <= self.known[low][0]:
+                high, more = self._pop(low)
+                start, end, cost = min(start, low), max(end, high), cost + more
+        return self._add(start, end, cost)
+
+    def _add(self, start: bytes, end: bytes, cost: float) -> bool:
+        if is_useful := start < end and cost >= COST_MIN:
+            self.known[start] = end, cost
+            insort(self._starts, start)
+            if len(self.known) > GAPS_MAX:
+                self._pop(next(iter(self.known)))
+        return is_useful
+
+    def _pop(self, start: bytes) -> tuple[bytes, float]:
+        del self._starts[bisect_left(self._starts, start)]
+        return self.known.pop(start)
