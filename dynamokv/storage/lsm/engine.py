@@ -26,7 +26,7 @@ from dynamokv.ports import Bound, CacheBound, FileSystem, Row, Stat
 from dynamokv.storage.files import DirectoryLock, RealFiles, resolved
 from dynamokv.storage.lsm.checkpoint import write_checkpoint
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
-from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome, Purge, job_bytes
+from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome, job_bytes
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 from dynamokv.storage.lsm.compaction.supervisor import CompactionWorker
 from dynamokv.storage.lsm.file_names import FileType, file_name
@@ -53,8 +53,9 @@ CHILD_BYTES_MIN: Final = 1 * MiB
 """Smaller jobs run in a thread of this process. They take some ten milliseconds, while starting a
 child process takes a quarter of a second."""
 
-NICENESS: Final = (5, 15, 10)
-"""Priority of the processes for flushes, which writers may wait for, compactions, and streams."""
+NICENESS: Final = (0, 0, 10)
+"""Of the processes for flushes, compactions and streams. Writers wait for the first two, so those
+keep the application's priority: a busy application would starve them until its writes fail."""
 
 DROP_BATCH_ROWS: Final = 1000
 """Deletion markers in one log record, when a range is dropped."""
@@ -102,8 +103,6 @@ class LSMEngine:
         ResourceExhausted: the operating system allows no more threads.
     """
 
-    _niceness: tuple[int, int, int] = NICENESS
-
     def __init__(
         self,
         directory: Path,
@@ -134,7 +133,7 @@ class LSMEngine:
         # A simulated disk exists in this process only, so a child process could not read it.
         use_workers = background and isinstance(self._files, RealFiles)
         self._workers = (
-            [CompactionWorker(directory, niceness=n) for n in self._niceness] if use_workers else []
+            [CompactionWorker(directory, niceness=n) for n in NICENESS] if use_workers else []
         )
         flush, merge, stream = map(self._job_runner, self._workers or (None, None, None))
         self.background_jobs = BackgroundJobs(
@@ -220,9 +219,7 @@ class LSMEngine:
         def perform(task: CompactionTask) -> Outcome:
             if worker is not None and job_bytes(task.job) >= CHILD_BYTES_MIN:
                 return worker.run(task)
-            # Other jobs would only keep the files of replaced tables from being freed.
-            tables = self.store.view.tables if isinstance(task.job, Purge) else None
-            return run(task, self._files, self.directory, self._salt, open_tables=tables)
+            return run(task, self._files, self.directory, self._salt)
 
         return perform
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 import os
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from itertools import chain, islice
@@ -28,7 +28,7 @@ from dynamokv.errors import CorruptionError
 from dynamokv.limits import KiB, MiB
 from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.files import FULL
-from dynamokv.storage.lsm.cache import BlockCache, Cache
+from dynamokv.storage.lsm.cache import Cache
 from dynamokv.storage.lsm.compaction import block_jobs
 from dynamokv.storage.lsm.compaction.jobs import (
     INGESTED,
@@ -78,7 +78,8 @@ COPY_BYTES: Final = 256 * KiB
 """Large values that are handed to the table builder at once."""
 
 PURGE_CACHE_BYTES: Final = 2 * MiB
-"""For the index parts of the tables in which a purge looks keys up. It does so in key order."""
+"""For the blocks in which a purge looks keys up, and as much for index parts. Keys come in order,
+so room for one block of each sorted run is enough to read no block twice."""
 
 SAMPLED_ROWS: Final = 100
 """Rows whose average size stands for all rows of a memtable."""
@@ -95,13 +96,10 @@ def run(
     directory: Path,
     salt: Callable[[], bytes] = random_salt,
     throttle: Throttle = UNLIMITED,
-    *,
-    open_tables: Mapping[int, Table] | None = None,
 ) -> Outcome:
-    """Run a job. File errors and damage become an ``Outcome``, not an exception. A purge looks keys
-    up in ``open_tables``, by their numbers, instead of opening them again."""
+    """Run a job. File errors and damage become an ``Outcome``, not an exception."""
     job_run = _JobRun(task, files, directory, salt, throttle)
-    return job_run.outcome(lambda: job_run.run(open_tables or {}))
+    return job_run.outcome(job_run.run)
 
 
 def write_memtable(
@@ -124,6 +122,12 @@ class _LogDamaged(CorruptionError):
         self.number = number
 
 
+class _SequentialCache(Cache[int]):
+    """Admits every entry even when it is full: the block that was just read is needed next."""
+
+    offer = Cache.put
+
+
 class _JobRun:
     def __init__(
         self,
@@ -136,7 +140,9 @@ class _JobRun:
         self._task = task
         self._files = MeteredFiles(files, throttle)
         self._open_files = OpenFiles(self._files, table_descriptors())
-        self._parts: BlockCache = Cache(PURGE_CACHE_BYTES if isinstance(task.job, Purge) else 0)
+        cache_bytes = PURGE_CACHE_BYTES if isinstance(task.job, Purge) else 0
+        self._parts = _SequentialCache(cache_bytes)
+        self._block_cache = _SequentialCache(cache_bytes)
         self._directory = directory
         self._salt = salt
         self._output: OutputTables | None = None
@@ -169,14 +175,14 @@ class _JobRun:
         self._abandon()
         return found
 
-    def run(self, open_tables: Mapping[int, Table]) -> None:
+    def run(self) -> None:
         match self._task.job:
             case Flush(logs):
                 self._flush(logs)
             case Merge() as job:
                 self._merge(job)
             case Purge() as job:
-                self._purge(job, open_tables)
+                self._purge(job)
             case Scrub(table):
                 self._scrub(table)
             case Salvage(table):
@@ -244,12 +250,10 @@ class _JobRun:
                     rows = rows[at:]
                 self._copy(rows, new)
 
-    def _purge(self, job: Purge, open_tables: Mapping[int, Table]) -> None:
+    def _purge(self, job: Purge) -> None:
         others: dict[int, Table] = {}
 
         def opened(meta: TableMeta) -> Table:
-            if (known := open_tables.get(meta.number)) is not None and known.meta is meta:
-                return known
             if meta.number not in others:
                 # Keys come in order, and a table of level 0 may overlap thousands of others.
                 for passed in [it for it in others.values() if it.meta.last_key < meta.first_key]:
@@ -344,7 +348,8 @@ class _JobRun:
 
     def _open(self, meta: TableMeta, *, damaged_ok: bool = False) -> Table:
         path = self._directory / file_name(FileType.TABLE, meta.number)
-        table = Table(self._open_files, path, meta, parts=self._parts, damaged_ok=damaged_ok)
+        files, blocks = self._open_files, self._block_cache
+        table = Table(files, path, meta, blocks=blocks, parts=self._parts, damaged_ok=damaged_ok)
         table.pin(index=False, filter=False)
         return table
 

@@ -7,8 +7,7 @@ Rules:
 - The worker does not outlive its parent. It exits when the channel closes, even during a job. If
   another process still holds the parent's end open, the worker notices the changed parent pid.
 - Temporary files that it leaves in that case are deleted by the next opening of the store.
-- It runs at the given low priority, so that it does not slow the application down. It ignores
-  Ctrl-C, which is meant for the parent.
+- It adds NICENESS to that of its parent. It ignores Ctrl-C, which is meant for the parent.
 - Its first message states its version. The library may have been replaced since the parent started,
   and such a parent must not use the new worker.
 """

@@ -12,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynamokv.ports import Row
+from dynamokv.storage.lsm.compaction import run_job
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
     Damaged,
@@ -19,6 +20,7 @@ from dynamokv.storage.lsm.compaction.jobs import (
     JobFailed,
     LogPart,
     Merge,
+    Purge,
     Salvage,
     Scrub,
 )
@@ -315,3 +317,19 @@ def test_a_salvage_of_nothing_loses_everything(disk: SimulatedDisk, content: byt
     assert outcome.tables == ()
     [lost] = outcome.lost
     assert (lost.file, lost.start, lost.end) == (path.name, b"000", b"099\0")
+
+
+# Purge.
+
+
+def test_a_purge_reads_each_block_once_even_if_its_cache_is_full(
+    disk: SimulatedDisk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It read a block of a newer table for each row that it removed."""
+    monkeypatch.setattr(run_job, "PURGE_CACHE_BYTES", 8000)
+    keys = [b"%04d" % at for at in range(2000)]
+    contents = (dict.fromkeys(part, b"x") for part in (keys[::2], keys[1::2], keys))
+    even, odd, old = tables = tables_of(disk, HERE, *contents)
+    outcome = built(perform(Purge(old, 0, ((even,), (odd,)), ()), disk, HERE))
+    assert outcome.tables == ()
+    assert outcome.read_bytes < 1.25 * sum(table.size_bytes for table in tables)

@@ -8,7 +8,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import cbor2
@@ -44,8 +44,10 @@ from dynamokv.storage.lsm.compaction.supervisor import (
     worker_command,
     worker_environment,
 )
+from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from tests.storage.lsm.compaction.job_files import FORMAT, large_table, slow_task, task, write_table
+from tests.storage.lsm.stores import TINY
 from tests.waiting import until
 
 FILES = RealFiles()
@@ -225,6 +227,20 @@ def _runs(pid: int) -> bool:
         return not stat.exists() or stat.read_text().rpartition(")")[2].split()[0] != "Z"
     except (ProcessLookupError, FileNotFoundError):
         return False
+
+
+@pytest.mark.slow
+def test_flushes_and_compactions_have_the_priority_of_the_application(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A busy application starved them until its puts failed."""
+    monkeypatch.setattr("dynamokv.storage.lsm.engine.CHILD_BYTES_MIN", 0)
+    with closing(LSMEngine(tmp_path, TINY)) as engine:
+        for _ in range(4):
+            engine.apply([(b"%02d" % at, bytes(100)) for at in range(30)], sync=False)
+        until(lambda: engine.stats()["merges"], "a compaction has finished")
+        found = [os.getpriority(os.PRIO_PROCESS, it.pid) for it in engine._workers if it.pid]
+    assert found == [os.getpriority(os.PRIO_PROCESS, 0)] * 2
 
 
 @pytest.mark.slow
