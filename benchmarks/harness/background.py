@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from benchmarks.harness import stores
 from benchmarks.harness.cluster import Cluster
+from dynamokv.storage.lsm.compaction.picker import level_scores
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.tree import LEVELS
 
@@ -37,14 +38,11 @@ async def wait_until_done(ring: Cluster) -> None:
 
 def _is_done(counters: dict[str, Any]) -> bool:
     options = LSMOptions()
-    fit = (
-        counters[f"level_{level}_bytes"] < options.level_bytes * options.level_ratio ** (level - 1)
-        for level in range(1, LEVELS - 1)
-    )
+    sizes = [counters[f"level_{level}_bytes"] for level in range(1, LEVELS)]
     return (
         counters["memtables"] == 1
         and counters["level_0_tables"] < options.merge_tables
-        and all(fit)
+        and max(level_scores(sizes, options)) < 1
     )
 
 

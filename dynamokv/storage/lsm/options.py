@@ -73,7 +73,8 @@ class LSMOptions:
     """Size at which a compaction begins the next table."""
 
     level_bytes: int = 256 * MiB
-    """Size of level 1. Each further level is ``level_ratio`` times larger."""
+    """Size limit of level 1. That of each further level is ``level_ratio`` times larger. Within
+    these limits, levels are sized in proportion to the data."""
 
     level_ratio: int = 10
     """Growth from level to level. A larger ratio means fewer levels to read, a smaller one less

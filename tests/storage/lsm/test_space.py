@@ -17,7 +17,7 @@ from dynamokv.storage.lsm.garbage import purge_of
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
 from tests.storage.lsm.crash_harness import Campaign
-from tests.storage.lsm.stores import TIERED, TINY, NoLock, names_of, rows_of
+from tests.storage.lsm.stores import TIERED, TINY, NoLock, rows_of
 from tests.storage.lsm.workload import STORE, Run, Script, random_steps, salts_of
 
 GiB = 1024 * MiB
@@ -170,8 +170,10 @@ def test_a_purge_that_the_disk_refused_is_repeated():
 def test_a_purge_that_meets_damage_has_it_quarantined():
     disk = SimulatedDisk(tracing=False)
     engine = filled(disk)
-    delete(engine, sorted(ROWS)[::2])
-    disk.flip(STORE / names_of(disk, "table")[0], 8 * 5000)
+    damaged = max(engine.store.view.tree.levels[2], key=lambda table: table.rows)
+    # The damaged value stays, because a purge does not read the large values that it removes.
+    delete(engine, sorted(ROWS.keys() - {damaged.first_key}))
+    disk.flip(STORE / f"table-{damaged.number:08}", 8 * 5000)
     engine.space.purge_share = space.TABLE_SHARE
     engine.reclaim()
     assert engine.stats()["salvages"] == 1

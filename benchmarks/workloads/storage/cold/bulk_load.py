@@ -162,9 +162,11 @@ def sorted_runs(engine: str, rows: int) -> list[tuple[int, range]]:
     """The level and the row numbers of each sorted run, newest first, as the engine's compactions
     leave them. Each run spans all partitions, and no compaction is due."""
     level_rows = OPTIONS.level_bytes // ROW_BYTES
-    if engine == "lsm":  # Two flushed memtables, and levels that fill from the top.
+    if engine == "lsm":  # Two flushed memtables, and levels within their limits and targets.
         sizes = [(0, min(rows // 10, 10_000))] * 2
-        sizes += [(n + 1, int(0.9 * level_rows * OPTIONS.level_ratio**n)) for n in range(6)]
+        ratio = OPTIONS.level_ratio
+        deepest = next(n + 1 for n in range(6) if rows <= 0.9 * level_rows * ratio**n)
+        sizes += [(n, rows // ratio ** (deepest - n)) for n in range(1, deepest + 1)]
     else:  # RocksDB derives the size of each level from the one below it.
         sizes = [(6, rows)]
         while sizes[0][1] > level_rows:

@@ -4,6 +4,10 @@ Leveled compaction follows LevelDB: a level above its size moves tables to the n
 the table with the least overlap there (RocksDB's ``kMinOverlappingRatio``). Size-tiered compaction
 follows Bigtable: it merges tables of similar size and adjacent age into one of the same age.
 
+A level has a fixed limit, and a target that follows the data (RocksDB's dynamic level sizes): the
+deepest level in use is meant to be the largest, and each one above it a fifth of the next. With
+limits alone, overwrites could fill two levels with the same keys.
+
 Invariants:
 
 - Where tables share keys, a table that stays in a level is newer than one that leaves it. Otherwise
@@ -35,6 +39,9 @@ from dynamokv.util.classes import NamedTuple
 
 LIKE_SIZE: Final = 2
 """Tables are of similar size if the largest is at most this many times the smallest."""
+
+TARGET_RATIO: Final = 5
+"""Of the targets of adjacent levels. Ten saves a tenth of the disk, but writes a fifth more."""
 
 LAZY_TABLES: Final = 40
 LAZY_ROW_BYTES: Final = 1024
@@ -92,14 +99,33 @@ def pick(
 # Leveled.
 
 
+def level_scores(sizes: Sequence[int], options: LSMOptions) -> list[float]:
+    """The scores of levels with these sizes, from level 1 on. A compaction is due at a score of 1.
+
+    A level that only exceeds its target scores below 2. So a backlog in level 0 comes first, and
+    writers do not wait while a store that is far from its targets is reshaped.
+    """
+    deepest = max((level for level, size in enumerate(sizes, 1) if size), default=0)
+    ratio = min(TARGET_RATIO, options.level_ratio)
+    scores = []
+    for level, size in enumerate(sizes[:-1], 1):  # the last level has no limit
+        score = size / _limit_bytes(level, options)
+        # In a small space, purges remove the old values.
+        if size and level < deepest and not isinstance(options, LazyOptions):
+            target_bytes = max(max(sizes) / ratio ** (deepest - level), options.table_bytes)
+            score = max(score, 2 - target_bytes / size)
+        scores.append(score)
+    return scores
+
+
+def _limit_bytes(level: int, options: LSMOptions) -> int:
+    return int(options.level_bytes * options.level_ratio ** (level - 1))
+
+
 def _full_levels(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> list[int]:
-    """Levels above their size, highest score first. Busy tables do not count, because they are
-    already leaving. The last level has no limit."""
+    """The levels whose compaction is due, highest score first."""
     scores = [_level_0_score(_oldest(tree, options, busy), options)]
-    allowed = options.level_bytes
-    for level in tree.levels[1 : LEVELS - 1]:
-        scores.append(_size(t for t in level if t.number not in busy) / allowed)
-        allowed *= options.level_ratio
+    scores += level_scores([_size(tables, busy) for tables in tree.levels[1:]], options)
     full = [level for level, score in enumerate(scores) if score >= 1]
     return sorted(full, key=lambda level: -scores[level])
 
@@ -141,7 +167,8 @@ def _leave_level_0(
 
     least = _first(leaving, room_bytes * BACKLOG_SHARE)
     if under(least) and _size(least + under(least)) > room_bytes:
-        if any(level > 1 for level in _full_levels(tree, options, busy)):
+        deeper = range(2, LEVELS - 1)
+        if any(_size(tree.levels[it], busy) >= _limit_bytes(it, options) for it in deeper):
             return None  # those first, or level 2 would grow for as long as the backlog lasts
         return _leave_level(tree, 1, under(least), options, busy, room_bytes)
     while len(leaving) > 1 and _size(leaving + under(leaving)) > room_bytes:
@@ -303,5 +330,6 @@ def _overlapping_sorted(tables: Tables, first: bytes, last: bytes) -> Tables:
     return tables[start:end]
 
 
-def _size(tables: Iterable[TableMeta]) -> int:
-    return sum(table.size_bytes for table in tables)
+def _size(tables: Iterable[TableMeta], busy: frozenset[int] = frozenset()) -> int:
+    """Busy tables do not count, because they are already leaving."""
+    return sum(table.size_bytes for table in tables if table.number not in busy)

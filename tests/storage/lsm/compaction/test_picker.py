@@ -13,8 +13,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynamokv.storage.lsm.compaction.jobs import Merge, job_bytes
-from dynamokv.storage.lsm.compaction.picker import pick, step_bytes
-from dynamokv.storage.lsm.options import Compaction, LSMOptions
+from dynamokv.storage.lsm.compaction.picker import level_scores, pick, step_bytes
+from dynamokv.storage.lsm.options import Compaction, LazyOptions, LSMOptions
 from dynamokv.storage.lsm.tree import LevelTree, Range, TableMeta, TreeEdit, overlapping
 
 OPTIONS = LSMOptions(
@@ -243,6 +243,46 @@ def test_deletions_are_kept_while_an_older_table_may_have_the_row() -> None:
     assert merged(store_of([], level_1, [(15, 26)], [(25, 30)])).keep_deletions is True
     # A newer table that overlaps, or a neighbour, hides nothing.
     assert merged(store_of([(0, 9)], [(0, 9), (20, 30)], [(5, 25)])).keep_deletions is False
+
+
+@pytest.mark.parametrize(
+    ("options", "mebibytes", "due"),
+    [
+        (LSMOptions(), [255], []),
+        (LSMOptions(), [119, 599, 3000], []),
+        (LSMOptions(), [120, 600, 3000], [1, 2]),
+        pytest.param(LSMOptions(), [90, 2500, 30], [2], id="a new level takes over"),
+        pytest.param(LSMOptions(), [256, 2560, 25_000], [1, 2], id="limits hold"),
+        pytest.param(LSMOptions(), [31, 0, 0, 1], [], id="a level may hold one table"),
+        (LSMOptions(level_ratio=2), [200, 500], []),
+        (LazyOptions(), [200, 2500, 3000], []),
+    ],
+)
+def test_levels_are_sized_from_the_largest(
+    options: LSMOptions, mebibytes: list[int], due: list[int]
+) -> None:
+    scores = level_scores([size << 20 for size in (*mebibytes, 0)], options)
+    assert [level for level, score in enumerate(scores, 1) if score >= 1] == due
+
+
+def two_levels_of_the_same_keys(*upper: Sequence[tuple[int, int]]) -> Store:
+    tables = [(at, at + 31) for at in range(0, 1600, 32)]
+    return store_of(*upper, tables, tables)
+
+
+def test_old_values_do_not_fill_a_level() -> None:
+    """Levels of fixed sizes kept every key twice."""
+    store = two_levels_of_the_same_keys([], [])
+    steps_of(store)
+    assert sum(table.rows for table in store.tree.tables()) <= 1.2 * len(store.answer())
+
+
+def test_a_backlog_does_not_wait_for_levels_to_reach_their_targets() -> None:
+    store = two_levels_of_the_same_keys([(0, 31), (150, 181)] * 6, [(0, 99), (100, 199)])
+    while len(store.tree.levels[0]) >= 2 * SCALED.merge_tables:
+        merge = merged(store, SCALED)
+        assert merge.level < 3
+        store.tree = store.tree.apply(store.result(merge))
 
 
 # Size-tiered.
