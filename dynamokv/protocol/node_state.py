@@ -57,6 +57,7 @@ class NodeState(ProcessState):
     Attributes:
         reader: the rows of the storage engine. Writes are effects.
         read_budget: bounds what background work and listings read in one step.
+        task_status: the counts of each ``BackgroundTask``, by its name.
         store, health, dots: the replica's records, its condition, and the stamps of new versions.
         hybrid: the hybrid logical clock.
         trees, hints, horizons: what anti-entropy, hinted handoff and tombstone collection store.
@@ -90,6 +91,7 @@ class NodeState(ProcessState):
         self.read_budget = ReadBudget(
             clock, self.load.background_rate, self.deadlines, reader.working_set
         )
+        self.task_status: dict[str, dict[str, int]] = {}
         self.dots = dots = DotSource(actor, hybrid, clock, rng)
         self.trees = MerkleTrees(reader)
         self.saved_trees = SavedTrees(

@@ -247,6 +247,11 @@ class TreeBuild:
         self.rows: Iterator[tuple[bytes, bytes]] | None = None
         self.error = ""
 
+    def remaining(self) -> Iterator[tuple[bytes, bytes]]:
+        if self.rows is None:
+            raise StorageError(self.error)
+        return self.rows
+
     def is_reading(self, partition: int) -> bool:
         """Whether it has taken its snapshot of this partition, and so misses later writes."""
         return partition == self.partition and self.rows is not None

@@ -186,8 +186,7 @@ def status_of(
     disk_error: str,
     storage: Mapping[str, Stat],
 ) -> tuple[Status, list[int]]:
-    """The status of a member, and the consistency levels that it can reach now. A client checks its
-    own default level against these, which may differ from this member's."""
+    """A member's status, and the levels that it reaches now, for clients with another default."""
     state, topology, level = core.state, core.state.ring.topology, config.consistency
     full, disk_error = _store_faults(state, disk_error)
     verdict = _CLOSED if phase == "closed" else _judge(core, level, sound, disk_error, storage)
@@ -232,6 +231,7 @@ def status_of(
         "regions": regions(core),
         "trees": {**tree_status(state), "waiting": core.anti_entropy.waiting},
         "horizons": horizons(state),
+        "tasks": {name: dict(counts) for name, counts in state.task_status.items()},
         "hints": state.hints.status(),
         "hints_full": alerts.why_hints_full(state),
         "local_reads": local_reads(core),

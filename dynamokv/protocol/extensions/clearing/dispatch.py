@@ -66,7 +66,7 @@ class Clearing(Mechanism):
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         self._proposals.reset()
-        self._sweep.on_topology_changed()
+        self._sweep.reschedule()
 
     def _tell_leader(self, message: Message) -> list[Effect]:
         state, leader = self._state, self._state.leader()

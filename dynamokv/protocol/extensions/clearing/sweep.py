@@ -15,18 +15,20 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import Range, WouldBlock
+from dynamokv.ports import Range
 from dynamokv.protocol.base.cleared import has_cleared_value
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.replica import eligibility
+from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest
 from dynamokv.wire.messages.clears import Swept
@@ -55,12 +57,11 @@ WATCH_SECONDS: Final = 1.0
 """Time between two checks of the watched keys, whose first delete may have failed."""
 
 
-class ClearSweep:
-    """The sweep of one member. ``coordinate`` begins a request of this process.
+class ClearSweep(BackgroundTask):
+    """The sweep of one member. ``coordinate`` begins a request of this process."""
 
-    Attributes:
-        due: when ``tick`` has something to do, in the clock's monotonic seconds.
-    """
+    name, step_seconds = "clearing", STEP_SECONDS
+    state: ExtendedState
 
     def __init__(
         self,
@@ -69,8 +70,8 @@ class ClearSweep:
         coordinate: Callable[[Origin, Any], list[Effect]],
         tell_leader: Callable[[Message], list[Effect]],
     ) -> None:
-        self.due = inf
-        self._state, self._pending = state, pending
+        super().__init__(state)
+        self._pending = pending
         self._coordinate, self._tell_leader = coordinate, tell_leader
         # Two stacks: what the pass has yet to read, and rows to delete, in one batch or not.
         self._ranges: list[Range] = []
@@ -82,27 +83,25 @@ class ClearSweep:
         self._epoch, self._is_clean = 0, False
         self._pass_at = self._watch_at = 0.0
 
-    def on_topology_changed(self) -> None:
-        """A pass goes on, or frequent clears would keep it from the last partitions."""
-        self.due = self._watch_at = now = self._state.clock.monotonic()
-        if self._state.health.memory_full:
+    def reschedule(self) -> None:
+        """The topology is new. A pass goes on, or frequent clears would keep it from its end."""
+        self.due = self._watch_at = now = self.state.clock.monotonic()
+        if self.state.health.memory_full:
             self._pass_at = now
         elif not now < self._pass_at < now + START_SECONDS:
             self._pass_at = now + START_SECONDS
-        if not self._state.ring.clears:
+        if not self.state.ring.clears:
             self.due, self._ranges, self._deletes = inf, [], []
 
-    def tick(self, now: float) -> list[Effect]:
-        """Take the next step. Call it when it is due."""
-        self.due = now + STEP_SECONDS
+    def step(self, now: float) -> list[Effect]:
         if any(ticket in self._pending.by_ticket for ticket in self._tickets):
             return []
         if now >= self._watch_at and not self._deletes:
             self._watch_at = now + WATCH_SECONDS
-            keys = [*filter(self._is_marked, self._state.store.watched)]
+            keys = [*filter(self._is_marked, self.state.store.watched)]
             starts = range(0, len(keys), ROWS_AT_ONCE)
             self._deletes = [(keys[at : at + ROWS_AT_ONCE], False) for at in starts]
-        has = self._state.reader.working_set.has
+        has = self.state.reader.working_set.has
         while self._deletes:
             if not has(self._deletes[-1][0]):
                 return []
@@ -114,7 +113,7 @@ class ClearSweep:
         if self._heads or self._orphans:
             return []  # their rows are being fetched
         if self._ranges:
-            return self._scan(now)
+            return self._read(now) if self.has_turn(now) else []
         if now >= self._pass_at:
             self._begin_pass(now)
         else:
@@ -122,49 +121,42 @@ class ClearSweep:
         return []
 
     def _begin_pass(self, now: float) -> None:
-        ring = self._state.ring
+        ring = self.state.ring
         held = filter(ring.holds, range(len(ring.owners)))
         self._ranges = [prefix_range(it, mark.prefix) for it in held for mark in ring.clears]
         self._epoch, self._is_clean, self._pass_at = ring.stored_epoch, True, now + REST_SECONDS
 
-    def _scan(self, now: float) -> list[Effect]:
-        state, rate = self._state, self._state.load.background_rate
-        if not rate.turn(now, "clearing"):
-            self.due = now + rate.pause(now)
+    def _read(self, now: float) -> list[Effect]:
+        """Find the cleared values in the next page."""
+        state, (start, end) = self.state, self._ranges[-1]
+        partition, rows = partition_of(start), partial(state.reader.scan_visible, start, end)
+        if not (page := self.scan(partition, rows, ROWS_AT_ONCE, limits.SCAN_PAGE_BYTES)):
             return []
-        start, end = self._ranges.pop()
-        try:
-            keys = self._read(start, end)
-        except WouldBlock:
-            self._ranges.append((start, end))
-            return []
-        except StorageError:
-            state.health.on_failed_read([partition_of(start)])
-            keys, self._is_clean = [], False
-        rate.spend(now, 0, 1 + len(keys))
-        if keys or state.health.why_not(eligibility.LIST, [partition_of(start)]):
+        self._ranges[-1:] = [(page.following, end)] if page.following else []
+        keys = [key for key, row in page.rows if has_cleared_value(state.ring.clears, key, row)]
+        state.load.background_rate.spend(now, 0, 1 + len(keys))
+        if keys or state.health.why_not(eligibility.LIST, [partition]):
             self._is_clean = False
         # The first delete wins the ballot that a batch needs. A batch is refused as a whole.
         self._deletes = [(keys, False), (keys, True), (keys[:1], False)] if keys else []
+        return self._end_pass_if_done()
+
+    def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
+        self._ranges, self._is_clean = self._ranges[:-1], False
+        return super().on_damage(partition, error) + self._end_pass_if_done()
+
+    def _end_pass_if_done(self) -> list[Effect]:
         if self._ranges:
             return []
+        state, now = self.state, self.state.clock.monotonic()
         is_in_vain = self._is_clean and not state.peers.up.issuperset(state.ring.member_ids)
         if self._epoch == state.ring.epoch:
             self._pass_at = now + (AWAY_SECONDS if is_in_vain else REST_SECONDS)
         return self._tell_leader(Swept(self._epoch, self._is_clean))
 
-    def _read(self, start: bytes, end: bytes) -> list[bytes]:
-        """The cleared ones among the first rows of a range. The rest of it is read next."""
-        state = self._state
-        scan = state.reader.scan_visible(start, end)
-        page = state.read_budget.page("clearing", scan, ROWS_AT_ONCE, limits.SCAN_PAGE_BYTES)
-        if not page.is_last:
-            self._ranges.append((page.following, end))
-        return [key for key, row in page.rows if has_cleared_value(state.ring.clears, key, row)]
-
     def _victims(self, keys: list[bytes]) -> list[bytes]:
         """Those of these rows that this member has yet to delete."""
-        state = self._state
+        state = self.state
         return [
             key
             for key in keys
@@ -174,12 +166,12 @@ class ClearSweep:
 
     def _is_marked(self, key: bytes) -> bool:
         """Whether a clear covers this row, and this member coordinates it."""
-        state, name = self._state, key[ROW_PREFIX_BYTES:]
+        state, name = self.state, key[ROW_PREFIX_BYTES:]
         is_covered = any(mark.covers(name) for mark in state.ring.clears)
         return is_covered and state.proposer.coordinator_of(name) == state.node_id
 
     def _parts_of(self, key: bytes) -> list[bytes]:
-        return parts_of(self._state.store.peek(key) or b"")
+        return parts_of(self.state.store.peek(key) or b"")
 
     def _next_orphans(self) -> list[bytes]:
         """Take some parts whose heads have gone."""
@@ -187,8 +179,8 @@ class ClearSweep:
             key, parts = self._heads.popitem()
             if self._parts_of(key) != parts:
                 self._orphans += parts
-        rows = [self._state.ring.locate(name)[0] for name in self._orphans[:PARTS_AT_ONCE]]
-        if not self._state.reader.working_set.has(rows):
+        rows = [self.state.ring.locate(name)[0] for name in self._orphans[:PARTS_AT_ONCE]]
+        if not self.state.reader.working_set.has(rows):
             return []
         taken, self._orphans = self._orphans[:PARTS_AT_ONCE], self._orphans[PARTS_AT_ONCE:]
         return taken
@@ -203,14 +195,14 @@ class ClearSweep:
         return self._send(requests)
 
     def _send(self, requests: list[Any]) -> list[Effect]:
-        self._tickets = [BACKGROUND_TICKETS - self._state.new_id() for _ in requests]
+        self._tickets = [BACKGROUND_TICKETS - self.state.new_id() for _ in requests]
         effects: list[Effect] = []
         for ticket, request in zip(self._tickets, requests, strict=True):
             effects += self._coordinate(Origin(LOCAL, ticket), request)
         return effects
 
     def _request(self, name: bytes, expected: int = 0) -> AtomicRequest:
-        state = self._state
+        state = self.state
         token = atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES))
         call = (Action.WRITE, b"", expected, 0, False, token, False)
         return AtomicRequest(0, 0, BUDGET_MS, [name], *call)

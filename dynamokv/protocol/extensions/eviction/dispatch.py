@@ -96,8 +96,8 @@ class Eviction(Mechanism):
     def upkeep(self, now: float) -> list[Effect]:
         """Notice what no write has shown: growth by repair, a volume that fills, an absence."""
         self.check_bound()
-        self._sweep.upkeep(now)
-        self._shedding.upkeep(now)
+        self._sweep.begin_if_needed(now)
+        self._shedding.begin_if_needed(now)
         if self._near is None or self._budget is None:
             return []
         evictor, share = self._near[0], self._budget.used_share

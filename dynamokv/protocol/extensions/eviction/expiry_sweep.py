@@ -15,32 +15,32 @@ Rules:
 from __future__ import annotations
 
 from collections import deque
+from functools import partial
 from math import inf
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import StorageError
-from dynamokv.ports import Range, WouldBlock
+from dynamokv.ports import Range
 from dynamokv.protocol.base.effects import Effect
-from dynamokv.protocol.base.read_budget import RowPage
 from dynamokv.protocol.extensions.eviction.candidates import Candidate, candidate_of
 from dynamokv.protocol.extensions.eviction.evictor import REST_SCANS
 from dynamokv.protocol.extensions.eviction.removal import VICTIMS_MAX, Remover
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.protocol.replica.background_task import BackgroundTask, BorrowedPage
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
 
 
-class ExpirySweep:
-    """The sweep of one member.
+class ExpirySweep(BackgroundTask):
+    """The sweep of one member."""
 
-    Attributes:
-        due: when ``tick`` has something to do, in the clock's monotonic seconds.
-    """
+    name = "freeing"
+    state: ExtendedState
 
     def __init__(self, state: ExtendedState, remover: Remover) -> None:
-        self.due = inf
-        self._state, self._remover = state, remover
+        super().__init__(state)
+        self._remover = remover
         # What this sweep has yet to read: partitions, and the rows and ranges of the present one.
         self._partitions: deque[int] = deque()
         self._keys: list[bytes] = []
@@ -53,9 +53,9 @@ class ExpirySweep:
         self._expired: list[Candidate] = []
         self._began, self._next_at = 0.0, inf
 
-    def upkeep(self, now: float) -> None:
+    def begin_if_needed(self, now: float) -> None:
         """Begin a sweep, if a member has been away for a while."""
-        state = self._state
+        state = self.state
         if state.peers.up.issuperset(state.ring.member_ids) or self._next_at == inf:
             self._next_at = now + limits.COLLECT_SECONDS
             self._read_up_to.clear()
@@ -64,25 +64,23 @@ class ExpirySweep:
             self._partitions = deque(state.trees.by_partition)
             self._began = self.due = now
 
-    def tick(self, now: float) -> list[Effect]:
-        """Take the next step."""
-        if now < self.due:
-            return []
-        self.due = now + limits.COLLECT_STEP_SECONDS
+    def step(self, now: float) -> list[Effect]:
         if self._remover.victims:
             return self._poll(now)
         if self._expired:
             victims, self._expired = self._expired[:VICTIMS_MAX], self._expired[VICTIMS_MAX:]
             return self._remover.begin(victims, now)
-        background_rate = self._state.load.background_rate
         if not self._finds_rows():
-            self.due = inf
+            self.sleep()
             self._next_at = now + max(limits.COLLECT_SECONDS, REST_SCANS * (now - self._began))
-        elif background_rate.turn(now, "freeing"):
+        elif self.has_turn(now):
             self._read()
-        else:
-            self.due = now + background_rate.pause(now)
         return []
+
+    def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
+        self._read_up_to.pop(partition, None)
+        self._keys, self._ranges = [], []
+        return super().on_damage(partition, error)
 
     def _poll(self, now: float) -> list[Effect]:
         remover, victims = self._remover, self._remover.victims
@@ -95,36 +93,26 @@ class ExpirySweep:
     def _read(self) -> None:
         """Find the values to free among the next rows."""
         left = limits.COLLECT_STEP_ROWS
-        while left > 0 and self._finds_rows():
-            try:
-                page = self._page(left)
-            except WouldBlock:
-                return
-            except StorageError:
-                self._state.health.on_failed_read([self._partition])
-                self._read_up_to.pop(self._partition, None)
-                self._keys, self._ranges = [], []
-                continue
+        while left > 0 and self._finds_rows() and (page := self._page(left)):
             left -= page.cost
             for key, record in page.rows:
                 it = candidate_of(key, record) if record and records.is_passing(record) else None
                 if it is not None and it.has_expired(self._before_ms) and not it.is_small:
                     self._expired.append(it)
 
-    def _page(self, count: int) -> RowPage:
-        reader, budget = self._state.reader, self._state.read_budget
+    def _page(self, count: int) -> BorrowedPage | None:
         if self._keys:
-            page = budget.look_up("freeing", reader.newest, self._keys[:count])
-            self._keys = self._keys[len(page.rows) :]
+            if page := self.look_up(self._partition, self._keys[:count], heads=False):
+                del self._keys[: len(page.rows)]
             return page
         start, end = self._ranges[0]
-        page = budget.page("freeing", reader.scan(start, end), count)
-        self._ranges[:1] = [] if page.is_last else [(page.following, end)]
+        if page := self.scan(self._partition, partial(self.state.reader.scan, start, end), count):
+            self._ranges[:1] = [(page.following, end)] if page.following else []
         return page
 
     def _finds_rows(self) -> bool:
         """Go on to the next partition in which this member may have dead rows to free, if any."""
-        state, horizon = self._state, time_at(max(0, self._before_ms))
+        state, horizon = self.state, time_at(max(0, self._before_ms))
         while self._partitions and not (self._keys or self._ranges):
             self._partition = partition = self._partitions.popleft()
             index = state.trees.expiry_index(partition)

@@ -14,18 +14,18 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from itertools import islice
-from math import inf
 from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import KiB
-from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.extensions.eviction.candidates import Candidate, candidate_of
 from dynamokv.protocol.extensions.eviction.removal import POLL_SECONDS, VICTIMS_MAX, Remover
 from dynamokv.protocol.extensions.eviction.sampling import STEP_ROWS
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.ring.record import MemberState, MovePhase
 from dynamokv.wire.stored.keys import partition_of, partition_range
 
@@ -36,46 +36,44 @@ FINISH_SHARE: Final = 2 / 3
 ENTRY_BYTES_MIN: Final = 2 * KiB
 
 
-class Shedding:
+class Shedding(BackgroundTask):
     """The shedding of one member.
 
     Args:
         leaving_since: when its hand-over began; None without one.
-
-    Attributes:
-        due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
+
+    name, step_seconds = "shedding", POLL_SECONDS
 
     def __init__(
         self, state: NodeState, remover: Remover, leaving_since: Callable[[], float | None]
     ) -> None:
-        self.due = inf
-        self._state, self._remover, self._leaving_since = state, remover, leaving_since
+        super().__init__(state)
+        self._remover, self._leaving_since = remover, leaving_since
         self._seen: set[int] = set()
         self._shed: set[int] = set()
         self._cursor = b""
 
-    def upkeep(self, now: float) -> None:
+    def begin_if_needed(self, now: float) -> None:
         if self._leaving_since() is not None:
             self.due = min(self.due, now)
 
-    def tick(self, now: float) -> list[Effect]:
-        """Take the next step."""
-        if now < self.due:
-            return []
-        self.due = now + POLL_SECONDS
+    def step(self, now: float) -> list[Effect]:
         if self._remover.victims:
             return self._remover.poll(now)
         if not self._cursor:
             if (partition := self._late_orphan(now)) is None:
-                self.due = inf
-                return []
+                return self.sleep()
             self._shed.add(partition)
             self._cursor = partition_range(partition)[0]
         return self._remover.begin(self._next_victims(), now)
 
+    def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
+        self._cursor = b""
+        return super().on_damage(partition, error)
+
     def _late_orphan(self, now: float) -> int | None:
-        began, grace = self._leaving_since(), self._state.settings.grace_period
+        began, grace = self._leaving_since(), self.state.settings.grace_period
         if began is None:
             return None
         waiting = self._orphans() - self._shed
@@ -86,7 +84,7 @@ class Shedding:
 
     def _orphans(self) -> set[int]:
         """Those that are still being copied, and for which this member is responsible."""
-        state, record = self._state, self._state.ring.record
+        state, record = self.state, self.state.ring.record
         staying = state.peers.up & {m.node_id for m in record.members if m.state is MemberState.UP}
         return {
             partition
@@ -101,15 +99,9 @@ class Shedding:
 
     def _next_victims(self) -> list[Candidate]:
         """The large cache entries among the next rows of the partition."""
-        start, self._cursor = self._cursor, b""
-        try:
-            rows = self._state.reader.scan(start, partition_range(partition_of(start))[1])
-            page = self._state.read_budget.page("shedding", rows, STEP_ROWS)
-        except WouldBlock:
-            self._cursor = start
-            return []
-        except StorageError:
-            self._state.health.on_failed_read([partition_of(start)])
+        partition = partition_of(self._cursor)
+        rows = partial(self.state.reader.scan, self._cursor, partition_range(partition)[1])
+        if not (page := self.scan(partition, rows, STEP_ROWS)):
             return []
         large = (candidate_of(key, row) for key, row in page.rows if len(row) >= ENTRY_BYTES_MIN)
         marked = (it for it in large if it is not None and it.is_marked)

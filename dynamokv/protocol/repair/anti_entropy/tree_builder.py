@@ -12,44 +12,39 @@ import math
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import NO_ROWS, Effect, Report, Write
-from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.protocol.replica.trees import TreeBuild
 
 
-class TreeBuilder(Mechanism):
+class TreeBuilder(BackgroundTask):
     """Builds and verifies the Merkle trees of one node."""
 
+    name, step_seconds = "trees", limits.TREE_STEP_SECONDS
+
     def __init__(self, state: NodeState) -> None:
-        self.state = state
+        super().__init__(state)
         self._step_at = 0.0
         self._check_at = state.clock.monotonic() + state.settings.tree_check_interval
         self._last_checked = -1
-        # For each unreadable partition: the time of the next attempt, and the pause before it.
-        self._again: dict[int, tuple[float, float]] = {}
 
     @property
     def due(self) -> float:
         """When the next step is, in the clock's monotonic seconds."""
         trees = self.state.trees
-        if trees.build is not None or (trees.unknown and not self._again):
+        if trees.build is not None or (trees.unknown and not self.failed):
             return self._step_at
         due = self._check_at if trees.by_partition else math.inf
         if trees.unknown:
-            due = min(due, min(map(self._begins, trees.unknown)))
+            due = min(due, min(map(self.retry_at, trees.unknown)))
         return due if due > self._step_at else self._step_at
 
-    def _begins(self, partition: int) -> float:
-        """When to build a missing tree, in monotonic seconds; 0 for at once."""
-        return self._again[partition][0] if partition in self._again else 0.0
+    @due.setter
+    def due(self, at: float) -> None:
+        self._step_at = at
 
-    def tick(self, now: float) -> list[Effect]:
-        """Read the next rows, if a step is due."""
-        if now < self.due:
-            return []
-        self._step_at = now + limits.TREE_STEP_SECONDS
+    def step(self, now: float) -> list[Effect]:
         trees, effects = self.state.trees, list[Effect]()
         # Nothing is read while background work has to yield to client requests.
         rate = self.state.load.background_rate
@@ -76,7 +71,7 @@ class TreeBuilder(Mechanism):
         """Begin a missing tree, or else the next verification; ``None`` if neither is due."""
         trees = self.state.trees
         for partition in trees.unknown:
-            if self._begins(partition) <= now:
+            if self.retry_at(partition) <= now:
                 return trees.begin(partition)
         if now < self._check_at or not trees.by_partition:
             return None
@@ -87,42 +82,29 @@ class TreeBuilder(Mechanism):
 
     def _grow(self, build: TreeBuild, left: int, effects: list[Effect], now: float) -> int:
         """Read the next rows into the tree. Returns how many rows this step may still read."""
-        trees = self.state.trees
-        try:
-            if build.rows is None:
-                raise StorageError(build.error)
-            page = self.state.read_budget.page("trees", build.rows, left)
-        except WouldBlock:
+        if not (page := self.scan(build.partition, build.remaining, left)):
             return 0
-        except StorageError as error:
-            # An unreadable partition has no tree, which would promise rows that cannot be served.
-            # Anti-entropy restores them from the other owners.
-            trees.forget(build.partition)
-            # Forget how far tombstones were collected, or restored rows would count as deleted.
-            self.state.horizons.doubt(build.partition)
-            trees.cannot_read(build.partition)
-            self.state.counters["trees_unreadable"] += 1
-            # Retry at growing intervals, so that other partitions go on. Report it only once.
-            _, pause = self._again.get(build.partition, (0.0, limits.TREE_RETRY_SECONDS / 2))
-            if build.partition not in self._again:
-                text = (
-                    f"cannot build the Merkle tree of partition {build.partition}, which cannot "
-                    f"be read: {error}"
-                )
-                effects.append(Report("trees", "WARNING", text))
-            pause = min(pause * 2, limits.TREE_RETRY_SECONDS_MAX)
-            self._again[build.partition] = now + pause, pause
-            return 0
-        trees.grow(build, page.rows)
-        if page.is_last:
+        self.state.trees.grow(build, page.rows)
+        if not page.following:
             self._finish(build, effects, now)
         return left - page.cost
+
+    def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
+        """Drop the tree, which promises rows that cannot be served. Anti-entropy restores them."""
+        self.state.trees.forget(partition)
+        # Forget how far tombstones were collected, or restored rows would count as deleted.
+        self.state.horizons.doubt(partition)
+        self.state.trees.cannot_read(partition)
+        self.state.counters["trees_unreadable"] += 1
+        text = f"cannot build the Merkle tree of partition {partition}, which cannot be read"
+        is_news = self.back_off(partition) == 1
+        return [Report("trees", "WARNING", f"{text}: {error}")] if is_news else []
 
     def _finish(self, build: TreeBuild, effects: list[Effect], now: float) -> None:
         """Put the new tree in place. If an earlier one differs from it, that one was wrong."""
         trees, counters = self.state.trees, self.state.counters
         before = trees.finish()
-        self._again.pop(build.partition, None)
+        self.failed.pop(build.partition, None)
         counters["trees_built"] += 1
         if before is None:
             return

@@ -15,15 +15,15 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect, Report
-from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.protocol.replica.custody import is_receipt
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -31,8 +31,6 @@ from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.blocks import SourceCopied
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
-
-TASK: Final = "handoff"
 
 RETRY_SECONDS: Final = 1.0
 """A partition whose rows no owner has taken is tried again after this time."""
@@ -58,21 +56,21 @@ class _Shipment:
     refusal: str = "no answer in time"
 
 
-class OwnershipHandoff(Mechanism):
+class OwnershipHandoff(BackgroundTask):
     """The handoff of one member.
 
     Args:
         on_released: called when a partition's rows may be deleted.
     """
 
+    name, retry_seconds = "handoff", (RETRY_SECONDS, RETRY_SECONDS)
+
     def __init__(self, state: NodeState, on_released: Callable[[], None]) -> None:
-        self.state, self._on_released = state, on_released
-        self.due = math.inf
+        super().__init__(state)
+        self._on_released = on_released
         self.handlers = {SourceCopied: self._on_copied}
         self._calls: RpcCaller[NodeId] = RpcCaller(state.calls, self._on_outcome, ignores=())
         self._page = _Shipment()
-        # By partition whose last page has failed: how many in a row have, and when it is due again.
-        self._failed: dict[int, tuple[int, float]] = {}
 
     def _on_copied(self, peer: bytes, message: SourceCopied) -> list[Effect]:
         for partition, version in zip(message.partitions, message.versions, strict=True):
@@ -84,30 +82,30 @@ class OwnershipHandoff(Mechanism):
         if not changed.isdisjoint(self._page.following) or self.state.ring.topology is None:
             self._calls.cancel_all()
             self._page = _Shipment()
-        self._failed = {p: it for p, it in self._failed.items() if p not in changed}
-        self.due = self.state.clock.monotonic()
+        self.failed = {p: it for p, it in self.failed.items() if p not in changed}
+        self.wake()
 
-    def tick(self, now: float) -> list[Effect]:
+    def step(self, now: float) -> list[Effect]:
         """Send the next page, once the last one has its answers."""
-        if now < self.due:
-            return []
         state, rate = self.state, self.state.load.background_rate
         owed = state.custody.owed() if state.ring.topology is not None else []
         if not owed or self._calls.open:
-            self.due = math.inf
-            return []
-        due = [p for p in owed if self._failed.get(p, (0, now))[1] <= now]
+            return self.sleep()
+        due = [p for p in owed if self.retry_at(p) <= now]
         if not due or state.health.refusal:
-            self.due = now + RETRY_SECONDS
-            return []
-        if not all(map(self._has_all_rows, due)) or not rate.turn(now, TASK):
-            self.due = now + (rate.pause(now) if state.health.writable else RETRY_SECONDS)
-            return []
+            return self.sleep(now + RETRY_SECONDS)
+        if not all(map(self._has_all_rows, due)) or not self.has_turn(now):
+            return self.sleep(now + (rate.pause(now) if state.health.writable else RETRY_SECONDS))
         # An owner refuses a page as a whole. So a partition that has failed gets one of its own.
-        fresh = [p for p in due if p not in self._failed]
-        effects = self._send(fresh or [min(due, key=lambda p: self._failed[p][1])], now)
+        fresh = [p for p in due if p not in self.failed]
+        effects = self._send(fresh or [min(due, key=self.retry_at)], now)
         self.due = math.inf if self._calls.open else now + rate.pause(now)
         return effects
+
+    def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
+        """``own_rows.py`` gives up the damaged rows of partitions that have moved away."""
+        self.state.counters["damaged_reads"] += 1
+        return self._fail(partition, str(error))
 
     def _has_all_rows(self, partition: int) -> bool:
         """Whether the writes of earlier topologies are in the store. They are once the present one
@@ -126,16 +124,9 @@ class OwnershipHandoff(Mechanism):
         for partition in partitions:
             if left <= 0 or room <= 0:
                 break
-            try:
-                rows = state.custody.unproved_rows(partition)
-                read = state.read_budget.page(TASK, rows, left, room)
-            except WouldBlock:
+            rows = partial(state.custody.unproved_rows, partition)
+            if not (read := self.scan(partition, rows, left, room)):
                 left -= limits.TREE_BEGIN_ROWS
-                continue
-            except StorageError as error:
-                # ``own_rows.py`` gives up the damaged rows of partitions that have moved away.
-                state.counters["damaged_reads"] += 1
-                effects += self._fail(partition, str(error))
                 continue
             left -= read.cost + 1
             room -= sum(len(record) for _, record in read.rows)
@@ -184,16 +175,14 @@ class OwnershipHandoff(Mechanism):
         return effects
 
     def _advance(self, partition: int, following: bytes) -> None:
-        self._failed.pop(partition, None)
+        self.failed.pop(partition, None)
         self.state.custody.on_receipt(partition, following)
         if not following:
             self._on_released()
 
     def _fail(self, partition: int, why: str) -> list[Effect]:
-        failures = self._failed.get(partition, (0, 0.0))[0] + 1
-        is_news = all(count < FAILURES_LOGGED for count, _ in self._failed.values())
-        self._failed[partition] = failures, self.state.clock.monotonic() + RETRY_SECONDS
-        if not is_news or failures < FAILURES_LOGGED:
+        is_news = all(count < FAILURES_LOGGED for count, _ in self.failed.values())
+        if self.back_off(partition) < FAILURES_LOGGED or not is_news:
             return []
         text = (
             f"partition {partition} has moved away, but this member keeps its rows, and cannot "

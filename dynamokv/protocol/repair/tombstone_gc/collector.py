@@ -104,7 +104,7 @@ class TombstoneCollector(Mechanism):
             self._gossip_at = now + min(limits.COLLECT_SECONDS, SHOW_GRACES * grace)
             effects += self.gossip.show_to_random_member()
         effects += self._release(now)
-        return effects + self.sweeper.step(now) + self.resync.step(now)
+        return effects + self.sweeper.tick(now) + self.resync.tick(now)
 
     def on_peer_down(self, peer: NodeId) -> None:
         self.resync.on_peer_down(peer)
@@ -121,8 +121,8 @@ class TombstoneCollector(Mechanism):
             self._calls.cancel_all()
             self.state.counters["rounds_given_up"] += 1
         if changed:
-            self.sweeper.forget(changed)
-            self.resync.on_topology_changed()
+            self.sweeper.cancel(changed)
+            self.resync.cancel_all()
         state, moved = self.state, self._moving
         self._moving = set(filter(ring.is_moving, changed | moved)) if ring.owners else set()
         # A partition with rows gets a round after each move. Long vector clocks are pruned only

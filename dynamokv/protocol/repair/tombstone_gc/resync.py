@@ -16,13 +16,15 @@ members are equal, the horizon is adopted (``horizon_gossip``).
 from __future__ import annotations
 
 import math
+from functools import partial
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import Row, WouldBlock
+from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import message_bytes
@@ -36,18 +38,16 @@ ANSWER_SECONDS = limits.CATCH_UP_SECONDS + limits.ANSWER_BYTES_MAX / limits.LINK
 BUDGET_MS = round(ANSWER_SECONDS * 1000)
 
 
-class Resync:
+class Resync(BackgroundTask):
     """The resynchronization of one member, one partition at a time.
 
-    Horizon gossip calls ``begin``, and the tombstone collector calls ``step`` on its ticks.
-
-    Attributes:
-        due: when ``step`` has something to do, in the clock's monotonic seconds.
+    Horizon gossip calls ``begin``, and the tombstone collector calls ``tick`` on its ticks.
     """
 
+    name = "resync"
+
     def __init__(self, state: NodeState) -> None:
-        self.state = state
-        self.due = math.inf
+        super().__init__(state)
         self._calls = RpcCaller(state.calls, self._on_outcome, require=self._require)
         # The queue: by partition, the peer to ask and its horizon.
         self._waiting: dict[int, tuple[bytes, int]] = {}
@@ -77,53 +77,37 @@ class Resync:
         self._partition = partition
         self._peer, self._horizon = self._waiting.pop(partition)
         self._cursor = row_keys.partition_range(partition)[0]
-        self.due = self.state.clock.monotonic()
+        self.wake()
         self.state.counters["rebuilds"] += 1
 
     def step(self, now: float) -> list[Effect]:
-        """Send the next page."""
-        if now < self.due:
-            return []
-        background_rate = self.state.load.background_rate
-        # Background work takes turns at a rate limit, which protects requests.
-        if not background_rate.turn(now, "catching up"):
-            self.due = now + background_rate.pause(now)
-            return []
-        try:
-            page = self._page()
-        except WouldBlock:
-            page = []
-        except StorageError:
-            self.state.health.on_failed_read([self._partition])
-            return self._end()
-        if not page:
-            self.due = now + limits.COLLECT_STEP_SECONDS
-            return [] if self._cursor else self._end()
-        self._keys = [key for key, _ in page]
-        digests = [records.digest(record) for _, record in page]
-        version = self.state.ring.version
-        return self._ask(Fetch(self.state.new_id(), version, BUDGET_MS, self._keys, digests))
-
-    def _page(self) -> list[tuple[bytes, bytes]]:
-        """The next rows with versions below the horizon. Advances the cursor, and empties it after
-        the last row."""
-        end = row_keys.partition_range(self._partition)[1]
+        """Ask the peer about the next rows that have versions below the horizon."""
         if not self._cursor:
+            return self._end()
+        state, partition = self.state, self._partition
+        rows = partial(state.reader.scan, self._cursor, row_keys.partition_range(partition)[1])
+        if not self.has_turn(now) or not (page := self.scan(partition, rows, limits.CATCH_UP_ROWS)):
             return []
-        scan = self.state.reader.scan(self._cursor, end)
-        page = self.state.read_budget.page("catching up", scan, limits.CATCH_UP_ROWS)
         self._cursor = page.following
         # An empty vector clock knows nothing, so this finds any version below the horizon.
-        return [row for row in page.rows if horizon_rules.unknown_below(row[1], {}, self._horizon)]
+        old = [row for row in page.rows if horizon_rules.unknown_below(row[1], {}, self._horizon)]
+        if not old:
+            return [] if self._cursor else self._end()
+        self._keys = [key for key, _ in old]
+        digests = [records.digest(record) for _, record in old]
+        return self._ask(Fetch(state.new_id(), state.ring.version, BUDGET_MS, self._keys, digests))
+
+    def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
+        return super().on_damage(partition, error) + self._end()
 
     def _ask(self, message: Fetch | Round) -> list[Effect]:
-        self.due = math.inf
+        self.sleep()
         return self._calls.send(self._partition, NodeId(self._peer), message, ANSWER_SECONDS)
 
     def _end(self) -> list[Effect]:
         """End this partition, and start the next one in the queue."""
         self._calls.cancel_all()
-        self.due = math.inf
+        self.sleep()
         if self._waiting:
             self._next()
         return []
@@ -132,7 +116,7 @@ class Resync:
         """Whether a partition is queued or in progress."""
         return partition in self._waiting or (self.is_busy and partition == self._partition)
 
-    def on_topology_changed(self) -> None:
+    def cancel_all(self) -> None:
         """Drop all partitions, because their owners may have changed."""
         self._waiting.clear()
         self._end()
@@ -149,7 +133,7 @@ class Resync:
         now = self.state.clock.monotonic()
         match message:
             case DigestMatch():  # the peer has the same records: go on with the next page
-                self.due = now
+                self.wake()
             case Fetched(records=found) if 0 < len(found) <= len(self._keys):
                 self._found = found
                 self.state.load.background_rate.spend(now, message_bytes(message), len(found))
@@ -163,7 +147,7 @@ class Resync:
                 epoch = self.state.ring.epoch
                 return self._ask(Round(self.state.new_id(), epoch, step, time, partitions, []))
             case Agreed(partitions=[_]):  # the peer still has the horizon
-                self.due = now
+                self.wake()
                 return self._rebuild()
             case _:
                 # Any failure ends it. The next gossip of a newer horizon begins it again.

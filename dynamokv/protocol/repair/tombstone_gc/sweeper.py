@@ -2,7 +2,7 @@
 
 A row is *dead* if all its versions were deleted or had expired before the partition's *horizon*:
 here, the time up to which all owners have agreed to drop such rows. The tombstone collector calls
-``begin`` when that time has risen, and ``step`` on its ticks.
+``begin`` when that time has risen, and ``tick`` on its ticks.
 
 A partition's *expiry index* says where rows will die. It *lists* some by key, and knows others only
 by a *span*, a range of keys. A sweep first scans the spans that may have dead rows, and then reads
@@ -12,30 +12,25 @@ between and be lost.
 
 from __future__ import annotations
 
-from typing import Final
+from functools import partial
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect, SweepRefused, Write
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.protocol.replica.expiry_index import ExpiryIndex, KeySpan
 from dynamokv.wire.stored.horizon_rules import collectable_at
 from dynamokv.wire.stored.keys import partition_of
 
-NEVER: Final = float("inf")
 
+class TombstoneSweeper(BackgroundTask):
+    """The sweeps of one node."""
 
-class TombstoneSweeper:
-    """The sweeps of one node.
-
-    Attributes:
-        due: when ``step`` has something to do, in the clock's monotonic seconds.
-    """
+    name = "sweeping"
 
     def __init__(self, state: NodeState) -> None:
-        self.state = state
-        self.due = NEVER
+        super().__init__(state)
         # By partition, the listed rows that are still to be read; None until its scans have ended.
         self._sweeps: dict[int, list[bytes] | None] = {}
 
@@ -48,41 +43,31 @@ class TombstoneSweeper:
         """Sweep the partition, if it has something to collect at its present horizon."""
         if self.has_dead(partition, self._horizon(partition)):
             self._sweeps[partition] = None
-            self.due = min(self.due, self.state.clock.monotonic())
+            self.wake()
 
     def is_under_way(self, partition: int) -> bool:
         """Whether a sweep of this partition is in progress."""
         return partition in self._sweeps
 
-    def forget(self, partitions: frozenset[int]) -> None:
+    def cancel(self, partitions: frozenset[int]) -> None:
         """End the sweeps of these partitions, because their owners have changed."""
         for partition in partitions:
             self._sweeps.pop(partition, None)
         if not self._sweeps:
-            self.due = NEVER
+            self.sleep()
 
     def step(self, now: float) -> list[Effect]:
-        """Read the next rows, if a step is due."""
-        if now < self.due:
-            return []
-        background_rate = self.state.load.background_rate
-        # Background tasks share a rate limit that protects requests, and take turns under it.
-        if not background_rate.turn(now, "sweeping"):
-            self.due = now + background_rate.pause(now)
+        if not self.has_turn(now):
             return []
         effects, left = list[Effect](), limits.COLLECT_STEP_ROWS
         while self._sweeps and left > 0:
-            partition = next(iter(self._sweeps))
-            try:
-                # Beginning with a partition costs as much as reading some rows.
-                left -= limits.TREE_BEGIN_ROWS + self._sweep(partition, left, effects)
-            except WouldBlock:
-                break
-            except StorageError:
-                self.state.health.on_failed_read([partition])
-                del self._sweeps[partition]
-        self.due = now + limits.COLLECT_STEP_SECONDS if self._sweeps else NEVER
-        return effects
+            # Beginning with a partition costs as much as reading some rows.
+            left -= limits.TREE_BEGIN_ROWS + self._sweep(next(iter(self._sweeps)), left, effects)
+        return effects if self._sweeps else effects + self.sleep()
+
+    def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
+        del self._sweeps[partition]
+        return super().on_damage(partition, error)
 
     def on_refused(self, refused: SweepRefused) -> list[Effect]:
         """The disk has refused to delete the dead rows that a scan found. Their range becomes a
@@ -92,7 +77,7 @@ class TombstoneSweeper:
             # ``cover`` adds a span. The 0 is the horizon from which it may have dead rows: any.
             index.cover(KeySpan(at=0, first=refused.first, end=refused.end))
         # Otherwise this sweep would scan the new span at once, again and again.
-        self.forget(frozenset([partition]))
+        self.cancel(frozenset([partition]))
         return []
 
     def _horizon(self, partition: int) -> int:
@@ -105,9 +90,11 @@ class TombstoneSweeper:
         if index is None:
             del self._sweeps[partition]
             return 0
-        keys, reader, budget = self._sweeps[partition], self.state.reader, self.state.read_budget
+        keys = self._sweeps[partition]
         if keys is None and (span := index.to_scan(horizon)):
-            page = budget.page("sweeping", reader.scan_heads(*span.within(partition)), count)
+            rows = partial(self.state.reader.scan_heads, *span.within(partition))
+            if not (page := self.scan(partition, rows, count)):
+                return count
             # Tell the index where the scan continues; ``None`` if it has finished the span.
             index.scanned(page.following or None)
             if dead := self._dead_in_page(index, page.rows, horizon):
@@ -115,7 +102,8 @@ class TombstoneSweeper:
             return page.cost
         if keys is None:
             keys = index.dead(horizon)
-        page = budget.look_up("sweeping", reader.newest_head, keys[:count], heads=True)
+        if not (page := self.look_up(partition, keys[:count], heads=True)):
+            return count
         self._sweeps[partition] = keys[len(page.rows) :]
         if dead := [key for key, record in page.rows if self._is_dead(index, key, record, horizon)]:
             # A refusal needs no handling: a row stays listed until the store has deleted it.

@@ -158,9 +158,10 @@ def test_the_mark_stays_while_values_cannot_be_deleted_or_read() -> None:
     def damaged(*_: bytes) -> None:
         raise StorageError("damaged")
 
-    for name, broken in (("_coordinate", lambda *_: []), ("_read", damaged)):
+    for name, broken in (("_coordinate", lambda *_: []), ("scan_visible", damaged)):
         ring = CacheRing(1, sweeps=True)
-        setattr(ring.coordinator.core.clearing._sweep, name, broken)
+        sweep = ring.coordinator.core.clearing._sweep
+        setattr(sweep.state.reader if broken is damaged else sweep, name, broken)
         ring.clear(ring.coordinator)
         ring.cluster.run(15)
         assert ring.coordinator.state.ring.clears

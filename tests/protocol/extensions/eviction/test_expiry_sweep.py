@@ -1,9 +1,13 @@
 """Expired values are freed while a member is away, although no bound is near."""
 
+from itertools import chain, repeat
+from unittest.mock import DEFAULT, Mock
+
 import pytest
 
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
+from dynamokv.ports import WouldBlock
 from dynamokv.protocol.extensions.eviction.removal import Remover
 from dynamokv.protocol.replica import trees
 from tests.protocol.extensions.eviction.caching import Cache
@@ -60,9 +64,13 @@ def away(monkeypatch, room):
 
 @pytest.mark.slow
 def test_values_that_the_index_has_no_room_for_are_freed_too(monkeypatch):
+    """Also if the first rows are cold."""
     cache = away(monkeypatch, room=0)
+    reader = cache.first.state.reader
+    reader.scan = Mock(wraps=reader.scan, side_effect=chain([WouldBlock], repeat(DEFAULT)))
     cache.run(limits.COLLECT_SECONDS + 2)
     assert cache.kept([*range(6), "lasting"]) == ["lasting"]
+    assert cache.first.state.task_status["freeing"]["cold"] == 1
 
 
 @pytest.mark.slow

@@ -61,7 +61,7 @@ def test_shedding_reports_damage_and_ends_with_the_hand_over():
     cache.run(GRACE / 5)
     leaving.state.reader.scan = scan
     shedding, late = leaving.core.eviction._shedding, leaving.clock.monotonic() + GRACE / 2
-    shedding.upkeep(late)
+    shedding.begin_if_needed(late)
     shedding.tick(late)  # alone, because other background jobs would meet the damage first
     assert leaving.state.counters["damaged_reads"] == 1
     assert shedding.due < inf

@@ -52,7 +52,7 @@ class Restored(Council):
         resync = self.restored.collector.resync
         self.restored.do(resync.state.calls.tick(resync.state.clock.monotonic()))
         while resync.due <= self.restored.state.clock.monotonic():
-            self.restored.do(resync.step(self.restored.state.clock.monotonic()))
+            self.restored.do(resync.tick(self.restored.state.clock.monotonic()))
             self.settle()
 
     @property
@@ -212,7 +212,7 @@ def asked(council: Restored) -> rounds.Round:
     council.ahead.do(council.ahead.collector.gossip.show(council.restored.id))
     council.settle()
     resync = council.restored.collector.resync
-    council.restored.do(resync.step(council.restored.state.clock.monotonic()))
+    council.restored.do(resync.tick(council.restored.state.clock.monotonic()))
     while True:
         for *_, message in council.under_way:
             if type(message) is rounds.Round and message.step == RoundStep.HOLD:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from math import inf
 from random import Random
 
 import pytest
@@ -10,7 +11,6 @@ import pytest
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.repair.tombstone_gc.sweeper import NEVER
 from dynamokv.protocol.replica.expiry_index import ENTRY_BYTES, UNKNOWN_ROWS
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire.stored.horizon_rules import collectable_at
@@ -65,7 +65,7 @@ class Swept(Seat):
     def step(self) -> list[bytes]:
         """The keys that the next step deletes."""
         self.council.wait(limits.COLLECT_STEP_SECONDS)
-        effects = self.sweeper.step(self.state.clock.monotonic())
+        effects = self.sweeper.tick(self.state.clock.monotonic())
         self.do(effects)
         while self.durable():
             pass
@@ -75,7 +75,7 @@ class Swept(Seat):
         """A whole sweep: the keys that go, step by step. ``disk.read`` counts its reads."""
         self.disk.read, steps = 0, []
         self.begin(horizon)
-        while self.sweeper.due < NEVER:
+        while self.sweeper.due < inf:
             steps.append(self.step())
             assert len(steps) < 20, "the sweep does not end"
         return steps
@@ -148,11 +148,11 @@ def test_a_step_waits_for_its_time() -> None:
     member = Swept()
     member.write([key_of(1)], GONE)
     now = member.state.clock.monotonic()
-    assert member.sweeper.step(now) == []
+    assert member.sweeper.tick(now) == []
     member.begin()
-    assert member.sweeper.step(now - 1) == []
+    assert member.sweeper.tick(now - 1) == []
     assert member.sweeper.is_under_way(PARTITION)
-    assert member.sweeper.step(now) != []
+    assert member.sweeper.tick(now) != []
     assert not member.sweeper.is_under_way(PARTITION)
 
 
@@ -189,13 +189,13 @@ def test_a_sweep_ends_with_its_tree_or_its_owners() -> None:
     member = Swept()
     member.write([key_of(1)], GONE)
     member.begin()
-    member.sweeper.forget(frozenset([PARTITION + 1]))
-    assert member.sweeper.due < NEVER
-    member.sweeper.forget(frozenset([PARTITION]))
-    assert member.sweeper.due == NEVER
+    member.sweeper.cancel(frozenset([PARTITION + 1]))
+    assert member.sweeper.due < inf
+    member.sweeper.cancel(frozenset([PARTITION]))
+    assert member.sweeper.due == inf
     member.begin()
     member.state.trees.forget(PARTITION)
-    assert (member.step(), member.sweeper.due) == ([], NEVER)
+    assert (member.step(), member.sweeper.due) == ([], inf)
     assert member.sweeper.on_refused(e.SweepRefused(key_of(1), key_of(2))) == []
 
 
@@ -230,7 +230,7 @@ def test_nothing_is_swept_while_the_foreground_is_hindered() -> None:
     member.begin()
     now = member.state.clock.monotonic()
     member.state.load.background_rate.spend(now, 1 << 40)
-    assert member.sweeper.step(now) == []
+    assert member.sweeper.tick(now) == []
     assert member.sweeper.is_under_way(PARTITION)
     assert member.sweeper.due > now
 

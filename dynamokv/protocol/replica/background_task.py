@@ -1,0 +1,130 @@
+"""Cooperative scheduling of the background tasks that walk a member's rows.
+
+A task supplies ``step``. Its base class runs it, and owns its timer, its turn under the background
+rate, cold and damaged rows, the backoff of each partition, and its status.
+
+Writes come between two steps, so a task must not act on a row that an earlier step has read. A step
+is therefore a plain function, whose variables end with it, and its pages lose their rows when it
+returns. A task may keep keys, which it reads again, and digests, which make a write conditional.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable
+from math import inf
+from typing import TypeAlias
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.ports import WouldBlock
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.read_budget import STEP_BYTES, RowPage
+from dynamokv.protocol.node_state import NodeState
+
+Rows: TypeAlias = Iterable[tuple[bytes, bytes]]
+
+
+class BorrowedPage:
+    """A ``RowPage`` that has its ``rows`` only during the step that read it."""
+
+    def __init__(self, page: RowPage) -> None:
+        self.rows, self.following, self.cost = page.rows, page.following, page.cost
+
+
+class BackgroundTask(Mechanism, ABC):
+    """One task of one member.
+
+    Attributes:
+        name: in the status, and for the background rate.
+        step_seconds: the pause after a step, unless the step sets ``due`` itself.
+        retry_seconds: the first and the longest pause of the backoff.
+        failed: by partition, its consecutive failures and the time of its next attempt.
+    """
+
+    name: str
+    due: float
+    step_seconds = limits.COLLECT_STEP_SECONDS
+    retry_seconds = limits.TREE_RETRY_SECONDS, limits.TREE_RETRY_SECONDS_MAX
+
+    def __init__(self, state: NodeState) -> None:
+        self.state, self.due = state, inf
+        self.failed: dict[int, tuple[int, float]] = {}
+        self._pages: list[BorrowedPage] = []
+        self._reports: list[Effect] = []
+        self._status = {"rows": 0, "throttled": 0, "cold": 0, "damaged": 0}
+        state.task_status[self.name] = self._status
+
+    @abstractmethod
+    def step(self, now: float) -> list[Effect]:
+        """Do a bounded amount of work."""
+
+    def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
+        """A read has failed. By default, the other owners restore the partition."""
+        self.state.health.on_failed_read([partition])
+        return []
+
+    def wake(self) -> None:
+        self.due = min(self.due, self.state.clock.monotonic())
+
+    def sleep(self, until: float = inf) -> list[Effect]:
+        """Take no step until then, or until ``wake``. A step can return the result."""
+        self.due = until
+        return []
+
+    def tick(self, now: float) -> list[Effect]:
+        if now < self.due:
+            return []
+        self.due = now + self.step_seconds
+        try:
+            return self.step(now) + self._reports
+        finally:
+            for page in self._pages:
+                page.rows.clear()
+                del page.rows
+            self._pages, self._reports = [], []
+
+    def has_turn(self, now: float) -> bool:
+        """Whether the background rate allows a read. If not, the next step waits for it."""
+        rate = self.state.load.background_rate
+        if not (is_allowed := rate.turn(now, self.name)):
+            self._status["throttled"] += 1
+            self.due = now + rate.pause(now)
+        return is_allowed
+
+    def scan(
+        self, partition: int, rows: Callable[[], Rows], count: int, size_bytes: int = STEP_BYTES
+    ) -> BorrowedPage | None:
+        """The first page of ``rows()``; ``None`` while it is fetched, or after ``on_damage``."""
+        page = self.state.read_budget.page
+        return self._borrow(partition, lambda: page(self.name, rows(), count, size_bytes))
+
+    def look_up(self, partition: int, keys: list[bytes], *, heads: bool) -> BorrowedPage | None:
+        """Like ``scan``, for the newest records of these keys, or only their ``heads``."""
+        reader, look_up = self.state.reader, self.state.read_budget.look_up
+        read = reader.newest_head if heads else reader.newest
+        return self._borrow(partition, lambda: look_up(self.name, read, keys, heads=heads))
+
+    def _borrow(self, partition: int, read: Callable[[], RowPage]) -> BorrowedPage | None:
+        try:
+            self._pages.append(page := BorrowedPage(read()))
+        except WouldBlock:
+            self._status["cold"] += 1
+            return None
+        except StorageError as error:
+            self._status["damaged"] += 1
+            self._reports += self.on_damage(partition, error)
+            return None
+        self._status["rows"] += len(page.rows)
+        return page
+
+    def back_off(self, partition: int) -> int:
+        """Postpone a partition, so that the others go on. Returns its consecutive failures."""
+        (first, longest), (failures, _) = self.retry_seconds, self.failed.get(partition, (0, 0))
+        pause = first * min(1 << failures, longest / first)
+        self.failed[partition] = failures + 1, self.state.clock.monotonic() + pause
+        return failures + 1
+
+    def retry_at(self, partition: int) -> float:
+        return self.failed[partition][1] if partition in self.failed else 0.0
