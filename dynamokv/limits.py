@@ -324,10 +324,6 @@ TREE_RETRY_SECONDS: Final = 1.0
 TREE_RETRY_SECONDS_MAX: Final = 8.0
 """Maximum backoff. Once other owners have restored the lost rows, the partition gets its tree."""
 
-TREE_CHECK_SECONDS: Final = 30.0
-"""Scrub interval. Each scrub reads one partition, and checks it against its tree. A node that owns
-all 512 needs four hours."""
-
 EXCHANGE_RETRY_SECONDS: Final = 2.0
 """After this long without an answer, an anti-entropy exchange repeats its request."""
 

@@ -72,7 +72,7 @@ class NodeOverrides(_Common, total=False):
     client_rate_limit: _Rate | None
     bucket_rate_limits: Mapping[str, _Rate] | Iterable[tuple[str, _Rate]] | str
     background_bytes_per_second: _Bytes | None
-    tree_check_interval: _Seconds
+    tree_check_interval: _Seconds | None
     hint_bytes: _Bytes
     hint_bytes_per_target: _Bytes
     tombstone_grace: _Seconds

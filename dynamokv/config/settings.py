@@ -438,8 +438,8 @@ class NodeConfig(CommonConfig):
     Streams need the engine ``lsm``, a disk of at least 256 MiB, and no ``data_bytes_max``.
     Otherwise partitions move row by row."""
 
-    tree_check_interval: float = limits.TREE_CHECK_SECONDS
-    """Seconds between two scrubs, each of which checks one partition for damage.
+    tree_check_interval: float | None = None
+    """Seconds between two scrubs, which each check one partition for damage. Default: all weekly.
 
     A scrub reads the whole partition, and compares it with its Merkle tree. A shorter interval
     finds disk corruption sooner, but reads more."""
@@ -721,7 +721,7 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "grace_period": within(seconds, 1.0, 1_000_000_000.0),
     "server": optional(server),
     "sibling_cap": within(integer, 1, 10_000),
-    "tree_check_interval": within(seconds, 0.001, 1_000_000.0),
+    "tree_check_interval": optional(within(seconds, 0.001, 1_000_000.0)),
     "tombstone_grace": within(seconds, 0.1, 1_000_000_000.0),
     "rollback_to": optional(rollback_release),
     "max_clock_drift": within(seconds, 0.1, 3600.0),

@@ -78,7 +78,7 @@ class Settings(NamedTuple):
     credit_bytes: int = limits.CREDIT_BYTES
     queue_scale: float = 1.0  # shrinks the byte limits of waiting calls, messages and watched keys
     background_bytes_per_second: int | None = None
-    tree_check_interval: float = limits.TREE_CHECK_SECONDS
+    tree_check_interval: float | None = None
     hint_bytes: int = limits.HINT_BYTES
     hint_bytes_per_target: int = limits.HINT_BYTES_PER_TARGET
     scan_page_items: int = limits.SCAN_PAGE_ITEMS

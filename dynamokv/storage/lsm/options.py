@@ -93,8 +93,8 @@ class LSMOptions:
     """Limit for reads and writes of compactions together; 0: no limit. It is lifted while level 0
     has twice ``merge_tables`` tables."""
 
-    scrub_seconds: float = 7 * 86_400.0
-    """Interval at which every table is read and verified; 0: never."""
+    scrub_seconds: float = 0.0
+    """Interval at which every table is verified, besides a member's scrub of its rows; 0: never."""
 
     def __post_init__(self) -> None:
         for name, value, kind in (

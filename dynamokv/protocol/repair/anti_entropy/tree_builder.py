@@ -1,14 +1,18 @@
 """Builds missing Merkle trees in the background, and slowly rebuilds each known one to verify it.
 
-The rebuild reads the whole store, so it also finds silent corruption. This module decides when and
+This *scrub* reads the whole store, so it finds silent corruption. This module decides when and
 how much is read: one partition at a time, in bounded steps. ``state.trees`` does the hashing, and
 holds the known trees (``by_partition``), the partitions without one (``unknown``), and the
 ``build`` in progress.
+
+Each partition has a slot in the weekly scrub, by the wall clock. So a member that restarts goes on
+with its pass, and an idle one writes no cursor.
 """
 
 from __future__ import annotations
 
 import math
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
@@ -16,6 +20,13 @@ from dynamokv.protocol.base.effects import NO_ROWS, Effect, Report, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.protocol.replica.trees import TreeBuild
+
+PASS_MS: Final = 163 * 3_600_000
+"""Just under a week, so that a regular downtime does not always skip the same partitions."""
+
+POLL_SECONDS: Final = 300.0
+LOOK_BACK_MS: Final = 900_000
+"""How often a member checks for a new slot, and how far before its start it makes up for slots."""
 
 
 class TreeBuilder(BackgroundTask):
@@ -26,8 +37,10 @@ class TreeBuilder(BackgroundTask):
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
         self._step_at = 0.0
-        self._check_at = state.clock.monotonic() + state.settings.tree_check_interval
-        self._last_checked = -1
+        self._check_at = state.clock.monotonic() + (
+            state.settings.tree_check_interval or POLL_SECONDS
+        )
+        self._last_checked, self._scrubbed_ms = -1, state.clock.wall_ms() - LOOK_BACK_MS
 
     @property
     def due(self) -> float:
@@ -75,10 +88,25 @@ class TreeBuilder(BackgroundTask):
                 return trees.begin(partition)
         if now < self._check_at or not trees.by_partition:
             return None
-        self._check_at = now + self.state.settings.tree_check_interval
+        if (interval := self.state.settings.tree_check_interval) is None:
+            return self._begin_slot(now)
+        self._check_at = now + interval
         later = [partition for partition in trees.by_partition if partition > self._last_checked]
         self._last_checked = min(later or trees.by_partition)
         return trees.begin(self._last_checked)
+
+    def _begin_slot(self, now: float) -> TreeBuild | None:
+        """Scrub the partition of the next slot, if that has begun."""
+        state, partitions = self.state, len(self.state.ring.owners)
+        slot_ms, wall_ms = PASS_MS // partitions, state.clock.wall_ms()
+        self._check_at = now + min(POLL_SECONDS, slot_ms / 1000 / 2)
+        # A clock that jumps neither stops the scrub, nor causes more than one further pass.
+        slot = max(self._scrubbed_ms, wall_ms - PASS_MS) // slot_ms + 1
+        self._scrubbed_ms = min(slot * slot_ms, wall_ms)
+        # The id keeps the owners of a partition from reading it at the same time.
+        partition = (slot + int.from_bytes(state.node_id)) % partitions
+        is_due = slot * slot_ms <= wall_ms and partition in state.trees.by_partition
+        return state.trees.begin(partition) if is_due else None
 
     def _grow(self, build: TreeBuild, left: int, effects: list[Effect], now: float) -> int:
         """Read the next rows into the tree. Returns how many rows this step may still read."""

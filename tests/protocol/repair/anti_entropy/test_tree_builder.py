@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from types import SimpleNamespace
+
 import pytest
 
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
 from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.repair.anti_entropy.tree_builder import PASS_MS, TreeBuilder
 from dynamokv.wire.stored.keys import name_of, row_key
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, record
 from tests.simulation.campaign.trees import rebuilt
@@ -184,3 +188,37 @@ def test_a_tree_that_promises_what_cannot_be_read_is_none() -> None:
     lone.after(10.0)
     assert lone.state.trees.root(0) is None
     assert list(lone.state.trees.unknown) == [0]
+
+
+def scrubbed(lone: SingleNode, *, restart_every: int, jump_ms: int = 0) -> list[int]:
+    """The partitions that are read in the time of two passes. A restart takes five minutes."""
+    state, now, found = lone.state, lone.state.clock.monotonic(), list[int]()
+    begin, wall_ms = state.trees.begin, 2000 * PASS_MS + 3_600_000
+    state.clock = SimpleNamespace(monotonic=lambda: now, wall_ms=lambda: wall_ms)
+    state.trees.begin = lambda partition: found.append(partition) or begin(partition)
+    builder = TreeBuilder(state)
+    wall_ms += jump_ms
+    for seconds in range(300, 2 * PASS_MS // 1000, 300):
+        now, wall_ms = now + 300, wall_ms + 300_000
+        if seconds % restart_every == 0:
+            builder = TreeBuilder(state)
+        builder.tick(now)
+    return found
+
+
+@pytest.mark.parametrize("restart_every", [86_400, MUCH])
+@pytest.mark.parametrize("n", [1, 3])
+def test_by_default_each_partition_is_scrubbed_once_a_week(restart_every: int, n: int) -> None:
+    """An idle member read its store 40 times a week, and more often the less it owned."""
+    lone = SingleNode(3, n=n)
+    assert 6 < PASS_MS / 86_400_000 <= 7
+    found = scrubbed(lone, restart_every=restart_every)
+    expected = Counter(2 * [*lone.state.trees.by_partition])
+    assert Counter(found) >= expected > Counter()
+    # One of the restarts comes just after a slot, which is then repeated.
+    assert len(found) <= expected.total() + (restart_every < MUCH)
+
+
+@pytest.mark.parametrize(("weeks", "passes"), [(-50, 2), (50, 3)])
+def test_a_jump_of_the_clock_costs_at_most_one_pass(weeks: int, passes: int) -> None:
+    assert len(scrubbed(SingleNode(), restart_every=MUCH, jump_ms=weeks * PASS_MS)) == 8 * passes
