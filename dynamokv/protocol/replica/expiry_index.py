@@ -9,7 +9,7 @@ The index *lists* the keys with the lowest horizons, as many as it has room for.
 others in one *span* for each bucket (a namespace of keys): their key range, and their lowest
 horizon. For example, of a=10, b=40, c=20 and d=30 it may list a and c, and keep the span b..d at
 30. When the horizon reaches 30, the collector scans b..d, drops d, and lists b. So a few expiries
-cause no scan, however large the store is, and many cause one scan for each full list.
+cause no scan, however large the store is, and a scan waits until an eighth of its rows are dead.
 
 Each durable row that can ever be collected is listed, or lies in a span. The index only says where
 to look, and the row itself decides. So a horizon here may be too low, which costs a read. It is
@@ -18,13 +18,18 @@ never too high, which would keep a dead row.
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Iterator
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from itertools import chain
 from math import inf
 from struct import Struct
 from typing import Final
 
-from dynamokv.limits import KiB, MiB
+from xxhash import xxh3_64_intdigest
+
+from dynamokv.causality.hlc import time_at
+from dynamokv.limits import COLLECT_STEP_ROWS, KiB, MiB
 from dynamokv.ports import Range
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.stored.keys import END_OF_DATA, bucket_prefix, partition_range
@@ -46,6 +51,14 @@ STORED_BYTES: Final = 8 * KiB
 
 SPANS_MAX: Final = 8
 """Buckets of a partition that get a span of their own. Any others share one."""
+
+DEAD_SHARE: Final = 1 / 8
+DEADLINE_GRACES: Final = 180
+"""A scan waits for this share of dead rows, but at most this many times ``tombstone_grace``. By
+default that is three hours, in which an eighth of the keys with a ``ttl`` of a day expire."""
+
+SAMPLE_ROWS: Final = 64
+"""A span keeps the horizons of the keys with the lowest hashes (a bottom-k sketch), in 1 KiB."""
 
 _SHARED: Final = b""
 _SCANNED: Final = b"scanned"
@@ -85,12 +98,14 @@ class ExpiryIndex:
         listed: by key, the lowest horizon at which its row can be collected.
     """
 
-    __slots__ = ("_lowest", "_size_bytes", "_spans", "listed", "room")
+    __slots__ = ("_lowest", "_samples", "_size_bytes", "_spans", "listed", "room")
 
     def __init__(self, room: int = PARTITION_BYTES) -> None:
         self.room = room
         self.listed: dict[bytes, int] = {}
         self._spans: dict[bytes, KeySpan] = {}
+        # Hashes and horizons in turn, by span. One with rows that were never listed has none.
+        self._samples: dict[bytes, array[int]] = {}
         self._size_bytes = 0
         # No listed row has a lower horizon. A removal may leave it too low: ``has_dead`` mends it.
         self._lowest: float = inf
@@ -129,14 +144,20 @@ class ExpiryIndex:
         while cut:
             # Make one span of the keys of the last bucket, which are at the end of the sorted list.
             first = bisect_left(cut, bucket_prefix(cut[-1]))
-            self.cover(KeySpan(min(map(listed.pop, cut[first:])), cut[first], cut[-1] + b"\0"))
+            rows = [(xxh3_64_intdigest(key), listed.pop(key)) for key in cut[first:]]
+            self.cover(KeySpan(min([at for _, at in rows]), cut[first], cut[-1] + b"\0"), rows)
             del cut[first:]
 
-    def cover(self, span: KeySpan) -> None:
-        """Add a span, or widen that of its bucket."""
+    def cover(self, span: KeySpan, rows: Sequence[tuple[int, int]] = ()) -> None:
+        """Add a span, or widen that of its bucket. ``rows``: its keys' hashes and horizons."""
         spans, name = self._spans, bucket_prefix(span.first)
         if not span.end.startswith(name) or (name not in spans and len(spans) >= SPANS_MAX):
             name = _SHARED
+        sample = self._samples.pop(name, ())
+        if rows and (sample or name not in spans):
+            merged = dict([*zip(sample[::2], sample[1::2], strict=True), *rows])
+            kept = [(it, min(merged[it], _HORIZON_MAX)) for it in sorted(merged)[:SAMPLE_ROWS]]
+            self._samples[name] = array("Q", chain(*kept))
         at, first, end = spans.get(name, span)
         spans[name] = KeySpan(min(at, span.at), min(first, span.first), max(end, span.end))
 
@@ -147,6 +168,19 @@ class ExpiryIndex:
         if self._lowest <= horizon:
             self._lowest = min(self.listed.values(), default=inf)
         return self._lowest <= horizon or any(it.at <= horizon for it in self._spans.values())
+
+    def is_worth_sweeping(self, horizon: int, grace: float) -> bool:
+        """Whether the scans at this horizon are short, overdue, or find enough dead rows."""
+        overdue, rows, dead = horizon - time_at(round(DEADLINE_GRACES * grace * 1000)), 0.0, 0.0
+        for name in [name for name, it in self._spans.items() if it.at <= horizon]:
+            if not (sample := self._samples.get(name)) or self._spans[name].at <= overdue:
+                return True
+            horizons = sample[1::2]
+            weight = 2**64 / sample[-2] if len(horizons) == SAMPLE_ROWS else 1
+            rows += weight * len(horizons)
+            dead += weight * bisect_right(sorted(horizons), horizon)
+        dead += bisect_right(sorted(self.listed.values()), horizon) if rows else 0
+        return rows <= COLLECT_STEP_ROWS or dead >= DEAD_SHARE * rows
 
     def dead(self, horizon: int, since: int = -1) -> list[bytes]:
         """The listed rows that are dead below this horizon, and were not below ``since``."""
@@ -166,6 +200,7 @@ class ExpiryIndex:
             if name is None:
                 return None
             spans[_SCANNED] = spans.pop(name)
+            self._samples.pop(name, None)
         return spans[_SCANNED]
 
     def scanned(self, following: bytes | None) -> None:

@@ -119,5 +119,7 @@ class ExpirySweep(BackgroundTask):
             if index is not None and state.proposer.coordinator(partition) == state.node_id:
                 self._keys = index.dead(horizon, self._read_up_to.get(partition, -1))
                 self._read_up_to[partition] = horizon
-                self._ranges = [it.within(partition) for it in index.spans() if it.at <= horizon]
+                is_worth = index.is_worth_sweeping(horizon, state.settings.tombstone_grace)
+                spans = index.spans() if is_worth else ()
+                self._ranges = [it.within(partition) for it in spans if it.at <= horizon]
         return bool(self._keys or self._ranges)

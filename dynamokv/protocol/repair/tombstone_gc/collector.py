@@ -183,7 +183,7 @@ class TombstoneCollector(Mechanism):
             sweeper.begin(partition)
             if sweeper.is_under_way(partition):
                 continue
-            if owners[0] == state.node_id and sweeper.has_dead(partition, time):
+            if owners[0] == state.node_id and sweeper.wants(partition, time):
                 found.append(partition)
         return found
 

@@ -39,6 +39,15 @@ class TombstoneSweeper(BackgroundTask):
         index = self.state.trees.expiry_index(partition)
         return index is not None and index.has_dead(horizon)
 
+    def wants(self, partition: int, horizon: int) -> bool:
+        """Whether to raise the horizon to this time. A costly scan postpones the round, and not
+        the sweep: owners that kept different dead rows would have different Merkle trees."""
+        state, index = self.state, self.state.trees.expiry_index(partition)
+        lacks_room = state.peers.full or state.health.memory_full
+        grace = 0 if lacks_room else state.settings.tombstone_grace
+        is_costly = index is not None and not index.is_worth_sweeping(horizon, grace)
+        return self.has_dead(partition, horizon) and not is_costly
+
     def begin(self, partition: int) -> None:
         """Sweep the partition, if it has something to collect at its present horizon."""
         if self.has_dead(partition, self._horizon(partition)):

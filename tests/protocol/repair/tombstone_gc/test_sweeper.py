@@ -11,7 +11,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.replica.expiry_index import ENTRY_BYTES, UNKNOWN_ROWS
+from dynamokv.protocol.replica.expiry_index import DEADLINE_GRACES, ENTRY_BYTES, UNKNOWN_ROWS
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire.stored.horizon_rules import collectable_at
 from dynamokv.wire.stored.keys import is_data_row, name_of, row_key
@@ -270,3 +270,48 @@ def test_each_sweep_leaves_exactly_the_rows_that_are_not_dead(seed: int) -> None
         assert member.keys == [key for key, at in ends.items() if at is None or at > horizon]
         assert len(member.index.listed) <= 6
     assert member.state.counters["collected"] > 20
+
+
+def with_sessions(ends: Iterable[int]) -> Swept:
+    member = Swept(listed=40)
+    for number, at in enumerate(ends):
+        member.index.add(key_of(number), at)
+    return member
+
+
+@pytest.mark.slow
+def test_steady_expiry_reads_about_eight_rows_for_each_dead_one() -> None:
+    """All expiring rows were scanned whenever the few listed ones had expired."""
+    member, read = Swept(listed=20), 0
+    owners = member.state.ring.owners
+    member.state.ring.owners = [(member.state.node_id,)] * len(owners)
+    for turn in range(100):
+        member.write(keys_of(range(turn, 1500, 100)), record(tombstone(X, NOW + turn)))
+    for horizon in range(NOW, NOW + 40):
+        if PARTITION in member.collector._collectable(horizon):
+            member.sweep(horizon)
+            read += member.disk.read
+    collected = member.state.counters["collected"]
+    assert collected >= 300
+    assert read < 12 * collected
+
+
+@pytest.mark.parametrize("reason", ["deadline", "full", "other bucket", "unknown rows"])
+def test_stragglers_wait_only_until_there_is_a_reason_to_scan(reason: str) -> None:
+    member, horizon = with_sessions([NOW] * 45 + [2 * NOW] * 1500), NOW
+    assert member.sweeper.has_dead(PARTITION, horizon)
+    assert not member.sweeper.wants(PARTITION, horizon)
+    if reason == "deadline":
+        horizon += time_at(round(DEADLINE_GRACES * member.state.settings.tombstone_grace * 1000))
+    elif reason == "full":
+        member.state.peers.full = {X}
+    elif reason == "other bucket":
+        member.write(keys_of(range(400), b"queue"), GONE)
+    else:
+        member.index.cover(UNKNOWN_ROWS._replace(at=NOW, first=key_of(0), end=key_of(9)))
+        member.write(keys_of(range(2000, 2050)), NEXT_YEAR)
+    assert member.sweeper.wants(PARTITION, horizon)
+
+
+def test_listed_rows_do_not_wait_for_a_span_without_dead_ones() -> None:
+    assert with_sessions([NOW] + [2 * NOW] * 500).sweeper.wants(PARTITION, NOW)
