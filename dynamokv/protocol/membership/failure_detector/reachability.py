@@ -221,7 +221,8 @@ class Reachability(Mechanism):
         """When a member's last answer stops standing in for a probe. A probe suppresses the next
         for ``answer_within``, so half of that delays a verdict no more than constant probing."""
         load, longest = self.state.load, self.detector.settings.answer_within / 2
-        return load.answer_times.heard_at.get(peer, -inf) + min(load.hedging.percentile, longest)
+        heard_at = load.answer_times.heard_at.get(peer, self.state.clock.monotonic() - 2 * longest)
+        return heard_at + min(load.hedging.percentile, longest)
 
     def _route(self, out: Outgoing, lost: NodeId | None = None) -> list[Effect]:
         """Turn outgoing messages into effects, and apply the verdicts that changed. ``lost`` is a
