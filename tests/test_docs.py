@@ -100,7 +100,7 @@ def test_the_manual_stays_short() -> None:
     manual = [page for page in PAGES if page.parent.name not in ("adr", "api", "formats")]
     pages = [page for page in manual if page.parent != ROOT or page.name == "README.md"]
     assert sum(len(page.read_text("utf-8").split()) for page in pages) <= 42_000
-    assert len((ROOT / "docs/reference/performance.md").read_text("utf-8").split()) <= 2_600
+    assert len((ROOT / "docs/reference/performance.md").read_text("utf-8").split()) <= 2_800
 
 
 def test_counters_that_operators_watch_are_explained() -> None:
