@@ -21,6 +21,7 @@ COMMON_STATES = {
     "bounded": {"evicted"},
     "clears": {"caches cleared"},
     "collecting": {"collected"},
+    "damage": {"collected", "doubts"},
     "disks": {"calls judged on a withdrawn member", "trees replayed from their journal"},
     "floors": {"floors raised"},
     "regrouping": {"regrouped", "member down in a regrouping"},

@@ -480,6 +480,14 @@ PRESETS: Final = {
     "power-cuts": replace(
         CAMPAIGN, faults=CAMPAIGN.faults | {"power cut": 1.0, "power cut everywhere": 1.0}
     ),
+    "damage": Preset(
+        layout=SMALL
+        | {"members": one_in(3, 4, 3), "engine": "lsm", "store": small_store}
+        | {"tombstone_grace": 0.3, "tree_check_interval": 1.0, "cold_share": one_in(4, 0.2, 0.0)},
+        faults={"power cut": 1.0, "power cut everywhere": 0.3, "crash in apply": 0.3},
+        featured=("bit rot", "damaged log"),
+        applications={"ordered buckets": [0, 1], "clears": one_in(4, 1, 0)},
+    ),
     "atomic": ATOMIC,
     "clears": replace(
         ATOMIC,
