@@ -104,7 +104,9 @@ class SetUsers(Application):
             if type(message) is m.GetDone:
                 saw = self._history.seen(message.records[0]).known | collected
             elif type(message) is m.PutRequest:
-                self._changes.append((message.values[0], Change(0, saw, added, removed)))
+                # An add that finds its first attempt applied writes the set as it has read it.
+                adds = added if change._put.recent else ()
+                self._changes.append((message.values[0], Change(0, saw, adds, removed)))
 
         change = calls.Change(_scope(host.scope), KEY, added, removed, None, level, None)
         host.run(self._observed(change.run(), on_message), done)
