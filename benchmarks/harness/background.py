@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from benchmarks.harness import stores
 from benchmarks.harness.cluster import Cluster
-from dynamokv.storage.lsm.compaction.picker import level_scores
+from dynamokv.storage.lsm.compaction import picker
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.tree import LEVELS
 
@@ -32,18 +32,26 @@ async def counted(ring: Cluster) -> AsyncIterator[dict[str, int]]:
 async def wait_until_done(ring: Cluster) -> None:
     """Wait until no memtable waits for its flush, and no level for its compaction."""
     async with asyncio.timeout(WAIT_SECONDS):
-        while not all(map(_is_done, await _counters(ring))):  # noqa: ASYNC110
+        while not all([await it.run(_is_done) for it in ring.members.values()]):  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)
 
 
-def _is_done(counters: dict[str, Any]) -> bool:
-    options = LSMOptions()
+def _is_done(member: Any) -> bool:
+    """A job, so that each revision is judged by its own sizes of levels."""
+    counters, options = stores.counters(member), LSMOptions()
+    level_scores = getattr(picker, "level_scores", _fixed_scores)
     sizes = [counters[f"level_{level}_bytes"] for level in range(1, LEVELS)]
     return (
         counters["memtables"] == 1
         and counters["level_0_tables"] < options.merge_tables
         and max(level_scores(sizes, options)) < 1
     )
+
+
+def _fixed_scores(sizes: list[int], options: LSMOptions) -> list[float]:
+    """The scores of levels up to release 0.6."""
+    first, ratio = options.level_bytes, options.level_ratio
+    return [size / (first * ratio**depth) for depth, size in enumerate(sizes[:-1])]
 
 
 async def _counters(ring: Cluster) -> list[dict[str, Any]]:
