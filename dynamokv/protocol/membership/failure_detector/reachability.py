@@ -68,6 +68,7 @@ class Reachability(Mechanism):
         self.missing_since: dict[NodeId, float] = {}
         self._slow_since: dict[NodeId, float] = {}
         self._full_until = -inf
+        self._recheck_at = inf  # when a late peer may have fallen silent
         peers, table = state.peers, self.detector.member_table
         peers.full, peers.stalled, peers.withdrawn = table.full, table.stalled, table.withdrawn
         table.address_of = state.ring.address_of
@@ -195,6 +196,7 @@ class Reachability(Mechanism):
     def tick(self, now: float) -> list[Effect]:
         """Run the failure detector, and probe the members whose answers to requests are late."""
         late_peers, self.state.peers.late = self.state.peers.late, {}
+        self._recheck_at = inf
         if now >= self._full_until and self.detector.member_table.refuses_writes:
             self.detector.member_table.record_disk(full=False)
         if not self.is_probing:
@@ -202,10 +204,11 @@ class Reachability(Mechanism):
         out: Outgoing = []
         load = self.state.load
         for peer in late_peers:
-            if now >= self._silent_at(peer):
+            if now >= (silent_at := self._silent_at(peer)):
                 out += self.detector.doubt(peer, now)
             elif load.credit.is_behind(peer, now - load.hedging.delay, now):
                 self.state.peers.late[peer] = None
+                self._recheck_at = min(self._recheck_at, silent_at)
         if now >= self.detector.next_deadline():
             out += self.detector.tick(now)
         return self._route(out)
@@ -213,16 +216,13 @@ class Reachability(Mechanism):
     @property
     def due(self) -> float:
         """When ``tick`` has something to do, in monotonic seconds."""
-        if not self.is_probing:
-            return inf
-        return min([self.detector.next_deadline(), *map(self._silent_at, self.state.peers.late)])
+        return min(self.detector.next_deadline(), self._recheck_at) if self.is_probing else inf
 
     def _silent_at(self, peer: NodeId) -> float:
         """When a member's last answer stops standing in for a probe. A probe suppresses the next
         for ``answer_within``, so half of that delays a verdict no more than constant probing."""
         load, longest = self.state.load, self.detector.settings.answer_within / 2
-        heard_at = load.answer_times.heard_at.get(peer, self.state.clock.monotonic() - 2 * longest)
-        return heard_at + min(load.hedging.percentile, longest)
+        return load.answer_times.heard_at.get(peer, -inf) + min(load.hedging.percentile, longest)
 
     def _route(self, out: Outgoing, lost: NodeId | None = None) -> list[Effect]:
         """Turn outgoing messages into effects, and apply the verdicts that changed. ``lost`` is a

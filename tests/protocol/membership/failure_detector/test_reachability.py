@@ -335,10 +335,12 @@ def test_a_busy_member_that_falls_silent_is_probed(reads_take: float, silence: f
     assert lone.state.peers.slow == {peer}
 
 
-def test_a_late_member_that_has_never_answered_is_due_at_a_finite_time() -> None:
-    lone = answering(2)
-    lone.state.peers.late[lone.peers[0]] = None
-    assert 0 <= lone.state.clock.monotonic() - lone.node.reach.due < 1
+def test_the_deadline_for_a_late_member_moves_only_in_a_tick() -> None:
+    lone, peer, _ = late_but_answering(reads_take=0.1)
+    due = lone.node.reach.due
+    lone.state.load.hedging.adapt([0.001])
+    lone.state.load.answer_times.forget(peer)
+    assert lone.node.reach.due == due
 
 
 def test_where_reads_are_quick_an_answer_delays_no_probe() -> None:
