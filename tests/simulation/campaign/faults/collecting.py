@@ -6,9 +6,10 @@ nothing that was deleted may return, and nothing else may go.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.effects import Effect, Send, Tick
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
@@ -191,6 +192,12 @@ class CopyBehindFallbacks(CopyBeforeCollection):
             network.reunite(targets, rest)
 
 
+def _take_new_actor(member: Process) -> None:
+    """The product does this within a step, whose review stores the actor."""
+    member.state.dots.take_new_actor(regained=True)
+    member.executor.step(Tick())
+
+
 class NewActors(Round):
     """Owners take a new actor for each write, as after a crash, so that contexts grow long. One of
     them may be cut off, and then its write is a sibling that no floor must cover."""
@@ -209,7 +216,7 @@ class NewActors(Round):
             for owner in apart + owners * 3:
                 if owner in world.callers():
                     self.struck += 1
-                    owner.state.dots.take_new_actor(regained=True)
+                    owner.do(partial(_take_new_actor, owner))
                     self.target.write(owner, self.random.choice(LEVELS))
                 yield self.random.choice((0.0, 0.05, 0.2))
         finally:
