@@ -114,10 +114,11 @@ async def test_a_call_waits_only_for_the_links_that_it_needs(monkeypatch, is_mem
         for _ in range(2):
             last = await dynamokv.join_async("127.0.0.1:0", seeds=seeds)
             await stack.enter_async_context(last)
+        await kv.regroup()  # It returns when no partition moves, so the first owners are final.
         if not is_member:
             kv = await stack.enter_async_context(dynamokv.AsyncClient(seeds))
         runtime, silent = runtime_of(kv), runtime_of(last).node_id
-        await until_async(lambda: silent in runtime.state.peers.up, "it is linked")
+        await until_async(lambda: len(runtime.state.peers.up) == 3, "all are linked")
         keys = {first_owner(runtime.state, b"\0%d" % it) == silent: str(it) for it in range(100)}
         send = runtime._link_check._send_probes
         runtime._link_check._send_probes = lambda peers: send({*peers} - {silent})

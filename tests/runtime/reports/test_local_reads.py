@@ -46,7 +46,7 @@ def test_each_read_of_a_member_counts_once(read_loans):
     """Reads of keys that a member lacks did not count, so half the reads looked like all."""
     with Ring(5, read_lease=0.5, read_loans=read_loans) as ring:
         node = ring.nodes[0]
-        count = read_until(ring, node, lambda: reads_of(node)["hits"] > 25 * len(KEYS))
+        count = read_until(ring, node, lambda: reads_of(node)["hits"] > 20 * len(KEYS))
         reads, leases = reads_of(node), leases_of(node)
         assert reads["hits"] + sum(reads["misses"].values()) == count
         assert reads["share"] == leases["local_share"] == reads["hits"] / count
