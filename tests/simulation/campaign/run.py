@@ -248,6 +248,7 @@ class _Run:
             plan,
             one_round_trip=False,
             workers=0,
+            cold_share=0.0,  # Only on the general path does a cold row use up a request id.
             applications={it.name: it.count for it in kept},
             families=tuple(it for it in plan.families if it[0] != "takeover"),
         )
