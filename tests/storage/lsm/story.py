@@ -65,7 +65,7 @@ class Story:
 
 @cache
 def story() -> Story:
-    return Story(150)
+    return Story(172)
 
 
 def manifest_of(disk: SimulatedDisk) -> str:
