@@ -181,7 +181,7 @@ LOST_WRITES = (
             "state.custody.holds(p)",
             "False",
         ),
-        "sloppy",
+        "protocol/repair/tombstone_gc/test_busy_round.py::test_a_hint_keeps_the_tombstone",
     ),
     Mutant(
         "a member leaves with its hints",
