@@ -21,7 +21,7 @@ _CONDITION: Final = (
     "a write with a condition needs atomic keys: use kv.atomic(name), or for sorted keys "
     "kv.atomic(name).ordered(partition_key)"
 )
-_INDEX: Final = "a secondary index needs atomic keys: use kv.atomic(name, indexes=[...])"
+NO_INDEXES: Final = "a secondary index needs atomic keys: use kv.atomic(name, indexes=[...])"
 _TRANSACT: Final = "kv.transact(function) changes several keys of atomic buckets, all or nothing"
 
 _ADVICE: Final = {
@@ -30,8 +30,8 @@ _ADVICE: Final = {
     **dict.fromkeys(("incr", "decr", "incrby", "increment"), _COUNT),
     **dict.fromkeys(("scan", "scan_iter", "range", "first", "zadd", "zrange"), _RANGE),
     **dict.fromkeys(("delete_prefix", "delete_range"), _CLEAR),
-    "query": f"{_RANGE}; {_INDEX}",
-    "check_index": _INDEX,
+    "query": f"{_RANGE}; {NO_INDEXES}",
+    "check_index": NO_INDEXES,
 }
 
 

@@ -197,3 +197,8 @@ def test_a_check_foresees_the_duplicates_of_a_new_unique_index(simulated, key, c
 def test_an_ordinary_bucket_says_where_indexes_are(node, method):
     with pytest.raises(AttributeError, match=r"kv\.atomic\(name, indexes="):
         getattr(node.bucket("b"), method)
+
+
+def test_an_ordinary_bucket_refuses_indexes_with_the_cure(node):
+    with pytest.raises(UsageError, match=r"kv\.atomic\(name, indexes="):
+        node.bucket("b", indexes=INDEXES)
