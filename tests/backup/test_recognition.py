@@ -14,8 +14,16 @@ from typing import Any, Final
 import pytest
 
 from dynamokv import UsageError, backup, sort_key
-from tests.backup.test_readers import saved
-from tests.backup.test_tables import COPY, DYNAMODB, ITEM, any_attribute, any_text, file_of, values
+from tests.backup.test_tables import (
+    COPY,
+    DYNAMODB,
+    ITEM,
+    any_attribute,
+    any_text,
+    check_drawn_files,
+    file_of,
+    values,
+)
 
 JSON: Final[dict[str, Any]] = {"format": "json", "key_column": "id"}
 CSV: Final[dict[str, Any]] = {"format": "csv", "key_column": "id"}
@@ -79,16 +87,7 @@ def any_console_csv(random: Random) -> tuple[list[Any], str, dict[str, Any]]:
 @pytest.mark.slow
 @pytest.mark.parametrize("draw", [any_tables, any_console_csv])
 def test_items_are_found_in_any_envelope_and_damage_gives_a_usage_error(draw: Any) -> None:
-    refused = 0
-    for random in map(Random, range(300)):
-        rows, text, options = draw(random)
-        assert values(saved(random, text), **options) == rows
-        at = random.randrange(len(text))
-        try:
-            values(file_of(text[:at] + random.choice('"\\,{[1') + text[at + 1 :]), **options)
-        except UsageError:
-            refused += 1
-    assert refused > 100
+    check_drawn_files(draw)
 
 
 @pytest.mark.parametrize(

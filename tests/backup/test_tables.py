@@ -125,6 +125,10 @@ def any_copy(random: Random) -> tuple[list[Any], str, dict[str, Any]]:
 @pytest.mark.slow
 @pytest.mark.parametrize("draw", [any_scan, any_copy])
 def test_a_table_is_read_as_it_was_written_and_damage_gives_a_usage_error(draw: Any) -> None:
+    check_drawn_files(draw)
+
+
+def check_drawn_files(draw: Any) -> None:
     refused = 0
     for random in map(Random, range(300)):
         rows, text, options = draw(random)
