@@ -83,7 +83,9 @@ def _token_of(scope: Scope, request: Key | None) -> bytes:
     if request is None:
         return atomic.dated_token(scope.clock.wall_ms(), gil.urandom(atomic.UNIQUE_BYTES))
     if not isinstance(request, (str, bytes)) or not request:
-        raise errors.UsageError(f"request must be a non-empty str or bytes id, not {request!r}")
+        raise errors.UsageError(
+            f"request must be a non-empty str or bytes id, not {errors.repr_of(request)}"
+        )
     if scope.intercept is not None:
         raise errors.UsageError(
             "a write in a transaction, or with indexes, takes no request id: add() the id to "

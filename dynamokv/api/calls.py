@@ -301,7 +301,7 @@ class Scope(NamedTuple):
     def evicting(self, evict: bool) -> Scope:
         """These settings, with this ``evict``. Raises ``UsageError`` if it is no bool."""
         if type(evict) is not bool:
-            raise errors.UsageError(f"evict must be True or False, not {evict!r}")
+            raise errors.UsageError(f"evict must be True or False, not {errors.repr_of(evict)}")
         return self._replace(evict=evict)
 
     def typed(self, annotation: object) -> Scope:
@@ -543,7 +543,7 @@ def writing(
     level = scope.level if consistency is None else scope.level_of(consistency)
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)
     if sloppy not in (None, True, False):
-        raise errors.UsageError(f"sloppy must be True, False or None, not {sloppy!r}")
+        raise errors.UsageError(f"sloppy must be True, False or None, not {errors.repr_of(sloppy)}")
     return Writing(scope, ttl_ms, level, sloppy is None or bool(sloppy), budget_ms)
 
 

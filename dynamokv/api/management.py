@@ -20,7 +20,7 @@ from dynamokv.api.generics import StatusT
 from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.config.parsing import member, region
-from dynamokv.errors import UsageError
+from dynamokv.errors import UsageError, repr_of
 from dynamokv.runtime.reports import owners
 from dynamokv.runtime.reports.local_reads import with_own_reads
 from dynamokv.types import RateLimit
@@ -462,10 +462,11 @@ def checked(
         raise UsageError(f"members must be a list of addresses or ids, not {names!r}")
     if type(newcomers) is not int or not 0 <= newcomers <= limits.MEMBERS_MAX:
         raise UsageError(
-            f"joining must be a number of members from 0 to {limits.MEMBERS_MAX}, not {newcomers!r}"
+            f"joining must be a number of members from 0 to {limits.MEMBERS_MAX}, not "
+            f"{repr_of(newcomers)}"
         )
     if type(accept_loss) is not bool:
-        raise UsageError(f"accept_loss must be True or False, not {accept_loss!r}")
+        raise UsageError(f"accept_loss must be True or False, not {repr_of(accept_loss)}")
     seconds = None if timeout is None else calls.milliseconds("timeout", timeout) / 1000
     if action is Management.DROP_REGION:
         return [_checked_region(name) for name in names], seconds

@@ -15,7 +15,7 @@ from typing import Any, Final, Literal, TypeAlias
 
 from dynamokv.api.replies import key_and_bucket
 from dynamokv.api.values import CBOR, TypedSerializer
-from dynamokv.errors import UsageError, key_phrase
+from dynamokv.errors import UsageError, key_phrase, repr_of
 from dynamokv.ports import Serializer
 from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.util.logs import get_logger
@@ -74,7 +74,9 @@ def resolver_of(given: str | Resolver | None) -> Resolver:
     if callable(given):
         _check_function(given)
         return given
-    raise UsageError(f"resolver must be one of {', '.join(RESOLVERS)} or a function, not {given!r}")
+    raise UsageError(
+        f"resolver must be one of {', '.join(RESOLVERS)} or a function, not {repr_of(given)}"
+    )
 
 
 def resolve(

@@ -27,7 +27,7 @@ from dynamokv.api.calls import Call
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.api.tracing import traced_call
-from dynamokv.errors import UsageError
+from dynamokv.errors import UsageError, repr_of
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.util.durations import Duration, in_seconds
 from dynamokv.util.interrupts import ignoring
@@ -174,7 +174,8 @@ def seconds_to_wait(timeout: Duration | None) -> float | None:
     timeout = in_seconds(timeout)
     if isinstance(timeout, bool) or not isinstance(timeout, (int, float)) or not timeout >= 0:
         raise UsageError(
-            f"timeout must be a number of seconds, 0 or more, or None for no limit, not {timeout!r}"
+            "timeout must be a number of seconds, 0 or more, or None for no limit, not "
+            f"{repr_of(timeout)}"
         )
     return None if timeout > sys.float_info.max else timeout
 

@@ -138,7 +138,7 @@ def has_remark(value: object) -> bool:
 
 def text(value: Any) -> str:
     if not isinstance(value, str):
-        raise ValueError(f"must be a string, not {value!r}")
+        raise ValueError(f"must be a string, not {repr_of(value)}")
     try:
         value.encode()
     except UnicodeEncodeError:

@@ -21,7 +21,7 @@ from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Key
 from dynamokv.api.listing import Pages
 from dynamokv.api.sessions.access import Access
-from dynamokv.errors import RateLimited, UsageError
+from dynamokv.errors import RateLimited, UsageError, repr_of
 from dynamokv.util.classes import NamedTuple
 
 _Fault: TypeAlias = Literal["missing", "stale", "duplicate"] | None
@@ -50,7 +50,7 @@ class IndexCheck:
 
     def __init__(self, session: Access, entries: IndexEntries, repair: bool) -> None:
         if type(repair) is not bool:
-            raise UsageError(f"repair must be True or False, not {repair!r}")
+            raise UsageError(f"repair must be True or False, not {repr_of(repair)}")
         self._session, self._entries, self._repair = session, entries, repair
         self._counts = {"missing": 0, "stale": 0}
         self._duplicates: list[tuple[Key | None, Key]] = []

@@ -14,7 +14,7 @@ from dynamokv.api.key_errors import name_key
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.replies import shown
 from dynamokv.api.sessions.access import Access
-from dynamokv.errors import SerializationError, UsageError
+from dynamokv.errors import SerializationError, UsageError, repr_of
 from dynamokv.util.durations import Duration
 from dynamokv.wire.stored import key_kinds
 from dynamokv.wire.stored.keys import split_name
@@ -103,4 +103,4 @@ def _entry_key(cursor: str | None) -> bytes | None:
     if isinstance(cursor, str) and cursor.startswith(_CURSOR):
         with suppress(ValueError):
             return bytes.fromhex(cursor.removeprefix(_CURSOR))
-    raise UsageError(f"after must be the .cursor of the last match, not {cursor!r:.60}")
+    raise UsageError(f"after must be the .cursor of the last match, not {repr_of(cursor):.60}")

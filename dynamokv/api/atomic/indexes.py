@@ -158,7 +158,8 @@ class IndexedWrites:
         for index in indexes if isinstance(indexes, Iterable) else [None]:
             if not isinstance(index, Index):
                 raise errors.UsageError(
-                    f"indexes must be a list of dynamokv.Index(name, key), not {indexes!r:.80}"
+                    "indexes must be a list of dynamokv.Index(name, key), not "
+                    f"{errors.repr_of(indexes):.80}"
                 )
             if index.name in self.indexes:
                 raise errors.UsageError(f"two indexes are called {index.name!r}: rename one")
@@ -207,7 +208,7 @@ def entries_named(scope: Scope, name: str) -> IndexEntries:
             "ordered(). To search within one partition key, make that the index's partition key too"
         )
     if not isinstance(name, str):
-        raise errors.UsageError(f"pass the name of an index, not {name!r:.60}")
+        raise errors.UsageError(f"pass the name of an index, not {errors.repr_of(name):.60}")
     declared = scope.intercept.indexes if scope.intercept else {}
     if name not in declared:
         raise errors.UsageError(

@@ -66,7 +66,7 @@ def update(
 ) -> Call[Any]:
     """Replace the value by ``fn(value)``, and return that."""
     if not callable(fn):
-        raise errors.UsageError(f"fn of update() must be a function, not {fn!r}")
+        raise errors.UsageError(f"fn of update() must be a function, not {errors.repr_of(fn)}")
 
     def value_of(content: bytes) -> Any:
         return calls.decode(scope, content) if content else changeable(default, scope.serializer)

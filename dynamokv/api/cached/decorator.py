@@ -29,7 +29,7 @@ from dynamokv.api.large.clearing import clear_cache
 from dynamokv.api.large.heads import BYTES_MAX
 from dynamokv.api.tracing import traced
 from dynamokv.api.values import decode_value, encode_value
-from dynamokv.errors import UsageError, ValueTooLarge
+from dynamokv.errors import UsageError, ValueTooLarge, repr_of
 from dynamokv.util.durations import Duration
 
 BUCKET: Final = "dynamokv.cached"
@@ -130,9 +130,9 @@ class CacheDecorator:
         if callable(ttl):
             raise UsageError("cached needs parentheses: write @kv.cached(ttl=60)")
         if key is not None and not callable(key):
-            raise UsageError(f"key must be a function of the call's arguments, not {key!r}")
+            raise UsageError(f"key must be a function of the call's arguments, not {repr_of(key)}")
         if name is not None and not (isinstance(name, str) and name):
-            raise UsageError(f"name must be text that is not empty, not {name!r}")
+            raise UsageError(f"name must be text that is not empty, not {repr_of(name)}")
         self._store, self._session = store, store._session
         scope = store._scope.atomic(BUCKET, ttl, None).evicting(evict)
         self._scope = scope._replace(serializer=store._scope.serializer)  # with the bucket's type

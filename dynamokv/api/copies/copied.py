@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Copies, Key, Level, Scope
 from dynamokv.api.sessions.access import Access
-from dynamokv.errors import UsageError
+from dynamokv.errors import UsageError, repr_of
 from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
 
@@ -49,7 +49,7 @@ def checked(max_stale: Duration) -> float:
     if not is_number or not MAX_STALE_SECONDS_MIN <= max_stale < inf:
         raise UsageError(
             f"max_stale must be a finite number of seconds, at least {MAX_STALE_SECONDS_MIN}, not "
-            f"{max_stale!r}: leave it out for a bucket without local copies"
+            f"{repr_of(max_stale)}: leave it out for a bucket without local copies"
         )
     return max_stale
 

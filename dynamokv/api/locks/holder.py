@@ -25,7 +25,7 @@ from dynamokv.api.locks.lease import NOT_ACQUIRED, REPLY_SECONDS, Candidacy, Lea
 from dynamokv.api.sessions.scheduler import Scheduler, log
 from dynamokv.api.sessions.waiters import ANSWER_GRACE_SECONDS, STUCK
 from dynamokv.api.waiting import Until, seconds_to_wait
-from dynamokv.errors import DynamoKVError, UsageError
+from dynamokv.errors import DynamoKVError, UsageError, repr_of
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.atomic import Action
 
@@ -42,7 +42,9 @@ class Holder(Handle, abc.ABC):
         self, store: BaseStore, name: Key, ttl: Duration, on_lost: Callable[[], object] | None
     ) -> None:
         if on_lost is not None and not callable(on_lost):
-            raise UsageError(f"on_lost must be a function without arguments, not {on_lost!r}")
+            raise UsageError(
+                f"on_lost must be a function without arguments, not {repr_of(on_lost)}"
+            )
         self._store = store
         self._session = store._session
         self._terms = terms_of(store._scope, name, ttl)

@@ -23,7 +23,7 @@ from dynamokv.api.receipts import BatchResult
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, shown
 from dynamokv.api.sessions.access import Access
-from dynamokv.errors import InvalidKey, UsageError
+from dynamokv.errors import InvalidKey, UsageError, repr_of
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.ranges import ListRange, RangeListed
 from dynamokv.wire.stored.keys import end_of_prefix
@@ -55,9 +55,11 @@ class RangePages:
         timeout: Duration | None = None,
     ) -> None:
         if type(reverse) is not bool:
-            raise UsageError(f"reverse must be True or False, not {reverse!r}")
+            raise UsageError(f"reverse must be True or False, not {repr_of(reverse)}")
         if limit is not None and (type(limit) is bool or not isinstance(limit, int) or limit < 0):
-            raise UsageError(f"limit must be an int of 0 or more, or None for all, not {limit!r}")
+            raise UsageError(
+                f"limit must be an int of 0 or more, or None for all, not {repr_of(limit)}"
+            )
         if consistency is not None or timeout is not None:
             level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
             scope = scope._replace(level=level, budget_ms=budget_ms)

@@ -21,7 +21,7 @@ from functools import lru_cache
 from typing import Any, Final
 from uuid import UUID
 
-from dynamokv.errors import InvalidValue, UsageError
+from dynamokv.errors import InvalidValue, UsageError, repr_of
 from dynamokv.util.interrupts import ignoring, raise_interrupt
 
 try:
@@ -52,7 +52,7 @@ class ValueType:
     """
 
     def __init__(self, annotation: Any) -> None:
-        self.name = annotation.__name__ if isinstance(annotation, type) else repr(annotation)
+        self.name = annotation.__name__ if isinstance(annotation, type) else repr_of(annotation)
         try:
             self._adapter: TypeAdapter[Any] = TypeAdapter(annotation)
             self._adapter.rebuild()  # raises for a name that is not defined
@@ -132,7 +132,7 @@ def value_type(annotation: object) -> ValueType:
     """The ``ValueType`` of an annotation. It is cached, because building one takes as long as many
     requests, and applications call ``bucket()`` for each request."""
     try:
-        return _cached(annotation, repr(annotation))
+        return _cached(annotation, repr_of(annotation))
     except TypeError as error:  # not hashable
         raise_interrupt(error)
         return ValueType(annotation)
