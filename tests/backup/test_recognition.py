@@ -96,7 +96,8 @@ def test_items_are_found_in_any_envelope_and_damage_gives_a_usage_error(draw: An
         ({"TableName": "t", "SavedAt": "May", "Items": [ITEM]}, {}, "--key-column"),
         ({"TableName": "t", "SavedAt": "May", "Items": []}, {}, "--key-column"),
         ({"from": "t", "saved": [ITEM]}, {}, "--key-column"),
-        ({"from": "t", "saved": [ITEM | {"n": {"N": 1}}]}, {}, "attribute 'n'"),
+        ({"from": "t", "saved": [ITEM | {"n": {"N": 0.1}}]}, {}, "attribute 'n'.*quotes"),
+        ({"t": [ITEM | {"n": {"N": True}}]}, JSON, "attribute 'n'"),
         ({"t": [PUT]}, JSON | {"table": "u"}, "'u'.*'t'"),
         ({"id": "a"}, JSON | {"table": "u"}, "--table"),
         ({"t": [{"DeleteRequest": {"Key": ITEM}}]}, JSON, "item 1: .*DeleteRequest"),
@@ -123,6 +124,7 @@ def test_a_refusal_names_its_cause(data: Any, options: Any, named: str) -> None:
         ([{"Items": [ITEM], "id": "a"}], JSON, [{"Items": [ITEM], "id": "a"}]),
         ({"shirt": {"S": "small"}}, {}, [{"S": "small"}]),
         ({"scan": [ITEM]} | {str(it): it for it in range(20)}, {}, [[ITEM], *range(20)]),
+        ({"winds": [{"days": {"N": 3}}]}, {}, [[{"days": {"N": 3}}]]),
         ({"t": [PUT]}, {"format": "map"}, [[PUT]]),
         ("id,t\na,[]", CSV, [{"id": "a", "t": "[]"}]),
         ('key,value\na,[{"S":"b"}]', {"format": "csv"}, ['[{"S":"b"}]']),
@@ -134,6 +136,20 @@ def test_a_refusal_names_its_cause(data: Any, options: Any, named: str) -> None:
 )
 def test_data_is_not_mistaken_for_structure(data: Any, options: Any, expected: Any) -> None:
     assert values(file_of(data), **{"format": "json"} | options) == expected
+
+
+def test_an_integer_may_lack_its_quotes() -> None:
+    item = ITEM | {"n": {"N": 0}, "m": {"M": {"l": {"L": [{"NS": [10**30]}]}}}}
+    file = file_of({"t": [{"PutRequest": {"Item": item}}]})
+    assert values(file, **JSON) == [{"id": "a", "n": 0, "m": {"l": [{10**30}]}}]
+
+
+@pytest.mark.parametrize("sort_column", [(), "at"])
+def test_keys_other_than_those_of_the_model_get_a_warning(sort_column, caplog) -> None:
+    keys = KEYS | {"SortKey": {"AttributeName": "at"}}
+    table = {"TableName": "t", "KeyAttributes": keys, "TableData": [ITEM | {"at": {"S": "x"}}]}
+    values(file_of({"DataModel": [table]}), sort_column=sort_column, **JSON)
+    assert ("--sort-column 'at'" in caplog.text) == (not sort_column)
 
 
 def test_a_table_that_begins_after_the_survey_is_not_mixed_in(monkeypatch) -> None:

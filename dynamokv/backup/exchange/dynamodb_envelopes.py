@@ -176,7 +176,7 @@ def _check_single_item(found: dict[str, Any], searched: str | None) -> None:
             raise ValueError("the file is the manifest of an export: import its folder")
     if searched is not None and not _wrapper_of(found):
         raise ValueError(
-            "the object is no typed item, and no scan, export, batch request or model with such "
+            "the object is no typed item, and no scan, export, write request or model with such "
             "items (for plain objects, extract their array with jq, and pass --format json): see "
             f"its member {reprlib.repr(searched)}"
         )

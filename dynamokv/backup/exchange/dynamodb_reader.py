@@ -164,7 +164,7 @@ def _attributes(found: FoundItem) -> dict[str, Any]:
         raise InvalidEntry(f"{where}: an item must be an object, not {reprlib.repr(found.typed)}")
     with located(lambda: f"{where}, attribute {reprlib.repr(name)}"):
         for name, typed in found.typed.items():
-            item[name] = attribute_value(typed)
+            item[name] = attribute_value(typed, strict=False)
     return item
 
 

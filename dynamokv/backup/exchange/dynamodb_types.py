@@ -33,13 +33,21 @@ _QUOTED_CELL: Final = re.compile(r'"((?:[^"]++|"")*+)"')
 _log = get_logger("dynamokv.backup")
 
 
-def attribute_value(typed: Any) -> Any:
-    """The value of an ``AttributeValue``. Raises ``ValueError``."""
+def attribute_value(typed: Any, *, strict: bool = True) -> Any:
+    """The value of an ``AttributeValue``. Raises ``ValueError``.
+
+    Without ``strict``, an integer may lack its quotes, as in files that were written by hand. That
+    is only for files known to be DynamoDB's, because plain JSON may have ``{"N": 1}`` too.
+    """
     match next(iter(typed.items())) if type(typed) is dict and len(typed) == 1 else None:
         case ("S", str(value)) | ("BOOL", bool(value)):
             return value
         case "N", str(digits) if _NUMBER.fullmatch(digits):
             return int(digits) if digits.lstrip("+-").isdigit() else Decimal(digits)
+        case "N", number if type(number) is int and not strict:
+            return number
+        case "N", float(number):
+            raise ValueError(f"a fraction needs quotes, so that it keeps its digits: {number}")
         case "B", str(encoded):
             try:
                 return b64decode(encoded, validate=True)
@@ -48,11 +56,11 @@ def attribute_value(typed: Any) -> Any:
         case "NULL", True:
             return None
         case "L", list(items):
-            return [attribute_value(it) for it in items]
+            return [attribute_value(it, strict=strict) for it in items]
         case "M", dict(named):
-            return {name: attribute_value(it) for name, it in named.items()}
+            return {name: attribute_value(it, strict=strict) for name, it in named.items()}
         case ("SS" | "NS" | "BS") as kind, list(items):
-            return {attribute_value({kind[0]: it}) for it in items}
+            return {attribute_value({kind[0]: it}, strict=strict) for it in items}
     raise ValueError(
         'expected a typed value such as {"N": "1.5"} (for plain objects, extract their array with '
         f"jq, and pass --format json), found {reprlib.repr(typed)}"

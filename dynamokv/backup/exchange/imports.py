@@ -345,9 +345,13 @@ class _ImportSource:
 
     def _adopt_keys(self, declared: tuple[str, ...]) -> None:
         """Use the keys that a model declares, unless the user has named others."""
-        if declared and not self._schema.keys:
+        if not declared or declared == (*self._schema.keys, *self._schema.sort_keys):
+            return
+        options = " --sort-column ".join(map(repr, declared))
+        if self._schema.keys:
+            _log.warning("your keys are used, but the model's are --key-column %s", options)
+        else:
             self._schema = self._schema._replace(keys=declared[:1], sort_keys=declared[1:])
-            options = " --sort-column ".join(map(repr, declared))
             _log.warning("the model's keys are used: --key-column %s", options)
 
     def _parse(self, content: PeekableFile) -> Entries:
