@@ -109,6 +109,11 @@ def test_items_are_found_in_any_envelope_and_damage_gives_a_usage_error(draw: An
         ("id,t\na,C:\\\\dir", COPY, r"2, .*'C:\\dir'.* 4 it is invalid"),
         ("u1,email,none", COPY | {"columns": "id, channel, email"}, "header"),
         ("a,7,Ada", COPY | {"columns": "id, name, age int"}, "'7'.*'id text, age int, name text'"),
+        ("id, t\na, b", COPY, "line 2: a space follows"),
+        ("id, t\na,b\nid, t", COPY | {"delimiter": ","}, "only the first row"),
+        ('id,t\na,"""C:\\new"""', COPY, "--format csv"),
+        ('a|"x"|1', COPY | {"columns": "id, t"}, "with 3 cells"),
+        ("id,t\na,2020-01-02", COPY | {"columns": "t timestamp"}, "as date"),
         ("id,state\na,", COPY | {"sort_column": "state"}, "second --sort-column"),
     ],
 )
@@ -131,6 +136,8 @@ def test_a_refusal_names_its_cause(data: Any, options: Any, named: str) -> None:
         ('id,t\na,[{"S":"b"}]', CSV | {"columns": "t text"}, [{"id": "a", "t": '[{"S":"b"}]'}]),
         ('id,t\na,"{""1"",""2""}"', CSV | {"columns": "t set<int>"}, [{"id": "a", "t": {1, 2}}]),
         ('"id (N)","t (BOOL)"\n"7","true"', CSV, [{"id": 7, "t": True}]),
+        ('id,t,u\na,"x, ""y""",', COPY, [{"id": "a", "t": 'x, "y"', "u": None}]),
+        ("id, t\na,b", COPY, [{"id": "a", "t": "b"}]),
         ("1,to,a@b", COPY | {"columns": "id, by, to"}, [{"id": "1", "by": "to", "to": "a@b"}]),
     ],
 )
@@ -172,6 +179,13 @@ def test_damage_that_the_survey_meets_is_still_reported() -> None:
     data = gzip.compress(file_of({"Items": [ITEM], "Note": "x" * 99}).read())
     with pytest.raises(UsageError, match="damaged"):
         values(gzip.GzipFile(fileobj=io.BytesIO(data[:-8] + bytes(8))), **DYNAMODB)
+
+
+def test_a_first_row_that_resembles_the_columns_gets_a_warning(caplog) -> None:
+    values(file_of("id1,Ada"), columns="id, full_name", **COPY)
+    assert not caplog.messages
+    values(file_of("User Id,Full Name\na,Ada"), columns="id, full_name", **COPY)
+    assert "'User Id'" in caplog.text
 
 
 def test_both_orders_of_a_copy_without_a_header_are_shown(caplog) -> None:

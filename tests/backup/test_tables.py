@@ -230,7 +230,7 @@ def test_keys_have_their_documented_form(format: str, kind: str, cell, key, sort
         ({"key": "a", "value": 1}, {"expires_column": "u"}, "'u'.*omit the option"),
         ({"Item": ITEM}, {"key_column": "id", "expires_column": "u"}, "'u'.*but 'id'"),
         ("id,t\na,b\\\\n", COPY, "--backslashes"),
-        ('id,t\na,"b""c"', COPY, "--format csv"),
+        ('id,t\na,b"c"', COPY, "--format csv"),
         ('id,t\na,"b', COPY, "cut off"),
         ("a,b", COPY | {"columns": "id text"}, "--columns"),
         ("a, b", COPY | {"columns": "t, id"}, "space"),

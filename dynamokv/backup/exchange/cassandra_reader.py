@@ -13,7 +13,9 @@ Rules:
     - Without a header, ``--columns`` gives the order. A ``COPY`` of a whole table has another one
       than ``CREATE TABLE``, so both readings are shown if a row fits that order too.
     - The delimiter is the only one with which the first row fits.
-    - Spaces are data, and an empty cell is null. In a key, which cannot be null, it is empty text.
+    - A cell may double its quotes instead, as with ``ESCAPE='"'``, if it has no backslash.
+    - Spaces are data, except around the names of a header.
+    - An empty cell is null. In a key, which cannot be null, it is empty text.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ def read_copy(
 ) -> Entries:
     """The cells of each row that is not blank, by their columns."""
     text, start, names = Text(content), 1, list[str]()
-    is_order_open = False
+    is_order_open = begins_spaced = False
     with located(lambda: f"line {start}"):
         skip_preamble(text)
         while True:
@@ -56,18 +58,25 @@ def read_copy(
             if not row.strip(f" {delimiter or ''}"):
                 continue
             text.begin_entry()
-            delimiter = delimiter or _delimiter(row, schema)
+            if not delimiter:
+                delimiter = _delimiter(row, schema)
+                begins_spaced = _is_spaced(row, delimiter)
             cells = _cells(row, delimiter)
             if not names:
                 is_header = not schema.types or (
                     _is_header(cells, schema) and not _is_data(cells, schema)
                 )
-                names = cells if is_header else list(schema.types)
+                names = [it.strip() for it in cells] if is_header else list(schema.types)
                 if is_header:
                     _check_header(names, schema)
                     continue
                 _check_names(names, schema)
+                _warn_of_similar_names(cells, names)
                 is_order_open = names != _default_order(schema)
+            if begins_spaced and _is_spaced(row, delimiter):
+                raise ValueError(
+                    "a space follows each delimiter: remove these, or pass --delimiter"
+                )
             if is_order_open:
                 is_order_open = not _compare_orders(cells, schema, backslashes)
             found = _typed(names, cells, schema, backslashes)
@@ -94,20 +103,22 @@ def _next_row(text: Text) -> str | None:
 @cache
 def _cell_pattern(delimiter: str) -> re.Pattern[str]:
     mark = re.escape(delimiter)
-    return re.compile(rf'(?s)(?:"((?:[^"\\]++|\\.)*+)"|((?:[^"\\{mark}]++|\\.)*+))({mark}|\Z)')
+    escaped, doubled = r'"((?:[^"\\]++|\\.)*+)"', r'"((?:[^"\\]++|"")*+)"'
+    return re.compile(rf'(?s)(?:{escaped}|{doubled}|((?:[^"\\{mark}]++|\\.)*+))({mark}|\Z)')
 
 
 def _cells(row: str, delimiter: str) -> list[str]:
     """The cells, without their quotes but with their escapes."""
     pattern, cells, at = _cell_pattern(delimiter), list[str](), 0
     while found := pattern.match(row, at):
-        cells.append(found[1] or found[2] or "")
-        if not found[3]:
+        escaped, doubled, bare, mark = found.groups("")
+        cells.append(escaped or doubled.replace('""', '"') or bare)
+        if not mark:
             return cells
         at = found.end()
     raise ValueError(
         f"cell {len(cells) + 1} has a quote without a backslash, which COPY does not write by "
-        "default: pass --format csv for a file with doubled quotes"
+        "default: for another program's file, pass --format csv, which needs a header"
     )
 
 
@@ -124,6 +135,17 @@ def _is_data(cells: list[str], schema: TableSchema) -> bool:
         and known.isdisjoint(it.lower() for it in schema.keys)
         and not all(map(_NAME.fullmatch, cells))
     )
+
+
+def _warn_of_similar_names(cells: list[str], names: list[str]) -> None:
+    """Warn if a first row that counts as data may be a header, with ``User Id`` for ``id``."""
+    found, known = ([re.sub(r"[\W_]", "", it).lower() for it in row] for row in (cells, names))
+    if all(map(str.__contains__, found, known)):
+        _log.warning(
+            "the first row is imported as data. If it is a header, use its names in --columns and "
+            "--key-column, or remove it: %.80r",
+            cells,
+        )
 
 
 def _default_order(schema: TableSchema) -> list[str]:
@@ -178,14 +200,17 @@ def _delimiter(row: str, schema: TableSchema) -> str:
     if len(fitting) > 1:
         raise ValueError(f"the delimiter may be {fitting[0]!r} or {fitting[1]!r}: pass --delimiter")
     if not fitting:
+        count = len(max(splits, key=len, default=()) or _cells(row, ","))
         raise ValueError(
-            f"the first row, with {len(_cells(row, ','))} cells between commas, is no header with "
-            "the column of --key-column. Remove any title. Without a header, --columns must list "
-            "all columns in the file's order, as in 'id uuid, age int'"
+            f"the first row, with {count} cells, is no header with the column of --key-column. "
+            "Remove any title. Without a header, --columns must list all columns in the file's "
+            "order, as in 'id uuid, age int'"
         )
-    if 0 < row.count(fitting[0]) == row.count(f"{fitting[0]} "):
-        raise ValueError("a space follows each delimiter: remove these, or pass --delimiter")
     return fitting[0]
+
+
+def _is_spaced(row: str, delimiter: str) -> bool:
+    return 0 < row.count(delimiter) == row.count(f"{delimiter} ")
 
 
 def _check_header(names: list[str], schema: TableSchema) -> None:
@@ -198,8 +223,8 @@ def _check_header(names: list[str], schema: TableSchema) -> None:
 
 
 def _check_names(names: list[str], schema: TableSchema) -> None:
-    if any(not name or name != name.strip() for name in names):
-        raise ValueError("a name in the header is empty, or has spaces around it")
+    if not all(names):
+        raise ValueError("a name in the header is empty")
     check_header(names, schema)
     if not schema.keys and {*names} - {schema.expires} != {"key", "value"}:
         raise ValueError("name the partition key with --key-column")
@@ -210,7 +235,7 @@ def _typed(
 ) -> dict[str, Any]:
     if len(cells) != len(names):
         raise ValueError(f"the row has {len(cells)} cells, but the table has {len(names)} columns")
-    if {*cells} == {*names}:
+    if {it.strip() for it in cells} == {*names}:
         raise ValueError("only the first row may be a header: remove this row, or a title above it")
     row = dict.fromkeys(names)
     for name, cell in zip(names, cells, strict=True):

@@ -114,7 +114,7 @@ def _type(tokens: _Tokens, depth: int = 0) -> CqlType:
     if name not in ("frozen", *_BRACKETS):
         raise ValueError(
             f"unknown type {name!r}; declare a vector as a list, and a column with a user-defined "
-            "type as text"
+            "type as text. A name with spaces needs double quotes"
         )
     tokens.expect("<")
     parts = tuple([_type(tokens, depth + 1) for _ in tokens.until(">")])
@@ -144,6 +144,8 @@ def _scalar(kind: CqlType, text: str) -> Any:
     if pattern.fullmatch(text):
         with suppress(ValueError):
             return read(text)
+    if kind.name == "timestamp":
+        example += " (declare days as date, and times without a zone as text)"
     raise ValueError(f"expected {kind.name} of the form {example}, found {reprlib.repr(text)}")
 
 
