@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import Enum
-from itertools import chain, takewhile
+from itertools import chain, compress, takewhile
 from typing import Any, Final, Self
 
 from dynamokv import limits
@@ -67,6 +67,13 @@ _NOT_DONE: Final = *_AWAY, FailedCode.OVERLOADED, FailedCode.RATE_LIMITED
 def is_too_new(state: ProcessState, put: Any, coordinator: bytes) -> bool:
     """Whether a put has to be split for this coordinator's release."""
     return put.repeats_a_name and not state.features.supports(coordinator, Feature.HOT_KEYS)
+
+
+def _may_replace(earlier: m.PutRequest, later: m.PutRequest) -> bool:
+    """Whether the earlier put has no context for a key to which the later one may add a sibling.
+    If it is reissued (``write_set.py``), it replaces all that its coordinator holds by then."""
+    blind = {*earlier.names}.difference(compress(earlier.names, earlier.contexts))
+    return not blind.isdisjoint(compress(later.names, later.contexts))
 
 
 class ForwardStage(Enum):
@@ -157,7 +164,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             ahead = self._routes_ahead(state, request, now)
             usual = first_owner(state, request.names[0]) if len(request.names) == 1 else None
             if (len(ahead) > 1 or None in ahead) and now + MILLISECOND < self.deadline:
-                # The earlier puts are at several coordinators, or not sent yet. Wait for them.
+                # The earlier puts are at several coordinators, or cannot be followed. Wait.
                 requests.rerouted_until = max(requests.rerouted_until, self.deadline)
                 return self._hold(now + MILLISECOND)
         # The epoch counts all changes of the topology. The version is its last change of owners.
@@ -294,7 +301,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         self, state: ProcessState, put: m.PutRequest, now: float
     ) -> dict[NodeId | None, list[NodeId]]:
         """Who has the earlier puts of these keys, each with the order in which its put tries the
-        owners. ``None`` stands for a put that is not sent yet."""
+        owners. ``None`` stands for a put to wait for: it is not sent yet, or could replace this."""
         names, credit, cancelled = set(put.names), state.load.credit, state.requests.cancelled_puts
         routes: dict[NodeId | None, list[NodeId]] = {}
         for _ in range(len(cancelled)):
@@ -305,7 +312,15 @@ class ForwardOp(PendingOperation[ProcessState]):
         for id, other in state.requests.operations.items():
             is_put = type(other) is ForwardOp and type(other.request) is m.PutRequest
             if is_put and id < self.id and not names.isdisjoint(other.request.names):
-                routes[other.asked[0] if other.asked else None] = other.asked + other.untried
+                if other.asked:
+                    routes[other.asked[0]] = other.asked + other.untried
+                if not other.asked or (
+                    put.contexts
+                    and _may_replace(other.request, put)
+                    and not credit.is_silent(other.asked[0], now)
+                ):
+                    routes[None] = []
+                    break  # Many puts of a hot key may wait, and each asks again and again.
         # A coordinator whose answers are overdue is not followed.
         return {it: way for it, way in routes.items() if not (it and credit.is_silent(it, now))}
 

@@ -5,6 +5,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.wire import messages as m
+from dynamokv.wire.stored.context import NOTHING_SEEN
 from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_client import Asking
 from tests.protocol.single_node import put_request, sent
@@ -55,6 +56,19 @@ def test_refused_puts_of_a_key_go_on_to_the_same_owner(key):
     writer = Writer()
     first, second = writer.put(1, 0, key), writer.put(2, key)
     assert writer.refuse(*first)[0] == writer.refuse(*second)[0]
+
+
+@pytest.mark.parametrize("is_answered", [True, False])
+def test_a_sibling_waits_for_a_put_that_would_replace_it_if_reissued(is_answered):
+    writer = Writer()
+    blind = writer.put(1, 0, 1)
+    sibling = put_request(names=[writer.names[1]], contexts=[NOTHING_SEEN])
+    for ticket, put in (2, sibling), (3, put_request(names=sibling.names)):
+        assert not sent(m.PutRequest, writer.step(e.Request(ticket, put)) + writer.after(0.01))
+    if is_answered:
+        writer.answer(*blind)
+    sends = [it.message for it in writer.after(0.01 if is_answered else 0.3) if type(it) is e.Send]
+    assert [it.contexts for it in sends if type(it) is m.PutRequest] == [sibling.contexts, []]
 
 
 def test_a_blocking_put_does_not_pass_a_batch_on_its_own_connection():
