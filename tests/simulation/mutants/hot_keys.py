@@ -34,6 +34,11 @@ HOT_KEYS = (
         "protocol/coordinator/test_put_order.py",
     ),
     Mutant(
+        "a sibling is sent behind a put that may be reissued",
+        Edit(f"{_COORDINATOR}.forward:_may_replace", "return not ", "return False and not "),
+        "protocol/coordinator/test_put_order.py",
+    ),
+    Mutant(
         "one context lets a whole batch keep its siblings",
         Edit("dynamokv.protocol.fast_path.put:start", "keys), all(", "keys), any("),
         "protocol/coordinator/test_hot_keys.py",
