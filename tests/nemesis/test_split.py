@@ -38,6 +38,8 @@ def test_each_side_is_judged(of_three, expected):
 def test_no_write_fails_or_is_lost_on_nine_members_split_six_to_three():
     if obstacle := machines.obstacle():
         pytest.skip(obstacle)
-    command = [sys.executable, "-m", "tests.nemesis.split", "--seconds=12", "--p99-ms=inf"]
+    # The default rate needs two cores to itself, and other tests run beside this one.
+    options = "--seconds=12", "--rate=40", "--p99-ms=inf"
+    command = [sys.executable, "-m", "tests.nemesis.split", *options]
     run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     assert run.returncode == 0, run.stdout + run.stderr

@@ -18,9 +18,6 @@ from tests.waiting import until_moment
 CALM_SECONDS = 4
 """Of load before the cut, and after its repair."""
 
-CARTS = 200
-"""Few enough that both sides add to most of them."""
-
 SETTLE_SECONDS = 120
 """For the ring to form, and for the hints to arrive."""
 
@@ -57,9 +54,10 @@ async def start(processes, hosts, level):
 def schedule(sides, options):
     """The writes of each process, from the side of each."""
     rng, planned = random.Random(options.seed), {process: [] for process in sides}
+    carts = options.rate  # few enough that both sides add to most of them
     for number in range(options.rate * (options.seconds + 2 * CALM_SECONDS)):
         process, due = rng.choice([*sides]), number / options.rate - CALM_SECONDS
-        kind, key = rng.choice([("put", f"key-{number}"), ("add", f"cart-{rng.randrange(CARTS)}")])
+        kind, key = rng.choice([("put", f"key-{number}"), ("add", f"cart-{rng.randrange(carts)}")])
         planned[process].append(Write(sides[process], kind, key, f"item-{number}", due))
     return planned
 
