@@ -96,6 +96,8 @@ class LinkCheck:
 
     def beat(self) -> None:
         """Begin a check if the process or its loop has paused since the last beat."""
+        if not self._calls.has_paused():
+            self._hurries = inf  # A call that waits no more must not end the check for later ones.
         before, self._beat_at = self._beat_at, self._state.clock.monotonic()
         wall_before, self._wall_at = self._wall_at, time()
         gap = self._beat_at - before
@@ -247,5 +249,6 @@ class LinkCheck:
         in_vain = bool(self._silent)
         self._silent, self._epochs, self._ends, self._hurries = set(), {}, inf, inf
         self._runtime.transport.listener = self._runtime
-        self._calls.awake_until = time() + PAUSE_SECONDS
+        # Counted from the last beat, because the process may have frozen again since.
+        self._calls.awake_until = self._wall_at + PAUSE_SECONDS
         self._calls.resume(in_vain=in_vain)

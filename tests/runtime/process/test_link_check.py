@@ -18,6 +18,7 @@ from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.runtime.process import link_check
 from dynamokv.transport.sockets import SILENT_MS
 from dynamokv.wire import messages as m
+from tests.protocol.single_node import put_request
 from tests.support.handles import runtime_of
 from tests.support.small_rings import small_environment
 from tests.waiting import SECONDS, pass_time, until, until_async
@@ -140,6 +141,52 @@ async def test_a_call_waits_only_for_the_links_that_it_needs(monkeypatch, is_mem
             send([silent])
             await asyncio.gather(needs_it, behind)
             assert await kv.get(keys[True]) == 2
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("is_cancelled", [False, True])
+async def test_only_a_call_that_still_waits_cuts_the_check_short(monkeypatch, is_cancelled):
+    """After two freezes in a row, a call from between them ended the second check at once."""
+    monkeypatch.setattr(link_check, "POLL_SECONDS", 3600)
+    monkeypatch.setattr(link_check, "CHECK_SECONDS", 3600)
+    async with await dynamokv.join_async() as member, dynamokv.AsyncClient([member.address]) as kv:
+        await kv.put("key", 0)
+        runtime = runtime_of(kv)
+        check, send = runtime._link_check, runtime._link_check._send_probes
+        check._send_probes = lambda peers: None
+        with time_machine.travel(time.time() + 5) as clock:
+            hurried = asyncio.create_task(kv.get("key", timeout=0.1))
+            await asyncio.sleep(0)
+            if is_cancelled:
+                hurried.cancel()
+                await asyncio.wait([hurried])
+            pass_time(0.1)
+            clock.shift(5)
+            put = asyncio.create_task(kv.put("key", 1, timeout=SECONDS))
+            await asyncio.sleep(0)
+            check._poll()
+            assert runtime.calls.has_paused() == is_cancelled
+            send([runtime_of(member).node_id])
+            await asyncio.gather(hurried, return_exceptions=True)
+            await put
+
+
+@pytest.mark.asyncio
+async def test_the_late_end_of_a_check_hides_no_second_freeze(monkeypatch):
+    """An answer from before that freeze ended the check, and the next call did not wait."""
+    monkeypatch.setattr(link_check, "POLL_SECONDS", 3600)
+    async with await dynamokv.join_async() as member, dynamokv.AsyncClient([member.address]) as kv:
+        await kv.put("key", 0)
+        runtime, reply = runtime_of(kv), asyncio.Future()
+        check, peer = runtime._link_check, runtime_of(member).node_id
+        with time_machine.travel(time.time() + 5) as clock:
+            check.beat()
+            clock.shift(5)
+            check._epochs[peer] = 0
+            check._count_answers()
+            runtime.calls.submit(put_request(budget_ms=round(SECONDS * 1000)), reply)
+            assert runtime.calls.has_paused()
+            assert type(await reply) is m.PutDone
 
 
 @pytest.mark.asyncio
