@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import TypeVar
+
+from dynamokv.util.threads import MaskedThread
 
 T = TypeVar("T")
 
@@ -22,7 +23,7 @@ def in_background(work: Callable[[], T]) -> Future[T]:
 
     try:
         # A daemon, or an interrupted program would not end before the last retry.
-        threading.Thread(target=run, name="dynamokv-backup", daemon=True).start()
+        MaskedThread(target=run, name="dynamokv-backup", daemon=True).start()
     except RuntimeError:
         future.set_result(work())
     return future

@@ -27,9 +27,14 @@ from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect, is_web_server
 from dynamokv.util import resources
 from dynamokv.util.interrupts import ignoring
+from dynamokv.util.threads import MaskedThread
 
 UNKNOWN_SECONDS: Final = 5.0
 """An unknown program that runs for longer is taken for a server."""
+
+
+class _MaskedTimer(MaskedThread, threading.Timer):
+    """A timer that leaves signals to the application."""
 
 
 def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
@@ -58,7 +63,7 @@ def start(store: Any) -> None:
         if role is Role.SERVER or is_missed(store.config):
             serve(store)
             return
-        timer = threading.Timer(UNKNOWN_SECONDS, _serve_if_possible, [store])
+        timer = _MaskedTimer(UNKNOWN_SECONDS, _serve_if_possible, [store])
         timer.name, timer.daemon = "dynamokv-boot", True
         if isinstance(opening, HostPolicy):
             opening.serve_after(timer)

@@ -29,6 +29,7 @@ from dynamokv.api.tracing import is_background, traced
 from dynamokv.api.waiting import settle
 from dynamokv.errors import ClosedError, HandleError, Overloaded, SerializationError
 from dynamokv.util.logs import get_logger
+from dynamokv.util.threads import MaskedThread
 
 log = get_logger("dynamokv.websockets")
 
@@ -86,7 +87,7 @@ class Publisher:
                     "you send the next"
                 )
             if not self._has_thread:
-                threading.Thread(target=self._run, name="dynamokv-publish", daemon=True).start()
+                MaskedThread(target=self._run, name="dynamokv-publish", daemon=True).start()
                 self._has_thread = True
             self._unsent.append((payload, sent))
             self._length += len(payload)
@@ -163,7 +164,7 @@ class Receiver:
                 attempt: Future[None] = Future()
                 attempt.set_running_or_notify_cancel()  # so that no waiter can cancel it
                 name = "dynamokv-listen"
-                threading.Thread(target=self._run, args=[attempt], name=name, daemon=True).start()
+                MaskedThread(target=self._run, args=[attempt], name=name, daemon=True).start()
                 self._first_attempt = attempt
             return self._first_attempt
 

@@ -26,6 +26,7 @@ from celery.result import AsyncResult, ResultSet
 
 import dynamokv
 from dynamokv.contrib.celery_chords import tasks_of
+from dynamokv.util.threads import MaskedThread
 
 T = TypeVar("T")
 
@@ -100,7 +101,7 @@ class ResultWait:
                 outcomes.put(error)
 
         run = copy_context().run  # so that a tracer sees the thread as a part of this call
-        threading.Thread(target=run, args=[work], name="dynamokv-celery-wait", daemon=True).start()
+        MaskedThread(target=run, args=[work], name="dynamokv-celery-wait", daemon=True).start()
         try:
             outcome = outcomes.get(timeout=seconds)
         except Empty:

@@ -8,8 +8,10 @@ With gevent or eventlet, these threads are greenlets. Unlike threads, greenlets 
 forked child, where they would use the parent's sockets and write to its store. So the child
 suspends them.
 
-uWSGI's signal handlers finalize Python on whichever thread gets the signal. On one of these threads
-they would wait for the main thread for ever. So under uWSGI, these threads block its signals.
+The kernel gives a signal to any thread that does not block it, so these threads block the signals
+that control a process. Otherwise the application could neither put one off, as Celery does while it
+holds a lock, nor collect it with ``sigwait``. And uWSGI's handlers, which finalize Python on the
+thread that gets the signal, would wait for the main thread for ever.
 
 Python 3.12, unlike 3.11 and 3.13, starts no thread once the main thread has ended. But a worker
 that exits may have to open the shared member, to hand its data over. So there, these threads are
@@ -32,6 +34,12 @@ from dynamokv.util import forks, gil
 START_BYTES: Final = 12 << 20
 """The stack of a thread, which is 8 MiB on Linux, and what it needs to begin."""
 
+CONTROL_SIGNALS: Final = ("SIGALRM", "SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2")
+"""Signals of faults and of profilers are not among them: those concern the thread itself."""
+
+_masked: set[int] = set()
+"""The signals that the library's threads block, except those that the application had blocked."""
+
 _own: set[int] = set()
 """Identifiers of the library's running threads."""
 
@@ -42,8 +50,27 @@ _entries: list[object] = []
 """The C functions that threads have begun in. They must outlive their threads."""
 
 
-class OwnThread(threading.Thread):
-    """A daemon thread of this library."""
+class MaskedThread(threading.Thread):
+    """A thread that leaves signals to the application's threads."""
+
+    def run(self) -> None:
+        # A greenlet shares the application's mask, and Windows has none.
+        if hasattr(signal, "pthread_sigmask") and not _spawned_greenlet():
+            signals = {getattr(signal, name) for name in CONTROL_SIGNALS}
+            _masked.update(signals - signal.pthread_sigmask(signal.SIG_BLOCK, signals))
+        super().run()
+
+
+class CallbackThread(threading.Thread):
+    """A thread for the application's code. It drops the mask inherited from a ``MaskedThread``."""
+
+    def run(self) -> None:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _masked)
+        super().run()
+
+
+class OwnThread(MaskedThread):
+    """A daemon thread of this library, on which blocking calls are refused."""
 
     def __init__(self, name: str, job: Callable[..., object], *arguments: Any) -> None:
         super().__init__(name=name, target=job, args=arguments, daemon=True)
@@ -67,8 +94,6 @@ class OwnThread(threading.Thread):
         _own.add(threading.get_ident())
         if current := _spawned_greenlet():
             _greenlets.add(current)
-        elif "uwsgi" in sys.modules:
-            signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGHUP, signal.SIGINT, signal.SIGTERM))
         try:
             super().run()
         finally:

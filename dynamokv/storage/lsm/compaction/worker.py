@@ -47,6 +47,7 @@ def main(arguments: Sequence[str]) -> NoReturn:
     """Run tasks until the parent closes the channel."""
     directory, parent, niceness = Path(arguments[0]), int(arguments[1]), int(arguments[2])
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())  # the thread that started it blocks some
     os.nice(niceness)
     # Rows form no reference cycles, and the collector would search millions of them for some.
     gc.disable()

@@ -244,6 +244,17 @@ def test_flushes_and_compactions_have_the_priority_of_the_application(
 
 
 @pytest.mark.slow
+def test_sigterm_ends_it_although_the_thread_that_started_it_blocks_that(tmp_path: Path) -> None:
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+    try:
+        with child_of_this_process(tmp_path) as child:
+            child.process.terminate()
+            assert child.process.wait(20.0) == -signal.SIGTERM
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+@pytest.mark.slow
 def test_it_gives_way_and_ignores_ctrl_c(tmp_path: Path) -> None:
     with child_of_this_process(tmp_path) as child:
         pid = child.process.pid
