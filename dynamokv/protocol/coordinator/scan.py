@@ -384,7 +384,7 @@ class Scans(Mechanism):
         """This owner cannot answer: ask others soon."""
         page.failed.add(failed)
         self._cancel_attempt(page)
-        page.due = self._state.clock.monotonic() + AGAIN_SECONDS
+        page.due = min(self._state.clock.monotonic() + AGAIN_SECONDS, page.deadline)
 
     def _cancel_attempt(self, page: _Page) -> None:
         """Ignore answers to the present attempt from now on."""

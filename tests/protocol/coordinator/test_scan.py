@@ -201,6 +201,13 @@ def test_after_a_refusal_it_asks_another_owner() -> None:
     assert reply(answered(lone, effects, [])).keys == []
 
 
+def test_the_pause_after_a_refusal_ends_at_the_deadline() -> None:
+    lone = SingleNode()
+    ((peer, question),) = sent(m.Scan, ask(lone, budget_ms=10)).items()
+    lone.receive(peer, m.Refused(question.id, m.RefusedReason.STORAGE, "damaged"))
+    assert failed(lone.after(0.011)) is FailedCode.READ_FAILED
+
+
 def test_a_late_owner_is_replaced() -> None:
     lone = SingleNode()
     ((peer, question),) = sent(m.Scan, ask(lone)).items()
