@@ -7,6 +7,9 @@ import asyncio
 import random
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import dynamokv
 
 CALLERS = 16
 TALLIES = ["tally 0", "tally 1", "tally 2"]
@@ -25,7 +28,8 @@ def merged(tallies):
 
 
 class HotLoad:
-    """The callers of one handle, in a thread. No call may fail."""
+    """The callers of one handle, in a thread. They fill the ring, so they try again after
+    ``Overloaded``, which must have written nothing. No call may fail otherwise."""
 
     def __init__(self, kv):
         self._kv, self._is_stopped = kv, False
@@ -54,11 +58,12 @@ class HotLoad:
     async def _take_turns(self, caller, number):
         draw = random.Random(caller)
         while not self._is_stopped:
-            if draw.random() < 0.5:
-                await self._update(draw.choice(TALLIES), caller)
-            else:
-                await self._overwrite(draw.choice(BLIND), caller, self._turns[number])
-            self._turns[number] += 1
+            with suppress(dynamokv.Overloaded):
+                if draw.random() < 0.5:
+                    await self._update(draw.choice(TALLIES), caller)
+                else:
+                    await self._overwrite(draw.choice(BLIND), caller, self._turns[number])
+                self._turns[number] += 1
 
     async def _update(self, key, caller):
         store, acknowledged = self._kv.asyncio, self._acknowledged[key].copy()
