@@ -119,7 +119,7 @@ class PendingRequests(Generic[State]):
         if refusal and admission.fits_reserve(request, size):
             refusal = None  # Requests at the level ``ONE`` may exceed the limits a little.
         may_shed = operation.origin.peer and not operation.is_paced
-        if may_shed and state.load.queue_delay.is_behind(now) and _sheds_load(state):
+        if may_shed and state.load.queue_delay.is_behind(now) and _sheds_load(state, now):
             refusal = BEHIND  # Incoming messages have been queueing for too long.
         if refusal:
             origin = operation.origin
@@ -463,9 +463,11 @@ class PendingRequests(Generic[State]):
             load.background_rate.answered(now - began)
 
 
-def _sheds_load(state: ProcessState) -> bool:
+def _sheds_load(state: ProcessState, now: float) -> bool:
     """Whether a member with a long queue refuses the next request."""
     # If a member has just come or gone, that has probably caused the queue. Refusing requests would
     # then not shorten it, unless there are many of them.
     is_changing = any(is_recent(state, at) for at in state.peers.changed_at.values())
-    return not is_changing or state.load.admission.requests >= LIGHT_LOAD_REQUESTS
+    if is_changing and state.load.admission.requests < LIGHT_LOAD_REQUESTS:
+        return False
+    return not state.load.queue_delay.try_to_spare(now)
