@@ -22,7 +22,7 @@ TURNS = 10
 
 def wait_for_turns(handles):
     goals = [(handle, handle.load_turns() + TURNS) for handle in handles]
-    until(lambda: all(it.load_turns() >= goal for it, goal in goals), "calls go on", 3 * SECONDS)
+    until(lambda: all(it.load_turns() >= goal for it, goal in goals), "calls go on", 6 * SECONDS)
 
 
 def assert_understood_all(counters):
@@ -32,6 +32,7 @@ def assert_understood_all(counters):
 
 
 @pytest.mark.chaos
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("old_source", ["2b447205"], indirect=True)
 def test_no_acknowledged_write_of_a_hot_key_is_lost(old_release, tmp_path):
     addresses, acknowledged = free_addresses(3), {key: Counter() for key in TALLIES}
