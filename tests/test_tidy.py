@@ -40,6 +40,9 @@ PICKLERS: Final = frozenset({"cloudpickle", "dill", "marshal", "pickle", "shelve
 POLLING_HOME: Final = "tests/waiting.py"
 """The one file that may sleep: its helpers poll a condition until a deadline."""
 
+OWN_PROGRAMS: Final = ("dynamokv/cli/", "dynamokv/storage/lsm/compaction/worker.py")
+"""Their threads do not run in an application's process."""
+
 
 @dataclass(frozen=True)
 class Source:
@@ -183,6 +186,15 @@ def foreign_assignment(source: Source) -> Iterator[Finding]:
                 yield node.lineno, f"only {owner} itself assigns its {node.attr}: call a method"
 
 
+def unmasked_thread(source: Source) -> Iterator[Finding]:
+    """A plain thread accepts the signals that the application has blocked."""
+    if source.name.startswith(OWN_PROGRAMS):
+        return
+    for node in source.nodes:
+        if isinstance(node, ast.Call) and ast.unparse(node.func) in ("Thread", "threading.Thread"):
+            yield node.lineno, "start one of the threads of dynamokv/util/threads.py"
+
+
 def sleeping(source: Source) -> Iterator[Finding]:
     """A sleep is either too short on a busy machine or too long on every other."""
     if source.name == POLLING_HOME:
@@ -234,6 +246,7 @@ SIGNS: Final[dict[Rule, str]] = {
     pickling: "|".join(PICKLERS),
     impure: "",
     foreign_assignment: r"(state|health)\.",
+    unmasked_thread: r"\bThread\(",
     sleeping: "sleep",
 }
 """What stands in the text of every file that breaks a rule: all others need not be parsed."""
@@ -249,6 +262,7 @@ RULES: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     (pickling, ("dynamokv",)),
     (impure, ("dynamokv",)),
     (foreign_assignment, ("dynamokv",)),
+    (unmasked_thread, ("dynamokv",)),
     (sleeping, ("tests",)),
 )
 
@@ -318,6 +332,8 @@ BAD_FILES: Final[tuple[tuple[Rule, str, str], ...]] = (
     (impure, "dynamokv/ring/x.py", "from dynamokv.config import NodeConfig\n"),
     (impure, "dynamokv/ring/x.py", "rows = open(name).read()\n"),
     (foreign_assignment, "dynamokv/protocol/x.py", "self._state.health.writable = False\n"),
+    (unmasked_thread, "dynamokv/backup/x.py", "threading.Thread(target=f).start()\n"),
+    (unmasked_thread, "dynamokv/contrib/x.py", "Thread(target=f).start()\n"),
     (sleeping, "tests/x.py", "import time\ntime.sleep(0.1)\n"),
     (sleeping, "tests/x.py", "import asyncio\nasync def f():\n    await asyncio.sleep(delay)\n"),
     (sleeping, "tests/x.py", "from time import sleep\nsleep(1)\n"),
@@ -336,6 +352,8 @@ GOOD_FILES: Final[tuple[tuple[Rule, str, str], ...]] = (
     (pickling, "dynamokv/x.py", "import json\n"),
     (impure, "dynamokv/runtime/x.py", "import time\n"),
     (impure, "dynamokv/ring/x.py", "from dynamokv import limits\nimport bisect\n"),
+    (unmasked_thread, "dynamokv/contrib/x.py", "MaskedThread(target=f).start()\n"),
+    (unmasked_thread, "dynamokv/cli/x.py", "threading.Thread(target=f).start()\n"),
     (sleeping, "tests/x.py", "import asyncio\nasync def f():\n    await asyncio.sleep(0)\n"),
     (sleeping, "tests/x.py", "clock.sleep(5)\n"),
     (sleeping, POLLING_HOME, "import time\ntime.sleep(0.01)\n"),

@@ -45,7 +45,8 @@ masks = queue.SimpleQueue()
 with dynamokv.join(data_dir="ring") as kv:
     lock = kv.lock("job", on_lost=lambda: masks.put(signal.pthread_sigmask(signal.SIG_BLOCK, ())))
     lock.acquire()
-    for number in (signal.SIGTERM, signal.SIGQUIT, signal.SIGINT, signal.SIGALRM):
+    for name in ("ALRM", "HUP", "INT", "QUIT", "TERM", "USR1", "USR2"):
+        number = signal.Signals["SIG" + name]
         signal.pthread_sigmask(signal.SIG_BLOCK, {number})
         os.kill(os.getpid(), number)
         kv.put("key", 1)
