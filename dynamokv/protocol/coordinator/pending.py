@@ -31,7 +31,7 @@ from dynamokv.protocol.coordinator.flow_control import charge
 from dynamokv.protocol.coordinator.forward import HOLD, STOPPED, ForwardOp
 from dynamokv.protocol.coordinator.operation import FastOperation, PendingOperation
 from dynamokv.protocol.coordinator.relay import note_writes, through_relays
-from dynamokv.protocol.coordinator.retries import Retries, is_recent
+from dynamokv.protocol.coordinator.retries import Retries
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.types import NodeId
@@ -41,7 +41,8 @@ from dynamokv.wire.schema import HEAVY_ANSWERS
 from dynamokv.wire.stored.keys import partition_of
 
 LIGHT_LOAD_REQUESTS: Final = 16
-"""With fewer requests in flight, they are not what keeps a member busy."""
+"""With fewer requests in flight, a member refuses none for its long queue. That queue has another
+cause, such as a lack of CPU time or a change of the ring, and refusals would not shorten it."""
 
 SWEEP_SECONDS: Final = 2 * limits.UPKEEP_SECONDS
 """Most fast operations get no timer. Instead, ``tick`` *sweeps* the table for those that are due
@@ -119,7 +120,8 @@ class PendingRequests(Generic[State]):
         if refusal and admission.fits_reserve(request, size):
             refusal = None  # Requests at the level ``ONE`` may exceed the limits a little.
         may_shed = operation.origin.peer and not operation.is_paced
-        if may_shed and state.load.queue_delay.is_behind(now) and _sheds_load(state, now):
+        is_behind = may_shed and state.load.queue_delay.is_behind(now)
+        if is_behind and admission.requests >= LIGHT_LOAD_REQUESTS:
             refusal = BEHIND  # Incoming messages have been queueing for too long.
         if refusal:
             origin = operation.origin
@@ -461,13 +463,3 @@ class PendingRequests(Generic[State]):
             self._set_timer(now, first)
         if (began := load.admission.leave(id)) is not None:
             load.background_rate.answered(now - began)
-
-
-def _sheds_load(state: ProcessState, now: float) -> bool:
-    """Whether a member with a long queue refuses the next request."""
-    # If a member has just come or gone, that has probably caused the queue. Refusing requests would
-    # then not shorten it, unless there are many of them.
-    is_changing = any(is_recent(state, at) for at in state.peers.changed_at.values())
-    if is_changing and state.load.admission.requests < LIGHT_LOAD_REQUESTS:
-        return False
-    return not state.load.queue_delay.try_to_spare(now)

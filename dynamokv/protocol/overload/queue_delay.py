@@ -19,14 +19,11 @@ Rules:
       answered, not dropped: the answer returns the sender's credit, at almost no cost.
     - If every frame has waited long, with more frames queued behind each, this node is overloaded
       and refuses to coordinate. If no frames are queued, the network is slow and not this node
-      (CoDel, RFC 8289, 5.3).
-    - A few requests a second are spared even then. A short lack of CPU time also delays every
-      frame, and refusing so few would not shorten the queue.
+      (CoDel, RFC 8289, 5.3). A light load is never refused (``coordinator/pending.py``).
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from math import inf
 from typing import Final
@@ -42,9 +39,6 @@ STEADY_SECONDS: Final = 1.0
 STEADY_MS: Final = 10
 """If all frames are late by the same amount, within this many milliseconds and for
 ``STEADY_SECONDS``, a clock stood still."""
-
-SPARED_PER_SECOND: Final = 16
-"""Requests that a node coordinates although it is behind."""
 
 _LATE_MS: Final = limits.QUEUE_SECONDS * 1000
 
@@ -95,7 +89,6 @@ class QueueDelay:
         self.expired = 0
         self._senders: dict[bytes, _Sender] = {}
         self._next_sweep = -inf
-        self._spared_at = deque([-inf] * SPARED_PER_SECOND, SPARED_PER_SECOND)
         self.late_since: float | None = None
 
     def stamped(self, peer: bytes, life: int, sent_ms: int, now: float) -> None:
@@ -159,10 +152,3 @@ class QueueDelay:
         """Whether this node is overloaded: all frames have waited long, for some time now."""
         late_since = self.late_since
         return late_since is not None and now - late_since >= limits.QUEUE_INTERVAL_SECONDS
-
-    def try_to_spare(self, now: float) -> bool:
-        """Whether one more request may pass although this node is behind. If so, it is counted."""
-        if now - self._spared_at[0] < 1:
-            return False
-        self._spared_at.append(now)
-        return True

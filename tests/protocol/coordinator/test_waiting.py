@@ -110,7 +110,7 @@ def test_a_member_that_is_behind_lets_rounds_for_large_values_wait(lone, value, 
     lone.hold(record((ELSE, NOW, value)), name := atomic_name(b"a", b"k"))
     lone.state.load.queue_delay.late_since = 0.0
     monkeypatch.setattr(type(lone.state.load.queue_delay), "is_behind", lambda *_: True)
-    monkeypatch.setattr(type(lone.state.load.queue_delay), "try_to_spare", lambda *_: False)
+    monkeypatch.setattr("dynamokv.protocol.coordinator.pending.LIGHT_LOAD_REQUESTS", 0)
     call = atomic.READ, b"", atomic.ANY_VERSION, 0, False, atomic.NO_TOKEN, False
     read = m.AtomicRequest(7, lone.state.ring.version, 1000, [name], *call)
     effects = lone.receive(lone.peers[0], read) + lone.after(POLL_SECONDS)

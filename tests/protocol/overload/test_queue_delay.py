@@ -8,7 +8,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.pending import LIGHT_LOAD_REQUESTS
-from dynamokv.protocol.overload.queue_delay import SPARED_PER_SECOND, WINDOW_SECONDS, QueueDelay
+from dynamokv.protocol.overload.queue_delay import WINDOW_SECONDS, QueueDelay
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, RefusedReason
 from tests.protocol.single_node import (
@@ -195,10 +195,9 @@ def test_a_node_that_does_not_keep_up_refuses_to_coordinate_for_others() -> None
         return bool(answers)
 
     late_ms = limits.QUEUE_SECONDS * 1000 + 10
-    assert not told(1, 1)
+    assert not any(told(100 + number, 1) for number in range(LIGHT_LOAD_REQUESTS))
     assert not told(2, late_ms), "it may be a burst"
     lone.wait(limits.QUEUE_INTERVAL_SECONDS * 1.1)
-    assert not any(told(100 + number, late_ms) for number in range(SPARED_PER_SECOND))
     assert told(3, late_ms)
     assert lone.state.counters["overloaded_queue"] == 1
     lone.get(ticket=9)
@@ -208,27 +207,17 @@ def test_a_node_that_does_not_keep_up_refuses_to_coordinate_for_others() -> None
     assert not told(6, late_ms)
 
 
-@pytest.mark.parametrize(("per_second", "refused"), [(8, 0), (32, 48)])
-def test_a_node_that_is_behind_spares_a_few_requests_each_second(per_second, refused) -> None:
-    """On busy hosts, a site with three users got ``Overloaded``."""
-    lone = SingleNode()
-    lone.state.load.queue_delay.late_since = lone.state.clock.monotonic() - 1
-    for id in range(1, 3 * per_second + 1):
-        lone.receive(CLIENT, get_request(id=id, budget_ms=60_000))
-        lone.wait(1 / per_second)
-    assert lone.state.counters["overloaded_queue"] == refused
-
-
-def test_a_node_that_is_busy_with_a_change_of_the_ring_takes_a_light_load() -> None:
-    """During a scale-in, a site with 25 requests a second got ``Overloaded``."""
-    lone = SingleNode(restart_seconds=10.0)
+@pytest.mark.parametrize("restart_seconds", [0.0, 10.0], ids=["stable", "changing"])
+def test_a_node_that_is_behind_takes_a_light_load(restart_seconds: float) -> None:
+    """On busy hosts, and during a scale-in, a site with three users got ``Overloaded``."""
+    lone = SingleNode(restart_seconds=restart_seconds)
     way = Way(lone.state.load.queue_delay, CLIENT)
     for way_ms in (1, 500, 600):
         lone.wait(limits.QUEUE_INTERVAL_SECONDS * 1.1)
         way.arrive(lone.state.clock.monotonic(), way_ms)
-    for id in range(1, LIGHT_LOAD_REQUESTS + SPARED_PER_SECOND + 3):
+    for id in range(1, LIGHT_LOAD_REQUESTS + 3):
         lone.receive(CLIENT, get_request(id=id, budget_ms=60_000))
-    assert lone.state.load.admission.requests == LIGHT_LOAD_REQUESTS + SPARED_PER_SECOND
+    assert lone.state.load.admission.requests == LIGHT_LOAD_REQUESTS
     assert lone.state.counters["overloaded_queue"] == 2
 
 
