@@ -110,16 +110,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_address(parser: argparse.ArgumentParser) -> None:
-    either = parser.add_mutually_exclusive_group()
-    either.add_argument(
-        "address",
+    parser.add_argument(
+        "url",
         nargs="?",
-        default=argparse.SUPPRESS,  # None would replace the value of --address
         metavar="ADDRESS",
         help="host:port to listen on, where port 0 picks a free port; or the dynamokv:/// URL of a "
         "shared member (default: from the settings, or found from the seeds)",
     )
-    either.add_argument("--address", help="the same as the argument ADDRESS")
+    parser.add_argument(
+        "--address",
+        help="the same as the argument ADDRESS; beside a URL, the host:port to listen on",
+    )
 
 
 def _add_other_settings(parser: argparse.ArgumentParser) -> None:
@@ -210,7 +211,8 @@ def run(arguments: argparse.Namespace) -> int:
             + advice_for(level)
         )
     logging.basicConfig(level=level, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
-    if not (arguments.address or setting("address", arguments.config) or _finds_address(arguments)):
+    address = arguments.url or arguments.address or setting("address", arguments.config)
+    if not (address or _finds_address(arguments)):
         raise dynamokv.ConfigError(
             "no address to listen on: give the ADDRESS argument as host:port, or give seeds and a "
             "secret, from which the member finds its address"
@@ -323,15 +325,21 @@ def _settings(arguments: argparse.Namespace) -> tuple[dynamokv.NodeConfig, float
     URL, the environment, the file and the defaults."""
     names = {"config", "timeout", *(field.name for field in fields(NodeConfig))} - WITHOUT_OPTION
     given = {name: value for name in names if (value := getattr(arguments, name)) is not None}
-    _find_local_engine(given)
-    config, timeout = load_member(given.pop("address", None), given)
+    where = given.pop("address", None) if arguments.url is None else arguments.url
+    if "address" in given and (is_url(given["address"]) or not is_url(where)):
+        raise dynamokv.ConfigError(
+            "--address is not allowed beside ADDRESS, except as the host:port for a URL: "
+            "remove one of them"
+        )
+    _find_local_engine(where, given)
+    config, timeout = load_member(where, given)
     return config, timeout or JOIN_SECONDS
 
 
-def _find_local_engine(given: dict[str, Any]) -> None:
+def _find_local_engine(where: str | None, given: dict[str, Any]) -> None:
     """Look for an engine's module in the working directory too, as ``python -m dynamokv`` does.
     That directory comes last, so that it hides no installed package."""
-    named = (parse(given["address"]).settings if is_url(given.get("address")) else {}) | given
+    named = (parse(where).settings if is_url(where) else {}) | given
     engine = named.get("engine") or setting("engine", named.get("config")) or ""
     if ("." in engine or ":" in engine) and not sys.flags.safe_path:
         with suppress(FileNotFoundError):  # the working directory was deleted

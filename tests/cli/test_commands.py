@@ -28,6 +28,7 @@ WRONG_ARGUMENTS = [
     (["member", "127.0.0.1:0", "--replace", "lost"], "replace"),
     (["member", "--address", "non:sense"], "host:port"),
     (["member", "127.0.0.1:0", "--address", "127.0.0.1:0"], "not allowed"),
+    (["member", "dynamokv:///a", "--address", "dynamokv:///b"], "not allowed"),
     (["member", "127.0.0.1:0", "--read-lease", "long"], "read_lease"),
     (["member", "127.0.0.1:0", "--data_dir=ring"], "write --data-dir"),
     (["status", "--address", "127.0.0.1:1"], "without an option"),
@@ -87,6 +88,22 @@ def test_each_setting_is_an_option_of_member(capsys: pytest.CaptureFixture[str])
     config, timeout = member._settings(commands._parser().parse_args(words.split()))
     assert config == dynamokv.NodeConfig(address="127.0.0.1:7", n=5, wait=False, read_lease=1)
     assert timeout == 3
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "{url} --address 127.0.0.1:7",
+        "--address 127.0.0.1:7 {url}",
+        "{url}&address=127.0.0.1:8 --address 127.0.0.1:7",
+        "--address {url}&address=127.0.0.1:7",
+    ],
+)
+def test_a_member_with_a_url_takes_an_address(words: str, tmp_path: Path) -> None:
+    """``member "$RING_URL" --address`` was refused although options override the URL."""
+    words = words.format(url=f"dynamokv://{tmp_path}?n=5")
+    config, _ = member._settings(commands._parser().parse_args(["member", *words.split()]))
+    assert (config.address, config.n, config.data_dir) == ("127.0.0.1:7", 5, tmp_path)
 
 
 def test_a_later_option_does_not_make_an_abbreviation_ambiguous() -> None:
