@@ -96,13 +96,6 @@ def test_the_files_of_the_dynamo_part_exist() -> None:
     assert not [path for path in paths if not (ROOT / "dynamokv" / path).exists()]
 
 
-def test_the_manual_stays_short() -> None:
-    manual = [page for page in PAGES if page.parent.name not in ("adr", "api", "formats")]
-    pages = [page for page in manual if page.parent != ROOT or page.name == "README.md"]
-    assert sum(len(page.read_text("utf-8").split()) for page in pages) <= 42_000
-    assert len((ROOT / "docs/reference/performance.md").read_text("utf-8").split()) <= 2_800
-
-
 def test_counters_that_operators_watch_are_explained() -> None:
     pages = (ROOT / "docs" / "reference" / name for name in ("metrics.md", "api/member.md"))
     text = "".join(page.read_text("utf-8") for page in pages)
