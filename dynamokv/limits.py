@@ -452,7 +452,7 @@ is finite, because the ring may no longer exist."""
 
 TRANSACTION_KEYS_MAX: Final = 100
 TRANSACTION_BYTES_MAX: Final = 4 * MiB
-"""The most keys and written bytes of a transaction."""
+"""The most keys that a transaction's function names, and the most bytes that it writes to them."""
 
 TRANSACTIONS_AT_ONCE: Final = 64
 """Concurrent transactions of a batch or an index check. More would hold their keys for too long."""

@@ -3,6 +3,7 @@
 import pytest
 
 import dynamokv
+from tests.api.atomic.callers import elsewhere
 from tests.documents import ROOT, functions_in, program, python_blocks
 
 
@@ -27,7 +28,7 @@ def test_a_guard_key_detects_a_phantom(dynamokv_node):
     def book_and_be_overtaken(tx):
         attempts.append(book(tx, kv, "attic", 9, 11))
         if len(attempts) == 1:
-            assert kv.transact(book, kv, "attic", 10, 12)
+            assert elsewhere(kv.transact, book, kv, "attic", 10, 12)
 
     kv.transact(book_and_be_overtaken)
     assert attempts == [True, False]

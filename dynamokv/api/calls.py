@@ -141,6 +141,7 @@ class Scope(NamedTuple):
         cluster: the name of the ring in the settings, which is known before the handle is open.
         intercept: gets the requests of a bucket with indexes, or within a transaction, and their
             callers' timeouts. It returns the call that answers one, or None to have it sent.
+        failed_batches: within a transaction, collects the results of batches with failed keys.
     """
 
     prefix: bytes = row_keys.name_of(b"", b"")
@@ -159,6 +160,7 @@ class Scope(NamedTuple):
     lookups: Lookups = _PROCESS_LOOKUPS
     cluster: str = ""
     intercept: Callable[[m.AtomicRequest, Duration | None], Call[m.AtomicDone] | None] | None = None
+    failed_batches: list[Any] | None = None
 
     def name(self, key: Key) -> bytes:
         """The storage name of a key, which includes the bucket.

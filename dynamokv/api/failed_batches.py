@@ -32,6 +32,8 @@ _log: Final = get_logger("dynamokv.batches")
 class _Lifetime:
     """Lives for as long as a result or one of its copies does."""
 
+    is_checked = False
+
 
 _warnings: Final[dict[ref[_Lifetime], str]] = {}
 """Those of the unchecked results. Only text, because an error's traceback may hold its result."""
@@ -50,6 +52,7 @@ class FailedBatch(BatchResult[V]):
     def errors(self) -> dict[str | bytes, Exception]:
         """The exception of each key that failed. Reading it cancels the warning."""
         _warnings.pop(ref(self._lifetime), None)
+        self._lifetime.is_checked = True
         return self._errors
 
     @errors.setter
@@ -81,9 +84,11 @@ class FailedBatch(BatchResult[V]):
         return BatchResult, (), {"errors": self._errors}, None, iter(self.items())
 
 
-def watched(call: str, result: BatchResult[V]) -> BatchResult[V]:
+def watched(
+    call: str, result: BatchResult[V], collected: list[FailedBatch[V]] | None = None
+) -> BatchResult[V]:
     """The result to return from the method ``call``: if keys have failed, one that warns unless it
-    is checked. The given result counts as checked."""
+    is checked, and that is added to ``collected``. The given result counts as checked."""
     if not (errors := result.errors):
         return result
     lifetime = _Lifetime()
@@ -91,7 +96,23 @@ def watched(call: str, result: BatchResult[V]) -> BatchResult[V]:
         f"{call} failed for {len(errors):,} of {len(errors) + len(result):,} keys, and the program "
         f"has not checked the result with .errors or .raise_for_errors(): {describe_errors(errors)}"
     )
-    return FailedBatch(result, errors, lifetime)
+    failed = FailedBatch(result, errors, lifetime)
+    if collected is not None:
+        collected.append(failed)
+    return failed
+
+
+def unchecked_error(result: FailedBatch[V]) -> Exception | None:
+    """The first error of a transaction's batch, unless its function has checked the result."""
+    if result._lifetime.is_checked:
+        return None
+    errors = result.errors
+    first = next(iter(errors.values()))
+    first.add_note(
+        "nothing was written, because a batch of the transaction has failed, and its function has "
+        f"not checked .errors of the result: {describe_errors(errors)}"
+    )
+    return first
 
 
 def unwatched(result: FailedBatch[V]) -> BatchResult[V]:

@@ -20,8 +20,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Hashable
+from contextvars import ContextVar
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from dynamokv.api.calls import Call
 from dynamokv.api.sessions.access import Access
@@ -35,10 +36,17 @@ from dynamokv.util.threads import check_may_wait
 
 T = TypeVar("T")
 
+call_guard: Final[ContextVar[Callable[[Access, Call[Any]], Call[Any]] | None]] = ContextVar(
+    "dynamokv_call_guard", default=None
+)
+"""Wraps each call that the function of a transaction makes (``atomic/outside_writes.py``)."""
+
 
 def run(session: Access, call: Call[T]) -> T:
     """The result of a call, on this thread. The session is opened first, with its own timeout."""
     session.running()
+    if guard := call_guard.get():
+        call = guard(session, call)
     try:
         step = next(call)
         while True:
@@ -69,6 +77,8 @@ async def run_async(session: Access, call: Call[T], *, has_turn: bool = False) -
     unless the caller has passed its turnstile already (``has_turn``)."""
     if not has_turn and (not session.opened or session.turnstile):
         await session.turnstile.wait(None if session.opened else session.connect)
+    if guard := call_guard.get():
+        call = guard(session, call)
     try:
         step = next(call)
         while True:

@@ -67,7 +67,7 @@ def batch_get(
         yield from _read(scope, deque(missed), default, timeout, decode, result)
         batches.fail_unsent(missed, result)
         batches.put_in_order(names, result)
-    return watched("batch_get", result)
+    return watched("batch_get", result, scope.failed_batches)
 
 
 def _read(
@@ -203,7 +203,7 @@ def _batch(
                 yield from _noted(key, call, result)
     batches.fail_unsent(names, result)
     batches.put_in_order(names, result)
-    return watched(method, result)
+    return watched(method, result, scope.failed_batches)
 
 
 def _parts(

@@ -13,7 +13,8 @@ Rules:
     - If the outcome of the commit is unknown, nothing is undone, or half would remain. Earlier
       errors mean "not applied", and later ones are not raised.
     - An exception of the function is raised only after its reads are checked. It may have seen a
-      state that never existed.
+      state that never existed. Even a single read is checked, because it may be the guard of
+      what the function has read without the transaction.
     - Nobody waits while holding, so there is no deadlock. A loser undoes its holds, and backs off.
     - Each attempt has its own id, or a late release would end the next attempt.
 """
@@ -27,7 +28,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api.atomic.queueing import TransactionTurn
-from dynamokv.api.atomic.workspace import TOO_MANY_KEYS, KeyCopy, Workspace
+from dynamokv.api.atomic.workspace import KeyCopy, Workspace
 from dynamokv.api.atomic_request import ask
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Scope
@@ -46,6 +47,12 @@ caller might never commit."""
 
 CLEANUP_SECONDS: Final = 1.0
 """The least time for the commit, and for the releases, even after the deadline."""
+
+_INTENT_OVERHEAD: Final = 96
+_NAME_OVERHEAD: Final = 3
+"""The most bytes that an intent needs beside its names and values, and beside each name."""
+
+_NO_COPY: Final = KeyCopy()
 
 _NO_VERDICT: Final = (errors.QuorumError, errors.Overloaded, errors.HandleError)
 """Exceptions of the function that say nothing about what it has read."""
@@ -68,7 +75,7 @@ def run_transaction(
         try:
             result, error = yield from body(space)
         finally:
-            space.is_open = False
+            space.close()
         if isinstance(error, _NO_VERDICT):
             raise error
         if error is not None:
@@ -90,8 +97,8 @@ def run_transaction(
         yield from together([keys.wait_for(it, until_free=True) for it in commit.blocked])
     raise errors.Overloaded(
         f"the timeout of {budget_ms / 1000:g} s passed before the transaction could commit ({lost} "
-        "attempts lost to other writers): nothing was written. Pass a longer timeout, or use "
-        "fewer busy keys"
+        "attempts lost to other writers): nothing was written through it. Pass a longer timeout, "
+        "or use fewer busy keys. If its function starts threads, let them write through tx"
     )
 
 
@@ -104,10 +111,14 @@ def run_step(
     """A transaction that is one step of ``Workspace.run``."""
 
     def body(space: Workspace) -> Call[tuple[T | None, Exception | None]]:
+        result, failure = None, None
         try:
-            return (yield from space.run(lambda: step(space))), None
+            result = yield from space.run(lambda: step(space))
         except errors.DynamoKVError as error:
-            return None, error
+            failure = error
+        if len(space.reads) == 1 and (failure or not space.writes):
+            space.reads.clear()  # a step sees nothing else, so one read needs no check
+        return result, failure
 
     return run_transaction(scope, budget_ms, body, turn)
 
@@ -131,16 +142,14 @@ class Commit:
     def run(self) -> Call[bool]:
         """Whether the attempt has taken effect. After a conflict, nothing has changed."""
         reads, writes = self._space.reads, self._space.writes
-        if len(reads | writes) > limits.TRANSACTION_KEYS_MAX:
-            raise errors.UsageError(TOO_MANY_KEYS)
+        self._space.check_size()
         if len(reads) <= 1 and not writes:
-            return True
+            return (yield from self._are_unchanged([*reads]))
         held = writes.keys() | {name for name, found in reads.items() if not found.content}
         checked = [name for name in reads if name not in held]
         if not held:
             return (yield from self._are_unchanged(checked))
-        # Rivals then meet at their first hold, at a key that can have a conflict.
-        first, *others = sorted(held, key=lambda name: (name not in reads, name))
+        first, *others = self._in_order(held)
         primary = WriteIntent(gil.urandom(16), first, others, self._patience_ms)
         if (yield from self._prepare(primary, checked)):
             self._allow_cleanup()
@@ -153,14 +162,20 @@ class Commit:
         yield from self._undo(primary.id, Release.UNDO_AFTER_CONFLICT)
         return False
 
+    def _in_order(self, held: set[bytes]) -> list[bytes]:
+        """The keys to hold. The first is the primary, which needs room for the names of all."""
+        reads, writes = self._space.reads, self._space.writes
+        # Rivals then meet at their first hold, at a key that can have a conflict.
+        names = [*sorted(held & reads.keys()), *sorted(held - reads.keys())]
+        room = limits.VALUE_BYTES_MAX - sum(map(len, names)) - _NAME_OVERHEAD * len(names)
+        for at, name in enumerate(names):
+            old, new = reads.get(name, _NO_COPY), writes.get(name, _NO_COPY)
+            if len(old.content) + len(new.content) + len(name) + _INTENT_OVERHEAD <= room:
+                return [names.pop(at), *names]
+        return names
+
     def _prepare(self, primary: WriteIntent, checked: list[bytes]) -> Call[bool]:
         """The first phase: whether all keys are held or unchanged."""
-        size = sum(len(it.content) for it in self._space.writes.values())
-        if size > limits.TRANSACTION_BYTES_MAX:
-            raise errors.ValueTooLarge(
-                f"the transaction writes {size:,} bytes, the limit is "
-                f"{limits.TRANSACTION_BYTES_MAX:,}, so nothing was written: split it into several"
-            )
         first = self._hold(primary.primary, *self._hold_options(primary.primary, primary))
         others = [self._hold(it, *self._hold_options(it, primary)) for it in primary.others]
         try:

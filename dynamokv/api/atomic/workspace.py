@@ -1,13 +1,15 @@
 """The workspace of one attempt of a transaction: private copies of the keys that it has used.
 
 Requests are decided on these copies by the members' own change function, so no call is written
-twice. Nothing expires in a copy: only the ring decides that.
+twice. Nothing expires in a copy: only the ring decides that. Threads and tasks may share a
+workspace, because each step runs under its lock, and waits for nothing.
 """
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api.calls import Call
@@ -15,14 +17,10 @@ from dynamokv.api.held_keys import HeldKeys, is_held
 from dynamokv.protocol.extensions.paxos.decision import decide
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action, AtomicDone, AtomicRequest
+from dynamokv.wire.stored.intents import intent_in
 from dynamokv.wire.stored.registers import Register
 
 T = TypeVar("T")
-
-TOO_MANY_KEYS: Final = (
-    f"a transaction may use {limits.TRANSACTION_KEYS_MAX} keys, including index entries, so "
-    "nothing was written: split it into several"
-)
 
 
 class KeyCopy(NamedTuple):
@@ -51,12 +49,13 @@ class Workspace:
     """The read set and the write set of one attempt, by storage name.
 
     Attributes:
-        is_open: its function is still running.
+        named: the keys that its function has asked for. Indexes use further ones.
         versions: after the commit, the real version of each new value.
     """
 
     def __init__(self, keys: HeldKeys) -> None:
-        self._keys, self.is_open = keys, True
+        self._keys, self._is_open, self._lock = keys, True, threading.RLock()
+        self.named: set[bytes] = set()
         self.reads: dict[bytes, KeyCopy] = {}
         self.writes: dict[bytes, KeyCopy] = {}
         self.versions: dict[bytes, int] = {}
@@ -70,19 +69,55 @@ class Workspace:
     def run(self, step: Callable[[], T]) -> Call[T]:
         """Repeat a step until all keys that it asks for are read. It must write last, and is then
         atomic among the concurrent calls of the transaction."""
-        while self.is_open:
-            try:
-                return step()
-            except _Unread as miss:
-                [name] = miss.args
-            if len(self.reads) > limits.TRANSACTION_KEYS_MAX:
-                raise errors.UsageError(TOO_MANY_KEYS)
+        name, found = b"", None
+        while True:
+            with self._lock:
+                if not self._is_open:
+                    raise errors.UsageError(
+                        "this transaction has ended: use tx and its buckets only until the "
+                        "function returns"
+                    )
+                if found is not None:
+                    self.reads.setdefault(name, KeyCopy.found_by(found))
+                try:
+                    return step()
+                except _Unread as miss:
+                    [name] = miss.args
             found = yield from self._read(name)
-            if self.is_open:
-                self.reads.setdefault(name, KeyCopy.found_by(found))
-        raise errors.UsageError(
-            "this transaction has ended: use tx and its buckets only until the function returns"
-        )
+
+    def close(self) -> None:
+        """End the attempt's function. No further step runs."""
+        with self._lock:
+            self._is_open = False
+
+    def check_size(self) -> None:
+        """Raise if the function has named too many keys, or has written too much to them."""
+        if len(self.named) > limits.TRANSACTION_KEYS_MAX:
+            raise errors.UsageError(
+                f"a transaction may use {limits.TRANSACTION_KEYS_MAX} keys, so nothing was "
+                "written: split it into several"
+            )
+        size = 0
+        for name in self.named & self.writes.keys():
+            size += len(self.writes[name].content)
+        if size > limits.TRANSACTION_BYTES_MAX:
+            raise errors.ValueTooLarge(
+                f"the transaction writes {size:,} bytes, the limit is "
+                f"{limits.TRANSACTION_BYTES_MAX:,}, so nothing was written: split it into several"
+            )
+
+    def is_outdated_by(self, request: AtomicRequest) -> bool:
+        """Whether this request to the ring would change a key that the attempt has read."""
+        if (read := self.reads.get(request.names[0])) is None or request.action > Action.HOLD:
+            return False
+        if request.action == Action.HOLD:
+            intent = intent_in(request.content)
+            assert intent is not None
+            return intent.new is not None or intent.new_expires_ms != intent.old_expires_ms
+        try:
+            return self._decided(read, request)[1] not in (None, read)
+        except errors.UsageError:
+            return False  # the ring refuses it too
 
     def answer(self, request: AtomicRequest) -> AtomicDone:
         """The step of a plain request."""
@@ -93,11 +128,18 @@ class Workspace:
 
     def decide(self, request: AtomicRequest) -> tuple[AtomicDone, KeyCopy | None]:
         """The answer to a request, and the new state of its key, if it gets one."""
-        name = request.names[0]
+        self.named.add(name := request.names[0])
+        if len(self.named) > limits.TRANSACTION_KEYS_MAX:
+            self.check_size()
         is_put = request.action == Action.WRITE and request.content and not request.keeps_expiry
         is_blind = is_put and request.expected == ANY_VERSION
         is_known = name in self.reads or name in self.writes
         before = KeyCopy() if is_blind and not is_known else self[name]
+        return self._decided(before, request)
+
+    def _decided(
+        self, before: KeyCopy, request: AtomicRequest
+    ) -> tuple[AtomicDone, KeyCopy | None]:
         register = Register(b"", before.version, before.expires_ms, 0, b"", before.content)
         try:
             outcome, changed = decide(register, request, before.version + 1, wall_ms=0)

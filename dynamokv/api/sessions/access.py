@@ -41,11 +41,10 @@ class Access(abc.ABC):
     Attributes:
         must_yield: this round of the event loop has had its share of local reads. So a task lets
             the others run before its next one.
-        is_transaction: it stands for a transaction, whose buckets send no requests of their own.
         turnstile: the tasks that wait for it to open, which no write may overtake.
     """
 
-    must_yield = is_transaction = False
+    must_yield = False
     turnstile: Turnstile
 
     @property

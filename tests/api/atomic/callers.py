@@ -1,8 +1,15 @@
 """A caller whose transaction a test runs round by round, and may leave frozen or dead."""
 
+from contextvars import Context
+
 from dynamokv.api import waiting
 from dynamokv.api.atomic.transactions import transact
 from dynamokv.wire.messages.atomic import AtomicRequest
+
+
+def elsewhere(call, *arguments, **options):
+    """Make a call as another thread would, also from within a transaction's function."""
+    return Context().run(call, *arguments, **options)
 
 
 class SteppedCaller:

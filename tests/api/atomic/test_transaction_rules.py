@@ -16,7 +16,7 @@ from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import COMMIT, HOLD, READ, RELEASE
-from tests.api.atomic.callers import SteppedCaller
+from tests.api.atomic.callers import SteppedCaller, elsewhere
 
 BEFORE, AFTER = {"a": 10, "b": 10}, {"a": 9, "b": 11}
 BY_VALUE = [Index("value", str)]
@@ -148,7 +148,7 @@ def test_a_missing_key_cannot_come_and_go_unnoticed(kv, bank):
         found = []
         for key in "xy":
             if caller.runs == 1:
-                dodge(key)
+                elsewhere(dodge, key)
             found.append(key in tx[bank])
         return any(found)
 
@@ -167,11 +167,28 @@ def test_an_exception_about_a_state_that_never_existed_is_not_raised(kv, bank, t
 
     def audit(tx):
         first = tx[bank]["a"]
-        rival.finish()
+        elsewhere(rival.finish)
         assert first + tx[bank]["b"] == 20
         return first
 
     assert kv.transact(audit) == 9
+
+
+@pytest.mark.parametrize("guard", ["present", "missing"])
+@pytest.mark.parametrize("raises", [False, True])
+def test_a_single_guard_key_is_checked(kv, bank, guard, raises):
+    """A function with one read and no write was taken for a plain read."""
+    bank["present"] = 0
+    rival = SteppedCaller(kv, lambda tx: (tx[bank].incr(guard), tx[bank].batch_put(AFTER)))
+
+    def total(tx):
+        tx[bank].get(guard)
+        first = bank["a"]
+        elsewhere(rival.finish)
+        assert not raises or first + bank["b"] == 20
+        return first + bank["b"]
+
+    assert kv.transact(total) == 20
 
 
 # --- the commit and the releases ------------------------------------------------------------------

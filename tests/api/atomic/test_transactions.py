@@ -6,9 +6,10 @@ from random import Random
 
 import pytest
 
-from dynamokv import Overloaded, UsageError, ValueTooLarge
+from dynamokv import Index, Overloaded, UsageError, ValueTooLarge
 from dynamokv.api.held_keys import HeldKeys
 from dynamokv.wire.messages.atomic import Action
+from tests.api.atomic.callers import elsewhere
 
 CALLS = (
     lambda b, k: b.get(k),
@@ -64,7 +65,7 @@ def test_a_conflict_repeats_the_function(store, key, rival):
     def double(tx):
         runs.append(tx[bucket]["a"])
         if len(runs) == 1:
-            rival(bucket)
+            elsewhere(rival, bucket)
         tx[bucket]["a"] = tx[bucket]["b"] = 2 * runs[-1]
 
     store.transact(double)
@@ -75,7 +76,9 @@ def test_a_conflict_repeats_the_function(store, key, rival):
 def test_endless_conflicts_end_at_the_timeout(store, key):
     bucket = store.atomic(key)
     with pytest.raises(Overloaded, match="nothing was written"):
-        store.transact(lambda tx: (tx[bucket].incr("a", 1000), bucket.incr("a")), timeout=0.2)
+        store.transact(
+            lambda tx: (tx[bucket].incr("a", 1000), elsewhere(bucket.incr, "a")), timeout=0.2
+        )
     assert bucket["a"] < 1000
 
 
@@ -95,6 +98,28 @@ def test_limits_are_refused_before_any_hold(node, key, monkeypatch, fn, error):
     with pytest.raises(error, match="nothing was written"):
         node.transact(lambda tx: fn(tx[bucket]))
     assert actions <= {Action.READ}
+
+
+@pytest.mark.parametrize("count", [1, pytest.param(8, marks=pytest.mark.slow)])
+def test_the_limits_leave_index_entries_out(node, key, count):
+    indexes = [Index(f"{n}", lambda it: it[0], unique=n == 0) for n in range(count)]
+    jobs, names = node.atomic(key, indexes=indexes), [f"job-{n}" for n in range(100)]
+    for state in ("new", "done"):
+        values = {name: [f"{state} {name}", bytes(41_900)] for name in names}
+        node.transact(lambda tx, it: tx[jobs].batch_put(it), values, timeout=60)
+    assert [it.key for it in jobs.query("0", "done job-7")] == ["job-7"]
+    with pytest.raises(UsageError, match="100 keys"):
+        node.transact(lambda tx: tx[jobs].batch_delete([*names, "one more"]).errors)
+    assert jobs.estimated_count() == 100
+
+
+def test_the_names_of_index_entries_leave_room_for_a_large_value(node, key):
+    """The first key was always the primary, whose intent also lists all other keys."""
+    indexes = [Index(f"{n}", lambda it: it[0]) for n in range(4)]
+    files = node.atomic(key, indexes=indexes)
+    value = ["name" * 200, bytes(2**20 - 3000)]
+    node.transact(lambda tx: tx[files].put("a", value))
+    assert files["a"] == value
 
 
 def test_a_large_old_value_that_was_not_read_is_refused_too(node, key):

@@ -5,6 +5,8 @@ So many calls are under way while faults strike, and a seed still determines the
 
 from __future__ import annotations
 
+from contextlib import suppress
+from contextvars import Context
 from math import inf
 from types import coroutine
 
@@ -56,10 +58,13 @@ class TaskSession(Access):
         self.is_done = False
 
     def start(self, function):
-        """Run a coroutine function with this session."""
+        """Run a coroutine function with this session, in a context of its own, as a task has."""
 
         def steps():
-            yield from function(self).__await__()
+            running, context = function(self), Context()
+            with suppress(StopIteration):
+                while True:
+                    yield context.run(running.send, None)
             self.is_done = True
 
         self._task = Task(self._host.scheduler, steps())

@@ -7,6 +7,7 @@ _HELD = "dynamokv.api.held_keys:HeldKeys."
 _PAXOS = "dynamokv.protocol.extensions.paxos."
 _MEMORY = "dynamokv.protocol.overload.memory:"
 _RULE = "api/atomic/test_transaction_rules.py::test_"
+_DRAWN = "api/atomic/test_drawn_transactions.py::test_each_result_is_that_of_the_model"
 _PAGE = (
     "protocol/coordinator/test_range_listing.py::"
     "test_an_atomic_item_is_left_out_only_if_its_delete_is_chosen"
@@ -113,6 +114,26 @@ TRANSACTION_RULES = (
         "an exception is raised before its reads are checked",
         Edit(_COMMIT + "run_transaction", "space.writes.clear()", "raise error"),
         _RULE + "an_exception_about_a_state_that_never_existed_is_not_raised",
+    ),
+    Mutant(
+        "a single read is not checked",
+        Edit(_COMMIT + "Commit.run", "unchanged([*reads])", "unchanged([])"),
+        _RULE + "a_single_guard_key_is_checked",
+    ),
+    Mutant(
+        "a batch with a failed key commits",
+        Edit("dynamokv.api.failed_batches:unchecked_error", "result._lifetime.is_checked", "True"),
+        _DRAWN,
+    ),
+    Mutant(
+        "a second attempt gets a used-up iterator",
+        Edit("dynamokv.api.atomic.reruns:_Replay._rewind", "deque(self._outcomes)", "deque()"),
+        _DRAWN,
+    ),
+    Mutant(
+        "a function writes without tx what it has read",
+        Edit("dynamokv.api.atomic.outside_writes:OutsideWrites._check", "space is None", "True"),
+        "api/atomic/test_outside_writes.py::test_a_write_of_a_key_that_was_read_is_not_made",
     ),
     Mutant(
         "a loser keeps its holds",

@@ -1,0 +1,146 @@
+"""Writes that a transaction's function makes without ``tx``, and nested transactions."""
+
+import asyncio
+
+import pytest
+
+from dynamokv import Index, UsageError
+from dynamokv.testing import Ring
+
+BEFORE = {"a": 10, "b": 10}
+
+
+@pytest.fixture
+def bank(store, key):
+    bank = store.atomic(key)
+    bank.batch_put(BEFORE).raise_for_errors()
+    return bank
+
+
+WRITES = {
+    "put": lambda kv, bank: bank.put("a", 10),
+    "decr": lambda kv, bank: bank.decr("a"),
+    "pop": lambda kv, bank: bank.pop("a"),
+    "expire": lambda kv, bank: bank.expire("a", 100),
+    "add": lambda kv, bank: bank.add("missing", 1),
+    "batch": lambda kv, bank: bank.batch_put({"b": 0, "a": 0}),
+    "clear": lambda kv, bank: bank.clear(),
+    "indexed": lambda kv, bank: kv.atomic(bank._scope.bucket, indexes=[Index("i", int)]).decr("a"),
+    "nested": lambda kv, bank: kv.transact(lambda tx: tx[bank].decr("a")),
+    "nested, with an earlier key": lambda kv, bank: kv.transact(
+        lambda tx: (tx[bank].incr("0"), tx[bank].decr("a"))
+    ),
+    "within a nested one": lambda kv, bank: kv.transact(lambda tx: bank.decr("a")),
+    "task": lambda kv, bank: asyncio.run(bank.asyncio.decr("a")),
+}
+
+
+@pytest.mark.parametrize("name", WRITES)
+def test_a_write_of_a_key_that_was_read_is_not_made(store, bank, name):
+    """It made each attempt lose, and was repeated until the timeout."""
+
+    def function(tx):
+        tx[bank].batch_get(["a", "missing"])
+        tx[bank].put("order", 1)
+        WRITES[name](store, bank)
+
+    with pytest.raises(UsageError, match=r"use tx\[bucket\]"):
+        store.transact(function)
+    assert dict(bank.items()) == BEFORE
+    assert bank.batch_get(["0", "a"], timeout=0.05).ok, "nothing is held"
+
+
+@pytest.mark.parametrize("how", ["asyncio", "thread"])
+@pytest.mark.asyncio
+async def test_an_awaited_function_is_guarded_too(node, key, how):
+    bank = node.asyncio.atomic(key)
+
+    async def function(tx):
+        await tx[bank].get("a")
+        await (bank.incr("a") if how == "asyncio" else asyncio.to_thread(bank.blocking.incr, "a"))
+
+    with pytest.raises(UsageError, match="without tx"):
+        await node.asyncio.transact(function)
+    assert await bank.incr("a") == 1
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda kv, bank: bank.incr("b"),
+        lambda kv, bank: bank.add("a", 0),
+        lambda kv, bank: bank.delete("missing"),
+        lambda kv, bank: bank.expire("a"),
+        lambda kv, bank: bank.put("a", 10, request="once"),
+        lambda kv, bank: kv.transact(lambda tx: tx[bank].put("c", tx[bank].get("missing"))),
+    ],
+)
+def test_other_writes_are_made(store, bank, write):
+    def function(tx):
+        tx[bank].get("missing")
+        tx[bank].decr("a")
+        write(store, bank)
+
+    store.transact(function)
+    assert bank["a"] == 9
+
+
+def test_another_handle_may_cause_one_conflict(simulated, store, bank, key):
+    rival = simulated[1].atomic(key)
+    store.transact(lambda tx: tx[bank].incr("a") == 11 and rival.incr("a"))
+    assert bank["a"] == 12
+    with pytest.raises(UsageError, match="without tx"):
+        store.transact(lambda tx: (tx[bank].incr("a", 100), rival.incr("a")))
+    assert bank["a"] == 13
+
+
+def test_the_same_key_of_another_ring_may_be_written(simulated, store, bank, key):
+    def copy(tx):
+        other[0].atomic(key)["a"] = value = tx[bank]["a"]
+        if value == 10:
+            simulated[1].atomic(key).incr("a")
+
+    with Ring(1, partitions=1, seed=1234) as other:
+        store.transact(copy)
+        assert other[0].atomic(key)["a"] == 11
+
+
+@pytest.mark.asyncio
+async def test_other_tasks_and_those_that_outlive_the_function_are_free(store, bank):
+    kv, bank, has_read, has_ended = store.asyncio, bank.asyncio, asyncio.Event(), asyncio.Event()
+
+    async def after(event):
+        await event.wait()
+        await bank.incr("a")
+
+    async def function(tx):
+        await tx[bank].incr("a")
+        has_read.set()
+        await rival
+        return asyncio.create_task(after(has_ended))
+
+    rival = asyncio.create_task(after(has_read))
+    await kv.transact(function)
+    has_ended.set()
+    await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
+    assert await bank.get("a") == 14
+
+
+def test_a_nested_transaction_commits_alone_and_warns_once(simulated, key, caplog):
+    kv, bank = simulated[0], simulated[0].atomic(key)
+
+    def reserve(tx):
+        tx[bank].incr("reserved")
+
+    def order(tx):
+        kv.transact(reserve)
+        raise LookupError
+
+    kv.transact(reserve)
+    assert not caplog.records
+    for _ in range(2):
+        with pytest.raises(LookupError):
+            kv.transact(order)
+    assert bank["reserved"] == 3
+    [warning] = [it for it in caplog.records if it.name == "dynamokv.transactions"]
+    assert "reserve" in warning.message

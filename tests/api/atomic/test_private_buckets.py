@@ -1,0 +1,188 @@
+"""``tx[bucket]``: its attributes, its batches, and its use by threads and tasks."""
+
+import asyncio
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from inspect import isasyncgen, isawaitable, isgenerator
+
+import pytest
+
+import dynamokv
+from dynamokv import Index, QuorumError, UniqueViolation, UsageError
+from dynamokv.api.atomic.blocking import OrderedAtomicBucket
+from dynamokv.testing import Ring
+
+# --- failures that the function has not seen ------------------------------------------------------
+
+
+@pytest.fixture
+def users(store, key):
+    users = store.atomic(key, indexes=[Index("email", str, unique=True)])
+    users["ada"] = "taken"
+    return users
+
+
+@pytest.mark.parametrize("use", [len, repr, dict, lambda it: it.get("eve"), lambda it: it["eve"]])
+def test_a_failed_key_of_a_batch_stops_the_commit(store, users, use):
+    with pytest.raises(UniqueViolation) as raised:
+        store.transact(lambda tx: use(tx[users].batch_put({"bob": "free", "eve": "taken"})))
+    assert "not checked .errors" in raised.value.__notes__[-1]
+    assert [*users] == ["ada"]
+
+
+@pytest.mark.parametrize("check", [lambda it: it.ok, lambda it: it.errors])
+def test_a_function_that_has_checked_its_batch_commits(store, users, check):
+    store.transact(lambda tx: check(tx[users].batch_put({"bob": "free", "eve": "taken"})))
+    assert sorted(users) == ["ada", "bob"]
+
+
+@pytest.mark.slow
+def test_no_sum_of_a_batch_is_stored_while_some_owners_are_down():
+    with Ring(6, partitions=16) as ring:
+        kv, names = ring.client(), [f"{it}" for it in range(30)]
+        tills = kv.atomic("tills")
+        tills.batch_put(dict.fromkeys(names, 1))
+        for owner in tills.explain("0")["owners"][:2]:
+            ring.crash(next(it for it in ring if it.address == owner["address"]))
+        ring.advance(3)
+        readable = [*(found := tills.batch_get(names))]
+        assert found.errors
+        with pytest.raises(QuorumError):
+            kv.transact(lambda tx: tx[tills].put(readable[0], len(tx[tills].batch_get(names))))
+        assert tills[readable[0]] == 1
+
+
+@pytest.mark.parametrize("start", [lambda it: it, asyncio.create_task], ids=["call", "task"])
+@pytest.mark.asyncio
+async def test_a_write_that_is_not_awaited_stops_the_commit(store, key, start):
+    bank, forgotten = store.asyncio.atomic(key), []
+
+    async def transfer(tx):
+        await tx[bank].decr("a")
+        forgotten.append(start(tx[bank].ordered("p").update("b", abs, default=1)))
+
+    with pytest.raises(UsageError, match="await each call"):
+        await store.asyncio.transact(transfer)
+    with pytest.raises(UsageError, match="has ended"):
+        await forgotten[0]
+    assert await bank.estimated_count() == 0
+
+
+def test_so_does_the_write_of_a_thread_that_is_not_waited_for(node, key):
+    bank, has_begun, may_end = node.atomic(key), threading.Event(), threading.Event()
+
+    def transfer(tx):
+        tx[bank].decr("a")
+        pool.submit(tx[bank].update, "b", lambda _: has_begun.set() or may_end.wait(60))
+        has_begun.wait(60)
+
+    with ThreadPoolExecutor(1) as pool:
+        with pytest.raises(UsageError, match="threads"):
+            node.transact(transfer)
+        may_end.set()
+    assert [*bank] == []
+
+
+# --- threads and tasks ----------------------------------------------------------------------------
+
+
+def test_threads_lose_no_change(node, key):
+    totals = node.atomic(key, indexes=[Index("total", int)])
+
+    def count(bucket):
+        for _ in range(20):
+            bucket.incr("a")
+            bucket.update("b", lambda it: it + 1, default=0, timeout=60)
+
+    def function(tx):
+        with ThreadPoolExecutor(4) as pool:
+            return [*pool.map(count, [tx[totals]] * 4)]
+
+    before = sys.getswitchinterval()
+    sys.setswitchinterval(1e-5)
+    try:
+        node.transact(function, timeout=60)
+    finally:
+        sys.setswitchinterval(before)
+    assert dict(totals.items()) == {"a": 80, "b": 80}
+
+
+def test_the_asyncio_twin_belongs_to_the_transaction(node, key):
+    bank = node.atomic(key).ordered("p")
+
+    async def count(bucket):
+        await asyncio.gather(bucket.incr("a"), bucket.incr("a"))
+        return await asyncio.to_thread(bucket.blocking.incr, "a")
+
+    assert node.transact(lambda tx: (asyncio.run(count(tx[bank].asyncio)), [*bank])) == (3, [])
+    assert bank["a"] == 3
+
+
+@pytest.mark.asyncio
+async def test_the_blocking_twin_belongs_to_the_transaction(key):
+    async def function(tx):
+        with pytest.raises(UsageError, match="loop"):
+            tx[bank].blocking.get("a")
+        await asyncio.to_thread(tx[bank].blocking.incr, "a")
+        return await tx[bank].blocking.asyncio.incr("a"), await bank.get("a")
+
+    async with dynamokv.AsyncNode(partitions=1) as kv:
+        bank = kv.atomic(key)
+        assert await kv.transact(function) == (2, None)
+
+
+# --- all attributes -------------------------------------------------------------------------------
+
+WORKING = {
+    **dict.fromkeys(["get", "read", "pop", "delete", "incr", "decr", "expire", "touch"], ("k",)),
+    "put": ("k", 1),
+    "add": ("k", 1),
+    "compare_and_set": ("k", 1, 0),
+    "update": ("k", bool),
+    "batch_get": (["k"],),
+    "batch_delete": (["k"],),
+    "batch_put": ({"k": 1},),
+}
+REFUSED = {
+    **dict.fromkeys(["keys", "items", "partition_keys", "estimated_count", "clear"], ()),
+    "explain": ("k",),
+    "watch": ("k",),
+    "wait": ("k", None),
+    "query": ("i", 1),
+    "check_index": ("i",),
+}
+
+
+async def used(result):
+    if isawaitable(result):
+        return await result
+    if isasyncgen(result) or hasattr(result, "__anext__"):
+        return await anext(result)
+    return next(result) if isgenerator(result) or hasattr(result, "__next__") else result
+
+
+@pytest.mark.parametrize("is_ordered", [False, True])
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_every_attribute_works_or_says_why_not(store, key, is_ordered, is_awaited):
+    bucket = store.atomic(key, indexes=[Index("i", int)])
+    bucket = bucket.ordered("p") if is_ordered else bucket
+
+    async def use(private, name):
+        if name in WORKING:
+            return await used(getattr(private, name)(*WORKING[name]))
+        with pytest.raises(UsageError, match=r"without tx|partition key"):
+            await used(getattr(private, name)(*REFUSED[name]))
+        return None
+
+    def blocking(tx, name):
+        assert isinstance(tx[bucket], OrderedAtomicBucket) == is_ordered
+        with pytest.raises(StopIteration):
+            use(tx[tx[bucket]], name).send(None)
+
+    for name in {it for it in dir(bucket) if it[0] != "_"} - {"asyncio", "ordered"}:
+        if is_awaited:
+            asyncio.run(store.asyncio.transact(lambda tx, it: use(tx[bucket], it), name))
+        else:
+            store.transact(blocking, name)
+        bucket.delete("k")
