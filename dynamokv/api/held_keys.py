@@ -5,6 +5,9 @@ Rules:
       intent without its primary belongs to an aborted attempt.
     - The primary's coordinator aborts a transaction that is undecided for too long. So a caller
       that dies or freezes blocks its keys for a bounded time.
+    - The coordinator judges by its wall clock, which a test may have stopped. So a process that has
+      itself seen an intent for that long asks for the abort outright. An abort is always safe: it
+      has no effect after the commit, and prevents a later one.
     - A read waits for one transaction at most. The next intent has the value in between.
     - A rate limit refuses only the first request of a transaction, and later ones wait. Otherwise
       each retry would spend its allowance on its first reads.
@@ -15,10 +18,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from dynamokv import errors, limits
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Scope
+from dynamokv.ports import Clock
 from dynamokv.wire.messages.atomic import Action, AtomicDone
 from dynamokv.wire.stored.intents import HELD, Release, WriteIntent, intent_in
 
@@ -32,7 +37,14 @@ HELP_SECONDS: Final = 0.1
 REQUEST_SECONDS_MIN: Final = 0.5
 """A request of the last moment may end late. Otherwise its error would blame healthy owners."""
 
+SEEN_MAX: Final = 1024
+"""Attempts that a process remembers, so that the waits of short calls add up. With more, all are
+forgotten."""
+
 _NAME_BYTES_MAX: Final = 1 + limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
+
+_seen: Final[WeakKeyDictionary[Clock, dict[bytes, float]]] = WeakKeyDictionary()
+"""By clock, because each simulated process has its own."""
 
 
 def is_held(error: Exception) -> bool:
@@ -100,10 +112,10 @@ class HeldKeys:
                 if intent.id != id:
                     if id and not until_free:
                         return _state_before(intent, found.version)
-                    id, since = intent.id, self.now()
+                    id, since = intent.id, _first_seen(self.scope.clock, intent.id)
                 age = (self.scope.clock.wall_ms() - intent.began_ms) / 1000
                 if max(age, self.now() - since) > HELP_SECONDS:
-                    yield from self._resolve(name, intent)
+                    yield from self._resolve(name, intent, since)
             except errors.QuorumError:
                 cause = ", and the owners of one of its keys do not answer"
             except errors.Overloaded:
@@ -112,8 +124,9 @@ class HeldKeys:
             f"{HELD}{cause}, so nothing was changed: try again, or pass a longer timeout"
         )
 
-    def _resolve(self, name: bytes, intent: WriteIntent) -> Call[None]:
-        """Give an intent the outcome of its transaction, if that has one or is late."""
+    def _resolve(self, name: bytes, intent: WriteIntent, since: float) -> Call[None]:
+        """Give an intent, first seen at ``since``, the outcome of its transaction, if that has one
+        or is late."""
         found = yield from self.release(intent.primary, intent.id, Release.UNDO_IF_LATE)
         primary = intent_in(found.content)
         if primary is None or primary.id != intent.id:
@@ -122,6 +135,16 @@ class HeldKeys:
             yield from self.finish(primary)
         elif primary.is_committed:
             yield from self.release(name, intent.id, Release.APPLY)
+        elif (self.now() - since) * 1000 > primary.patience_ms:
+            yield from self.release(intent.primary, intent.id, Release.UNDO)
+
+
+def _first_seen(clock: Clock, id: bytes) -> float:
+    """When this process first met an intent of this attempt, on the monotonic clock."""
+    seen = _seen.setdefault(clock, {})
+    if len(seen) >= SEEN_MAX and id not in seen:
+        seen.clear()
+    return seen.setdefault(id, clock.monotonic())
 
 
 def _state_before(intent: WriteIntent, version: int) -> AtomicDone:

@@ -15,7 +15,7 @@ _EDITS = {
         "dynamokv.api.held_keys:HeldKeys._resolve", "Release.APPLY", "Release.UNDO"
     ),
     "the transaction of a dead caller is never aborted": Edit(
-        f"{_HOLDING}:release", "< intent.patience_ms", ">= 0"
+        f"{_HOLDING}:hold", "began_ms=wall_ms", "began_ms=wall_ms, patience_ms=10**9"
     ),
     "a write leaves its old index entry behind": Edit(
         "dynamokv.api.atomic.indexes:IndexEntries.changes", "changes[old] = NO_ENTRY", "pass"
