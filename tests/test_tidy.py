@@ -40,6 +40,8 @@ PICKLERS: Final = frozenset({"cloudpickle", "dill", "marshal", "pickle", "shelve
 POLLING_HOME: Final = "tests/waiting.py"
 """The one file that may sleep: its helpers poll a condition until a deadline."""
 
+CLOCKS_HOME: Final = "dynamokv/util/real_time.py"
+
 OWN_PROGRAMS: Final = ("dynamokv/cli/", "dynamokv/storage/lsm/compaction/worker.py")
 """Their threads do not run in an application's process."""
 
@@ -195,6 +197,17 @@ def unmasked_thread(source: Source) -> Iterator[Finding]:
             yield node.lineno, "start one of the threads of dynamokv/util/threads.py"
 
 
+def stoppable_clock(source: Source) -> Iterator[Finding]:
+    """freezegun stops these clocks, and a wait that reads one never ends."""
+    if source.name.startswith((*OWN_PROGRAMS, "dynamokv/bench/", CLOCKS_HOME)):
+        return
+    nodes = source.nodes
+    used = [(it.lineno, [ast.unparse(it)]) for it in nodes if isinstance(it, ast.Attribute)]
+    for line, names in (*used, *_imports(nodes)):
+        if any(name.startswith(("time.monotonic", "time.perf_counter")) for name in names):
+            yield line, f"measure durations with the clocks of {CLOCKS_HOME}"
+
+
 def sleeping(source: Source) -> Iterator[Finding]:
     """A sleep is either too short on a busy machine or too long on every other."""
     if source.name == POLLING_HOME:
@@ -247,6 +260,7 @@ SIGNS: Final[dict[Rule, str]] = {
     impure: "",
     foreign_assignment: r"(state|health)\.",
     unmasked_thread: r"\bThread\(",
+    stoppable_clock: r"\b(import|from) time\b",
     sleeping: "sleep",
 }
 """What stands in the text of every file that breaks a rule: all others need not be parsed."""
@@ -263,6 +277,7 @@ RULES: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     (impure, ("dynamokv",)),
     (foreign_assignment, ("dynamokv",)),
     (unmasked_thread, ("dynamokv",)),
+    (stoppable_clock, ("dynamokv",)),
     (sleeping, ("tests",)),
 )
 
@@ -334,6 +349,8 @@ BAD_FILES: Final[tuple[tuple[Rule, str, str], ...]] = (
     (foreign_assignment, "dynamokv/protocol/x.py", "self._state.health.writable = False\n"),
     (unmasked_thread, "dynamokv/backup/x.py", "threading.Thread(target=f).start()\n"),
     (unmasked_thread, "dynamokv/contrib/x.py", "Thread(target=f).start()\n"),
+    (stoppable_clock, "dynamokv/api/x.py", "import time\nnow = time.monotonic()\n"),
+    (stoppable_clock, "dynamokv/api/x.py", "from time import perf_counter\n"),
     (sleeping, "tests/x.py", "import time\ntime.sleep(0.1)\n"),
     (sleeping, "tests/x.py", "import asyncio\nasync def f():\n    await asyncio.sleep(delay)\n"),
     (sleeping, "tests/x.py", "from time import sleep\nsleep(1)\n"),
@@ -355,6 +372,7 @@ GOOD_FILES: Final[tuple[tuple[Rule, str, str], ...]] = (
     (unmasked_thread, "dynamokv/contrib/x.py", "MaskedThread(target=f).start()\n"),
     (unmasked_thread, "dynamokv/cli/x.py", "threading.Thread(target=f).start()\n"),
     (sleeping, "tests/x.py", "import asyncio\nasync def f():\n    await asyncio.sleep(0)\n"),
+    (stoppable_clock, "dynamokv/api/x.py", "import time\nnow = real_time.monotonic()\n"),
     (sleeping, "tests/x.py", "clock.sleep(5)\n"),
     (sleeping, POLLING_HOME, "import time\ntime.sleep(0.01)\n"),
 )

@@ -13,7 +13,6 @@ Rules:
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable, Coroutine, Hashable
 from dataclasses import replace
 from functools import cached_property, partial
@@ -38,6 +37,7 @@ from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.other_site import check_command
 from dynamokv.types import RateLimit
 from dynamokv.util.addresses import is_auto, is_loopback, split_address
+from dynamokv.util.real_time import monotonic
 
 JOIN_SECONDS: Final = 3600.0
 """Timeout of one attempt to start the member. The timeout is long, because the other hosts may be
@@ -147,7 +147,7 @@ class HostPolicy(SharingPolicy):
 
     def serve_after(self, timer: Timer) -> None:
         """This timer will call ``keep_open``. In a forked child, the next call after it does."""
-        self._timer, self._serves_from = timer, time.monotonic() + timer.interval
+        self._timer, self._serves_from = timer, monotonic() + timer.interval
 
     def open_now(self) -> None:
         """A guest that may run the member becomes a server, and waits for that member."""
@@ -209,7 +209,7 @@ class HostPolicy(SharingPolicy):
     def _of_guest(self) -> SharingPolicy | None:
         """The connection for the next call, unless that is the server's. A new server keeps the
         one that it had as a guest until its member serves."""
-        if not self._persists and time.monotonic() >= self._serves_from:
+        if not self._persists and monotonic() >= self._serves_from:
             self.keep_open()
         guest = self._guest
         if self._persists and (not guest.opened or super().open_soon().has_started):

@@ -25,12 +25,11 @@ from collections.abc import Callable
 from functools import partial
 from itertools import count
 from threading import get_ident
-from time import monotonic
 from typing import Final
 
 from dynamokv.api.calls import Call
 from dynamokv.api.waiting import Wait, settle
-from dynamokv.util import forks
+from dynamokv.util import forks, real_time
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.util.threads import check_may_wait
@@ -162,7 +161,7 @@ class ForTurn(Wait):
 
     def __init__(self, turn: Turn, seconds: float) -> None:
         self._turn = turn
-        self._until = monotonic() + seconds
+        self._until = real_time.monotonic() + seconds
 
     def wait(self) -> None:
         check_may_wait()
@@ -181,7 +180,7 @@ class ForTurn(Wait):
             # This call comes from that caller's function, or from a signal handler within it.
             turn.leave()
         else:
-            woken.acquire(timeout=max(0.0, self._until - monotonic()))
+            woken.acquire(timeout=max(0.0, self._until - real_time.monotonic()))
 
     async def wait_async(self) -> None:
         turn, loop = self._turn, asyncio.get_running_loop()
@@ -197,7 +196,7 @@ class ForTurn(Wait):
 
         turn.wake = wake
         if turn.ahead is not None:
-            timer = loop.call_later(self._until - monotonic(), end)
+            timer = real_time.call_at(loop, loop.time() + self._until - real_time.monotonic(), end)
             try:
                 await woken
             finally:

@@ -14,7 +14,6 @@ unknown    all others                                   at once, or after ``UNKN
 
 from __future__ import annotations
 
-import threading
 from typing import Any, Final
 
 import dynamokv
@@ -27,14 +26,10 @@ from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect, is_web_server
 from dynamokv.util import resources
 from dynamokv.util.interrupts import ignoring
-from dynamokv.util.threads import MaskedThread
+from dynamokv.util.threads import MaskedTimer
 
 UNKNOWN_SECONDS: Final = 5.0
 """An unknown program that runs for longer is taken for a server."""
-
-
-class _MaskedTimer(MaskedThread, threading.Timer):
-    """A timer that leaves signals to the application."""
 
 
 def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
@@ -63,7 +58,7 @@ def start(store: Any) -> None:
         if role is Role.SERVER or is_missed(store.config):
             serve(store)
             return
-        timer = _MaskedTimer(UNKNOWN_SECONDS, _serve_if_possible, [store])
+        timer = MaskedTimer(UNKNOWN_SECONDS, _serve_if_possible, [store])
         timer.name, timer.daemon = "dynamokv-boot", True
         if isinstance(opening, HostPolicy):
             opening.serve_after(timer)

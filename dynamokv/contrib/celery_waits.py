@@ -26,6 +26,7 @@ from celery.result import AsyncResult, ResultSet
 
 import dynamokv
 from dynamokv.contrib.celery_chords import tasks_of
+from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import MaskedThread
 
 T = TypeVar("T")
@@ -49,7 +50,7 @@ class ResultWait:
     """One wait for results. Its methods raise Celery's ``TimeoutError`` once its time is up."""
 
     def __init__(self, timeout: float | None) -> None:
-        self._deadline = math.inf if timeout is None else time.monotonic() + timeout
+        self._deadline = math.inf if timeout is None else monotonic() + timeout
         self._has_begun = False
 
     @contextmanager
@@ -64,7 +65,7 @@ class ResultWait:
 
     def within(self, seconds: float) -> float:
         """Return ``seconds``, or the time that is left if that is less."""
-        left = self._deadline - time.monotonic()
+        left = self._deadline - monotonic()
         if left <= 0:
             raise CeleryTimeout("The operation timed out.")
         return min(seconds, left)
@@ -75,12 +76,12 @@ class ResultWait:
 
     def read(self, call: Callable[[], T]) -> T:
         """Like ``run``. After the first answer, it also retries for ``OUTAGE_SECONDS``."""
-        retry_until = time.monotonic() + OUTAGE_SECONDS
+        retry_until = monotonic() + OUTAGE_SECONDS
         while True:
             try:
                 answer = self.run(call)
             except TRANSIENT:
-                if not self._has_begun or time.monotonic() > retry_until:
+                if not self._has_begun or monotonic() > retry_until:
                     raise
                 self.sleep(RETRY_SECONDS)
             else:
@@ -89,7 +90,7 @@ class ResultWait:
 
     def run(self, call: Callable[[], T]) -> T:
         """Return what a call returns, or give it up at the deadline."""
-        seconds = max(self._deadline - time.monotonic(), ANSWER_SECONDS)
+        seconds = max(self._deadline - monotonic(), ANSWER_SECONDS)
         if seconds > threading.TIMEOUT_MAX:
             return call()
         outcomes: Queue[tuple[T] | BaseException] = Queue()

@@ -17,7 +17,6 @@ import asyncio
 import itertools
 import secrets
 import threading
-import time
 import weakref
 from collections import Counter
 from collections.abc import Callable
@@ -26,6 +25,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.contrib.broadcast import IDLE_SECONDS, MISSED, Mailbox, Receiver, StoreGetter, log
 from dynamokv.errors import DynamoKVError
+from dynamokv.util.real_time import monotonic
 
 SEND: Final = b"send"
 GROUP_SEND: Final = b"group_send"
@@ -62,7 +62,7 @@ class Channel:
         self.groups: set[str] = set()
         self.maker: weakref.ref[asyncio.Task[Any]] | None = None
         self.is_received = self.is_cancelled = False
-        self.used = time.monotonic()
+        self.used = monotonic()
 
     async def get(self) -> Any:
         """The next item of its mailbox."""
@@ -74,7 +74,7 @@ class Channel:
             is_cancelled = False
             return item
         finally:
-            self.used, self.is_cancelled = time.monotonic(), is_cancelled
+            self.used, self.is_cancelled = monotonic(), is_cancelled
 
     @property
     def is_abandoned(self) -> bool:
@@ -128,7 +128,7 @@ class LocalChannels:
             if name not in self.channels:
                 self.channels[name] = Channel(name, self._capacity(name))
             channel = self.channels[name]
-            channel.used, channel.is_cancelled = time.monotonic(), False
+            channel.used, channel.is_cancelled = monotonic(), False
             return channel
 
     def add(self, group: str, name: str) -> None:
@@ -214,7 +214,7 @@ class LocalChannels:
         return [], body
 
     def _read_groups(self) -> None:
-        while self._unread and time.monotonic() >= self._next_read:
+        while self._unread and monotonic() >= self._next_read:
             with self._lock:
                 name, _ = self._unread.popitem()
             try:
@@ -223,7 +223,7 @@ class LocalChannels:
             except DynamoKVError as error:
                 log.warning("cannot read the groups of the channel %s yet: %s", name, error)
                 self.add_to_stored_groups(name)
-                self._next_read = time.monotonic() + IDLE_SECONDS
+                self._next_read = monotonic() + IDLE_SECONDS
 
     def _make_room(self) -> None:
         """Count the bytes that wait. While they are too many, halve the fullest channels."""
@@ -251,7 +251,7 @@ class LocalChannels:
 
     def _sweep(self) -> None:
         """Remove expired channels. This visits all of them, so it is done only now and then."""
-        now = time.monotonic()
+        now = monotonic()
         if now < self._next_sweep:
             return
         self._next_sweep = now + self._expiry / 4

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from time import perf_counter
 from typing import Final
+
+from dynamokv.util.real_time import perf_counter
 
 POLL_SECONDS: Final = 0.0001
 """The longest poll. Two, for index and block, cost less than the request that they save."""

@@ -1,23 +1,50 @@
-"""A monotonic clock and timers that keep running while a test freezes time.
+"""Monotonic clocks and timers that keep running while a test freezes time.
 
-freezegun replaces ``time.monotonic`` in every module, and so stops asyncio's timers. Timeouts,
-heartbeats and leases are shared with other processes, so they have to follow real time.
+freezegun replaces ``time.monotonic`` and ``time.perf_counter`` in every module, and so stops
+asyncio's timers. A wait would then never end, and timeouts, heartbeats and leases are shared with
+other processes. So the package measures every duration with the clocks of this module.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack, asynccontextmanager, suppress
 from importlib.util import module_from_spec
-from threading import Timer
+from threading import TIMEOUT_MAX
 from types import BuiltinFunctionType
 from typing import Final
 
-monotonic: Final[Callable[[], float]] = module_from_spec(time.__spec__).monotonic
-"""``time.monotonic`` of a private instance of the module. A patch does not find it, even if this
-module is imported while time is frozen."""
+from dynamokv.util.threads import MaskedTimer
+
+_time: Final = module_from_spec(time.__spec__)
+"""A private instance of the module. A patch does not find its functions, even if this module is
+imported while time is frozen."""
+
+monotonic: Final[Callable[[], float]] = _time.monotonic
+perf_counter: Final[Callable[[], float]] = _time.perf_counter
+
+
+class _ThreadTimerHandle(asyncio.TimerHandle):
+    """A timer of a frozen loop, for which a thread waits."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, when: float, callback: Callable[[], object]
+    ) -> None:
+        super().__init__(when, callback, (), loop)
+
+        def post() -> None:
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(lambda: self.cancelled() or callback())
+
+        self._thread = MaskedTimer(min(when - loop.time(), TIMEOUT_MAX), post)
+        self._thread.name, self._thread.daemon = "dynamokv-timer", True
+        self._thread.start()
+
+    def cancel(self) -> None:
+        super().cancel()
+        self._thread.cancel()
 
 
 def call_at(
@@ -29,16 +56,7 @@ def call_at(
     if type(time.monotonic) is BuiltinFunctionType or not _is_frozen(loop):
         return handle
     handle.cancel()
-    handle = asyncio.TimerHandle(when, callback, (), loop)
-
-    def post() -> None:
-        with suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(lambda: handle.cancelled() or callback())
-
-    timer = Timer(when - loop.time(), post)
-    timer.name, timer.daemon = "dynamokv-timer", True
-    timer.start()
-    return handle
+    return _ThreadTimerHandle(loop, when, callback)
 
 
 async def sleep(seconds: float) -> None:
@@ -49,6 +67,18 @@ async def sleep(seconds: float) -> None:
         await over.wait()
     finally:
         timer.cancel()
+
+
+@asynccontextmanager
+async def timeout(seconds: float | None) -> AsyncIterator[None]:
+    """``asyncio.timeout``, which also expires on a loop whose clock is frozen."""
+    loop = asyncio.get_running_loop()
+    async with asyncio.timeout(None) as limit:
+        with ExitStack() as stack:
+            if seconds is not None:
+                timer = call_at(loop, loop.time() + seconds, lambda: limit.reschedule(0))
+                stack.callback(timer.cancel)
+            yield
 
 
 def _is_frozen(loop: asyncio.AbstractEventLoop) -> bool:

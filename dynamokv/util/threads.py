@@ -61,6 +61,10 @@ class MaskedThread(threading.Thread):
         super().run()
 
 
+class MaskedTimer(MaskedThread, threading.Timer):
+    """A timer that leaves signals to the application's threads."""
+
+
 class CallbackThread(threading.Thread):
     """A thread for the application's code. It drops the mask inherited from a ``MaskedThread``."""
 

@@ -24,6 +24,7 @@ PARTS = ("celery_chords", "celery_waits")
 SHARED = {
     "dynamokv.util.interrupts",
     "dynamokv.util.logs",
+    "dynamokv.util.real_time",
     "dynamokv.util.threads",
     "dynamokv.contrib.boot",
     "dynamokv.config.parsing",

@@ -9,7 +9,6 @@ Its reads return whole values, except for ``read``, ``wait``, ``watch``, ``items
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
 from typing import Any, Final
@@ -31,6 +30,7 @@ from dynamokv.api.replies import lacks_room
 from dynamokv.api.values import CBOR, check_text, encode_value
 from dynamokv.errors import DynamoKVError, ValueTooLarge
 from dynamokv.util.durations import Duration
+from dynamokv.util.real_time import monotonic
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 
@@ -329,7 +329,7 @@ def warn_uncached(key: Key, error: Exception) -> None:
     global _next_warning
     if isinstance(error, ValueTooLarge):
         log.warning("the entry %.100r is not cached: %s", key, str(error))
-    elif (now := time.monotonic()) >= _next_warning:
+    elif (now := monotonic()) >= _next_warning:
         _next_warning = now + WARNING_SECONDS
         log.warning("entries are not cached, because the ring has no room: %s", str(error))
 

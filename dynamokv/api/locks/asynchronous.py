@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
-import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -16,6 +15,7 @@ from dynamokv.api.sessions.scheduler import Action, Scheduler, log
 from dynamokv.api.tracing import traced
 from dynamokv.api.waiting import run_async
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
+from dynamokv.util import real_time
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import ignoring, raise_interrupt
 
@@ -76,9 +76,9 @@ class AsyncHolder(Holder):
         if timeout == 0:
             await self._store._open()
             return timeout
-        began, name = time.monotonic(), self._terms.name
+        began, name = real_time.monotonic(), self._terms.name
         try:
-            async with asyncio.timeout(None if timeout is None else max(timeout, REPLY_SECONDS)):
+            async with real_time.timeout(None if timeout is None else max(timeout, REPLY_SECONDS)):
                 while not self._session.opened:
                     try:
                         await self._store._open()
@@ -87,7 +87,7 @@ class AsyncHolder(Holder):
         except TimeoutError as error:
             raise_interrupt(error)
             raise JoinTimeout("cannot acquire the lock: no member answered in time") from None
-        return None if timeout is None else max(0.0, timeout - (time.monotonic() - began))
+        return None if timeout is None else max(0.0, timeout - (real_time.monotonic() - began))
 
     async def _release(self, lease: Lease | None) -> None:
         if lease is None:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -22,6 +21,7 @@ from dynamokv.runtime.threads.greenlets import is_beside
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.util import forks
 from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import check_may_wait
 
 T = TypeVar("T")
@@ -91,17 +91,17 @@ class ApplicationLoop:
             TimeoutError: after ``seconds``.
             LoopStopped: the loop has stopped first.
         """
-        deadline = math.inf if seconds is None else time.monotonic() + seconds
+        deadline = math.inf if seconds is None else monotonic() + seconds
         while True:
             try:
-                return future.wait(max(0.0, min(CHECK_SECONDS, deadline - time.monotonic())))
+                return future.wait(max(0.0, min(CHECK_SECONDS, deadline - monotonic())))
             except TimeoutError as error:
                 raise_interrupt(error)
                 if future.done():  # just now, or with an error of this type
                     return future.wait()
                 if not self.alive:
                     raise LoopStopped(STOPPED) from None
-                if time.monotonic() >= deadline:
+                if monotonic() >= deadline:
                     raise
 
     def run(self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None) -> T:

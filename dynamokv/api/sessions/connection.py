@@ -24,7 +24,6 @@ import atexit
 import contextlib
 from collections.abc import Callable, Coroutine
 from functools import partial
-from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from dynamokv.api.calls import Copies
@@ -52,6 +51,7 @@ from dynamokv.runtime.threads.thread import CLOSED, LoopThread
 from dynamokv.util import forks
 from dynamokv.util.busy_poll import busy_poll
 from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import check_may_wait
 
 if TYPE_CHECKING:  # a client does not load the store

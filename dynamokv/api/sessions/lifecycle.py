@@ -17,7 +17,6 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
@@ -38,6 +37,7 @@ from dynamokv.runtime.process import readiness
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.shutdown.stopping import is_retried
 from dynamokv.runtime.threads.thread import CLOSED, ThreadFuture
+from dynamokv.util import real_time
 from dynamokv.util.interrupts import ignoring
 from dynamokv.util.logs import get_logger
 
@@ -105,7 +105,7 @@ class ConnectionState:
         self.persists = self.has_started = False
         self.error: Exception | None = None
         self.starting: Runtime | None = None
-        self.made_at = time.monotonic()
+        self.made_at = real_time.monotonic()
         self._traceback: TracebackType | None = None
         self._task: asyncio.Task[None] | None = None
         self._waiters: set[ThreadFuture | ForeignFuture] = set()
@@ -138,7 +138,7 @@ class ConnectionState:
         """``wait`` for a task of any loop."""
         with self._waiting(future := ForeignFuture()):
             if self.is_waited_for:
-                await asyncio.wait([future], timeout=seconds)
+                await _wait_at_most(future, seconds)
         return self._outcome()
 
     def wait_if_attaching(self) -> None:
@@ -150,7 +150,7 @@ class ConnectionState:
         """``wait_if_attaching`` for a task of any loop."""
         with self._waiting(future := ForeignFuture()):
             if self.is_attaching:
-                await asyncio.wait([future], timeout=ATTACH_SECONDS)
+                await _wait_at_most(future, ATTACH_SECONDS)
 
     def refusal(self) -> Unavailable:
         """The error for a call that comes before the member can serve."""
@@ -193,7 +193,10 @@ class ConnectionState:
         self._task = task = asyncio.create_task(self._open(attempt, on_failed))
         task.add_done_callback(self._on_done)
         if self.startup_wait is not None:
-            timer = task.get_loop().call_later(self.startup_wait, self.enter, Life.JOINING)
+            loop = task.get_loop()
+            timer = real_time.call_at(
+                loop, loop.time() + self.startup_wait, lambda: self.enter(Life.JOINING)
+            )
             task.add_done_callback(lambda _: timer.cancel())
 
     async def stop(self) -> None:
@@ -225,7 +228,7 @@ class ConnectionState:
                 if is_new:
                     log.error("the member failed to start, retrying: %s", self.error)
                 self._wake()
-                await asyncio.sleep(RETRY_SECONDS)
+                await real_time.sleep(RETRY_SECONDS)
             else:
                 if not self.has_started and on_failed is not None:
                     on_failed()
@@ -248,3 +251,9 @@ class ConnectionState:
         for future in list(self._waiters):
             self._waiters.discard(future)
             future.set_result(None)
+
+
+async def _wait_at_most(future: asyncio.Future[Any], seconds: float | None) -> None:
+    with ignoring(TimeoutError):
+        async with real_time.timeout(seconds):
+            await asyncio.wait([future])

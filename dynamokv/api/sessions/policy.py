@@ -19,7 +19,6 @@ Rules:
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Hashable
 from typing import Final
 from weakref import WeakValueDictionary
@@ -33,6 +32,7 @@ from dynamokv.runtime.servers import uwsgi
 from dynamokv.runtime.threads.thread import CLOSED
 from dynamokv.util import forks
 from dynamokv.util.interrupts import ignoring
+from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import check_may_wait
 
 FORK_SECONDS: Final = 3.0
@@ -50,7 +50,7 @@ def _let_openings_settle() -> None:
     for lifecycle in [connection.lifecycle for connection in list(_connections.values())]:
         if lifecycle.error is None:
             with ignoring(DynamoKVError):
-                lifecycle.wait(max(0.0, lifecycle.made_at + FORK_SECONDS - time.monotonic()))
+                lifecycle.wait(max(0.0, lifecycle.made_at + FORK_SECONDS - monotonic()))
 
 
 @forks.in_child

@@ -33,6 +33,7 @@ from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.threads.greenlets import is_patched
 from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture
 from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.real_time import monotonic
 from dynamokv.wire.schema import is_repeated_write, is_write
 
 T = TypeVar("T")
@@ -57,7 +58,7 @@ def block_thread(
         return local
     if messages and (call := traced_call.get()):
         call.note_wait()  # tells the call's tracing span that it was no local hit
-    began, cpu = time.monotonic(), time.process_time()
+    began, cpu = monotonic(), time.process_time()
     try:
         if not isinstance(runtime, DirectRuntime) or len(messages) != 1:
             return _through_loop(runtime, messages, loop, None)
@@ -69,7 +70,7 @@ def block_thread(
         return [reply]
     finally:
         if messages:
-            runtime.latencies.add(messages[0], seconds := time.monotonic() - began)
+            runtime.latencies.add(messages[0], seconds := monotonic() - began)
             if seconds > SLOW_SECONDS:
                 runtime.observer.note_slow(messages, began, time.process_time() - cpu)
 
@@ -119,7 +120,7 @@ async def suspend_task(
         call.note_wait()
     # One container: in a spike, the garbage collector visits those of thousands of waiting calls.
     tickets: dict[asyncio.Future[Any], int] = {}
-    began = time.monotonic()
+    began = monotonic()
     try:
         if bridge is None:
             for message in messages:
@@ -153,7 +154,7 @@ async def suspend_task(
         raise
     finally:
         if messages:
-            runtime.latencies.add(messages[0], seconds := time.monotonic() - began)
+            runtime.latencies.add(messages[0], seconds := monotonic() - began)
             if seconds > SLOW_SECONDS:
                 runtime.observer.note_slow(messages, began)
 
@@ -174,10 +175,10 @@ def _local_replies(runtime: Runtime, messages: list[Any]) -> list[Any] | None:
     for message in messages:
         if table is None or type(message) not in READS:
             return None
-        began = time.monotonic()
+        began = monotonic()
         if (reply := reply_from(table, runtime.state, 0, message)) is None:
             return None
-        runtime.latencies.reads.add(time.monotonic() - began)
+        runtime.latencies.reads.add(monotonic() - began)
         replies.append(reply)
     return replies
 

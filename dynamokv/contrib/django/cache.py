@@ -29,7 +29,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections.abc import Iterable, Iterator, KeysView, Mapping
 from contextlib import contextmanager
 from functools import cached_property
@@ -68,6 +67,7 @@ from dynamokv.contrib.django.sources import source_of
 from dynamokv.errors import ConfigError, DynamoKVError, UsageError, ValueTooLarge, one_line
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 
 log = get_logger("dynamokv.django")
 
@@ -637,7 +637,7 @@ def _pop_flag(options: dict[str, Any], name: str, *, default: bool = False) -> b
 
 
 def _warn(error: DynamoKVError) -> None:
-    now = time.monotonic()
+    now = monotonic()
     if now >= _next_warning.get(type(error), now):
         _next_warning[type(error)] = now + WARNING_SECONDS
         log.warning("the cache ignores %s, and acts as if empty: %s", type(error).__name__, error)

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import math
 import threading
-import time
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, Self
@@ -24,6 +23,7 @@ from dynamokv.api.atomic.calls import AtomicEntry
 from dynamokv.api.locks.releases import Releases
 from dynamokv.api.tracing import traced
 from dynamokv.errors import DynamoKVError
+from dynamokv.util.real_time import monotonic
 
 
 class LockError(DynamoKVError, ValueError):
@@ -73,13 +73,13 @@ class CacheLock:
         sleep = self.sleep if sleep is None else sleep
         blocking = self.blocking if blocking is None else blocking
         seconds = self.blocking_timeout if blocking_timeout is None else blocking_timeout
-        deadline = math.inf if seconds is None else time.monotonic() + seconds
+        deadline = math.inf if seconds is None else monotonic() + seconds
         data = _encoded(uuid4().hex if token is None else token)
         if self._take(data):
             return True
-        if blocking and time.monotonic() + sleep <= deadline:
+        if blocking and monotonic() + sleep <= deadline:
             with Releases(self._bucket(), self.name) as releases:
-                while time.monotonic() + sleep <= deadline:
+                while monotonic() + sleep <= deadline:
                     releases.sleep(sleep)
                     if self._take(data):
                         return True

@@ -11,7 +11,6 @@ Rules:
 
 from __future__ import annotations
 
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from dataclasses import replace
@@ -34,6 +33,7 @@ from dynamokv.contrib.django import process
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
 from dynamokv.util import forks
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 from dynamokv.wire.status import Status
 
 log = get_logger("dynamokv.django")
@@ -173,7 +173,7 @@ class Configured(Source):
     ) -> None:
         super().__init__(live_in_tests)
         self._timeout = timeout
-        self._began = forks.PerProcess(time.monotonic)
+        self._began = forks.PerProcess(monotonic)
         self.handle: Client | Node = (
             member_of_host(config, timeout)
             if isinstance(config, NodeConfig)
@@ -209,7 +209,7 @@ class Configured(Source):
         if not self._opening.opened:
             if process.may_run_member(getattr(self.handle.config, "server", None)):
                 self._start()
-            since = self._began.get() if hurried() else time.monotonic()
+            since = self._began.get() if hurried() else monotonic()
             try:
                 self._wait_until(since + self._timeout + GRACE_SECONDS)
             except JoinTimeout as error:
@@ -219,7 +219,7 @@ class Configured(Source):
         return self.handle
 
     def _wait_until(self, deadline: float) -> None:
-        if not self._opening.wait_until_open(max(0.0, deadline - time.monotonic())):
+        if not self._opening.wait_until_open(max(0.0, deadline - monotonic())):
             raise JoinTimeout("the cache is still connecting to its ring")
 
 

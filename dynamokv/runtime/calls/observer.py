@@ -22,6 +22,7 @@ from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.runtime.calls.sampling import KeySample, Taps
 from dynamokv.runtime.latency import KEY_CALLS, Latencies
 from dynamokv.util.gil import HAS_GIL
+from dynamokv.util.real_time import monotonic
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import INCREMENT, READ, WRITE, Action
 from dynamokv.wire.messages.inspection import SlowCall
@@ -60,7 +61,7 @@ class CallObserver:
     def note_slow(self, requests: Sequence[Any], began: float, cpu_seconds: float = 0.0) -> None:
         """A slow call, which began at this monotonic time, has just ended. Any thread may call.
         ``cpu_seconds``: what this process has computed meanwhile."""
-        now = time.monotonic()
+        now = monotonic()
         if now < self._noted_at + APART_SECONDS and len(self._unreported) == SLOW_CALLS_MAX:
             return
         if not requests or not KEY_CALLS.issuperset(map(type, requests)):
@@ -107,11 +108,11 @@ class _TimedReply:
     ) -> None:
         self._latencies = latencies
         self._observer, self._request, self._waiter = observer, request, waiter
-        self._began = time.monotonic()
+        self._began = monotonic()
         self.done, self.set_exception = waiter.done, waiter.set_exception
 
     def set_result(self, result: m.Message, /) -> None:
-        self._latencies.add(self._request, seconds := time.monotonic() - self._began)
+        self._latencies.add(self._request, seconds := monotonic() - self._began)
         if seconds > SLOW_SECONDS:
             self._observer.note_slow([self._request], self._began)
         self._waiter.set_result(result)

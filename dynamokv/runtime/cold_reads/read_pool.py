@@ -12,9 +12,9 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from time import perf_counter
 from typing import Final, TypeAlias
 
+from dynamokv.util.real_time import perf_counter
 from dynamokv.util.threads import OwnThread
 
 THREADS_MAX: Final = 64

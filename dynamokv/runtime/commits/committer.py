@@ -22,7 +22,6 @@ import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from time import perf_counter
 from typing import Final
 
 from dynamokv.errors import ResourceExhausted
@@ -34,6 +33,7 @@ from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from dynamokv.util import gil
+from dynamokv.util.real_time import perf_counter
 from dynamokv.util.resources import start_thread
 from dynamokv.util.threads import OwnThread
 

@@ -13,7 +13,6 @@ import gc
 import os
 import signal
 import sys
-import time
 from collections.abc import Callable
 from functools import lru_cache, wraps
 from types import GeneratorType
@@ -22,6 +21,7 @@ from weakref import WeakValueDictionary
 
 from dynamokv.runtime.servers.base import POLL_SECONDS, PreForkServer
 from dynamokv.util import forks
+from dynamokv.util.real_time import monotonic
 
 
 class Delayer(Protocol):
@@ -109,7 +109,7 @@ def _capture_of(server: Any) -> Any:
 
 async def _await_hand_overs() -> None:
     """Wait for the members of asyncio handles that the application has left open."""
-    since = time.monotonic()
+    since = monotonic()
     for reference in _delayers.valuerefs():
         # Polled, because a member may run on another loop, or on one that is stuck.
         while (delayer := reference()) is not None and delayer.delays(since):  # noqa: ASYNC110

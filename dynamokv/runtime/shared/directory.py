@@ -30,7 +30,6 @@ import asyncio
 import os
 import shutil
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
@@ -56,6 +55,7 @@ from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
 from dynamokv.storage.files import FULL, LOCK_NAME, RealFiles, open_private, owner_of, whose
 from dynamokv.types import Durability
 from dynamokv.util.classes import NamedTuple
+from dynamokv.util.real_time import monotonic
 from dynamokv.util.system import fcntl, require_posix
 
 SOCKET_BYTES_MAX: Final = 107 if sys.platform == "linux" else 103
@@ -210,8 +210,8 @@ class SharedDirectory:
         if self._use is None or not self._use.is_displaced(self._users):
             self._renews_at = None
             return True
-        self._renews_at = self._renews_at or time.monotonic() + RENEW_SECONDS
-        if time.monotonic() < self._renews_at:
+        self._renews_at = self._renews_at or monotonic() + RENEW_SECONDS
+        if monotonic() < self._renews_at:
             return False
         if self.in_memory:
             folder_of_user(IN_MEMORY)

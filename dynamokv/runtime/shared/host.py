@@ -15,7 +15,6 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-import time
 from contextlib import suppress
 from typing import Final
 
@@ -29,6 +28,7 @@ from dynamokv.runtime.shutdown import hand_over, leaving, stopping
 from dynamokv.runtime.startup.member import open_node
 from dynamokv.util.beats import next_beat
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 
 log = get_logger("dynamokv.runtime")
 
@@ -129,7 +129,7 @@ class Host:
         def progress() -> object:
             nonlocal last, changed_at
             if last != (last := member.progress()):
-                changed_at = str(time.monotonic_ns())
+                changed_at = str(round(monotonic() * 1e9))
             self._directory.publish(Start(changed_at, member.core.why_not_ready()))
             return last
 
@@ -145,7 +145,7 @@ class Host:
             return
         mark = directory.drained
         if seconds := mark.seconds if self._is_stop_due() else mark.seconds_left():
-            self._returns_at = time.monotonic() + seconds
+            self._returns_at = monotonic() + seconds
         if seconds or directory.has_left():
             life.phase = Phase.LEFT
             member.on_ready()
@@ -159,7 +159,7 @@ class Host:
         if workers is not None:
             workers.announce_topology()
         if workers is not None and workers.hand_overs:
-            self._returns_at = time.monotonic() + directory.drained.seconds
+            self._returns_at = monotonic() + directory.drained.seconds
             workers.hand_overs = [answer for answer in workers.hand_overs if not answer.done()]
             if workers.hand_overs:
                 directory.drained.renew()
@@ -241,7 +241,7 @@ class Host:
         elif directory.must_yield() and not self.member.lost_directory:
             log.info("a server, or a process with a fixed address, takes over the shared member")
             await self._give_up()
-        elif self._returns_at and time.monotonic() > self._returns_at and not is_stop_due:
+        elif self._returns_at and monotonic() > self._returns_at and not is_stop_due:
             log.warning(leaving.RETURNS)
             directory.drained.clear()
             await self._give_up()

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -21,6 +20,7 @@ from dynamokv.runtime.shared.unix_stream import UnixStream, can_spare
 from dynamokv.transport.links import local_sockets
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 
 log = get_logger("dynamokv.runtime")
 
@@ -82,12 +82,12 @@ class UnixPool:
 
     def grow(self) -> None:
         """Open one more connection, if none is idle and the limits allow it."""
-        if self._idle or self._ungreeted or self._closed or time.monotonic() < self._paused_until:
+        if self._idle or self._ungreeted or self._closed or monotonic() < self._paused_until:
             return
         count = sum(stream.is_open for stream in self._streams)
         if count >= CONNECTIONS_MAX:
             return
-        self._paused_until = time.monotonic() + PAUSE_SECONDS  # unless it is greeted
+        self._paused_until = monotonic() + PAUSE_SECONDS  # unless it is greeted
         with suppress(OSError):
             connection = socket.socket(socket.AF_UNIX)
             stream = UnixStream(connection)
@@ -104,7 +104,7 @@ class UnixPool:
 
     def _wait(self, stream: UnixStream, deadline: float) -> Any:
         while True:
-            is_ready = stream.wait(max(0.0, min(deadline - time.monotonic(), CHECK_SECONDS)))
+            is_ready = stream.wait(max(0.0, min(deadline - monotonic(), CHECK_SECONDS)))
             try:
                 reply = stream.receive()
             except ValueError as error:
@@ -114,7 +114,7 @@ class UnixPool:
             if reply is not None:
                 return reply
             if not is_ready and (
-                time.monotonic() >= deadline or self._closed or not self._loop.is_running()
+                monotonic() >= deadline or self._closed or not self._loop.is_running()
             ):
                 return NO_REPLY
 

@@ -12,7 +12,6 @@ from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import zmq
@@ -29,6 +28,7 @@ from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.nonblocking import Watched
 from dynamokv.transport.sockets import LOCAL_DOMAIN
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m

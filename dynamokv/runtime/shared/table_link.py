@@ -19,12 +19,12 @@ import os
 import socket
 from collections.abc import Callable
 from pathlib import Path
-from time import monotonic
 from typing import Final
 
 from dynamokv.runtime.read_table.table import STAMP_BYTES, TableReader, shown_clock
 from dynamokv.runtime.shared.unix_stream import FIRST_READ_BYTES
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 
 log = get_logger("dynamokv.runtime")
 

@@ -19,7 +19,6 @@ Rules for direct calls:
 from __future__ import annotations
 
 import asyncio
-import time
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -54,6 +53,7 @@ from dynamokv.types import NodeId, RateLimit
 from dynamokv.util import resources
 from dynamokv.util.interrupts import ignoring
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
@@ -271,7 +271,7 @@ class WorkerRuntime(DirectRuntime):
             or is_patched()
         ):
             return Unfinished(request)
-        started, began_ms = time.monotonic(), self.state.clock.wall_ms()
+        started, began_ms = monotonic(), self.state.clock.wall_ms()
         reply = self._pool.exchange(request, started + request.budget_ms / 1000)
         if reply is NOT_SENT:
             return Unfinished(request)
@@ -300,7 +300,7 @@ class WorkerRuntime(DirectRuntime):
         elif self.closed or type(request) not in REQUESTS or not self.core.may_be_bypassed:
             super().resume(unfinished, future)
         elif (server := self.host.workers) is not None:
-            self._local[future] = (request, time.monotonic(), self.state.clock.wall_ms())
+            self._local[future] = (request, monotonic(), self.state.clock.wall_ms())
             future.ticket = LOCAL
             server.serve(request, partial(self._on_local_reply, future))
         else:
@@ -390,7 +390,7 @@ def _unanswered(request: Any, started: float, began_ms: int) -> Unanswered:
 
 def _left_ms(request: Any, started: float) -> int:
     budget_ms: int = request.budget_ms
-    return max(0, budget_ms - round((time.monotonic() - started) * 1000))
+    return max(0, budget_ms - round((monotonic() - started) * 1000))
 
 
 async def open_shared(config: NodeConfig, timeout: float, hooks: Hooks = NO_HOOKS) -> WorkerRuntime:

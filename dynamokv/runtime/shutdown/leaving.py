@@ -22,7 +22,6 @@ from __future__ import annotations
 import asyncio
 import math
 import os
-import time
 from contextlib import suppress
 from typing import Final
 
@@ -38,6 +37,7 @@ from dynamokv.runtime.shutdown.drain_request import DrainRequest
 from dynamokv.runtime.shutdown.drained import GRACE_PERIODS
 from dynamokv.storage.files import open_private, owner_of
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 
 log = get_logger("dynamokv.ring")
 
@@ -94,7 +94,7 @@ class MemberStop:
         self._task: asyncio.Task[None] | None = None
         self._call: asyncio.Task[bool] | None = None
         self._has_acted = self._is_closing = self._has_company = False
-        self._polled_at, self._weighed_at = time.monotonic(), -math.inf
+        self._polled_at, self._weighed_at = monotonic(), -math.inf
         self._mark = config.data_dir and config.data_dir.resolve() / CALLED_OFF
         self._was_called_off = self._mark is not None and owner_of(self._mark) is not None
         if self._was_called_off:
@@ -134,12 +134,12 @@ class MemberStop:
     # --- before the close -------------------------------------------------------------------------
 
     def delays(self, since: float) -> bool:
-        is_running = time.monotonic() - self._polled_at < BLOCKED_SECONDS
+        is_running = monotonic() - self._polled_at < BLOCKED_SECONDS
         has_finished = self._weighed_at >= since and not self._is_handing_over()
         return is_running and not self._member.closed and not has_finished
 
     def _poll(self) -> None:
-        self._polled_at = time.monotonic()
+        self._polled_at = monotonic()
         is_drained = self._request.acknowledge()
         if is_drained:
             self._on_drain()
@@ -166,7 +166,7 @@ class MemberStop:
 
     async def _at_shutdown(self) -> None:
         """Repeated until it has handed over: it may get a place, or its last user may end."""
-        began = time.monotonic()
+        began = monotonic()
         if not self._has_acted:
             self._has_acted = await self.hand_over_if_it_ends()
         self._weighed_at = began
@@ -181,7 +181,7 @@ class MemberStop:
         """Nothing says that the host stops."""
         member = self._member
         if member.core.life.phase is Phase.LEFT:
-            if self.returns_at is not None and time.monotonic() > self.returns_at:
+            if self.returns_at is not None and monotonic() > self.returns_at:
                 self._return()
         elif self._was_called_off and member.startup.over and self._mark is not None:
             self._was_called_off = False
@@ -245,7 +245,7 @@ class MemberStop:
             return await hand_over.hand_over(member, for_good=for_good, is_guess=is_guess)
         finally:
             if self._for_good:
-                self.returns_at = time.monotonic() + GRACE_PERIODS * self._config.grace_period
+                self.returns_at = monotonic() + GRACE_PERIODS * self._config.grace_period
 
     def _call_off(self) -> None:
         self._for_good, self._was_called_off = True, False

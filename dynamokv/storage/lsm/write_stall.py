@@ -23,6 +23,7 @@ from dynamokv.storage.lsm.tree import LevelTree
 from dynamokv.storage.lsm.view import View
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 
 FROZEN_MAX: Final = 2
 """Immutable memtables that may wait for a flush. With the active one that makes three, which bounds
@@ -125,7 +126,7 @@ class WriteStall:
             self._wal.cut()
         if self._writer.size_bytes >= self._check_at_bytes:
             self._sync_ahead()
-        if self._is_full() and time.monotonic() >= self._rotate_at:
+        if self._is_full() and monotonic() >= self._rotate_at:
             self.wait("flush", lambda: len(self._store.view.frozen) < FROZEN_MAX)
             self._rotate()
             self.work_off()
@@ -150,9 +151,9 @@ class WriteStall:
         if due >= SLOW_PAUSE_SECONDS:
             self._delayed_at = written_bytes
             due = min(due, SLOW_PAUSE_SECONDS_MAX)
-            before = time.monotonic()
+            before = monotonic()
             time.sleep(due)
-            slept = time.monotonic() - before
+            slept = monotonic() - before
             self._overslept = min(slept - due, SLOW_PAUSE_SECONDS_MAX)
             self.stall_seconds += slept
 
@@ -220,7 +221,7 @@ class WriteStall:
                 raise refusal from error
             _logger.warning("%s", refusal)
             if self._background is not None:
-                self._rotate_at = time.monotonic() + ROTATE_RETRY_SECONDS
+                self._rotate_at = monotonic() + ROTATE_RETRY_SECONDS
             return
         self._check_at_bytes = self._next_check_bytes(0)
         self._store.freeze(part)
@@ -232,22 +233,22 @@ class WriteStall:
         if done():
             return
         self.stalls += 1
-        deadline = time.monotonic() + STALL_SECONDS_MAX
+        deadline = monotonic() + STALL_SECONDS_MAX
         while not done():
             self._writer.check()
             if self._background is None:
                 if not self.work_off() and not done():
                     raise self._no_room(kind)
-            elif self._is_out_of_space(kind) or time.monotonic() > deadline:
+            elif self._is_out_of_space(kind) or monotonic() > deadline:
                 self._background.wake()
                 raise self._no_room(kind)
             else:
                 self._pause(self._background, CHECK_SECONDS)
 
     def _pause(self, background: JobThreads, seconds: float) -> None:
-        before = time.monotonic()
+        before = monotonic()
         background.wait(seconds)
-        self.stall_seconds += time.monotonic() - before
+        self.stall_seconds += monotonic() - before
 
     def _is_out_of_space(self, kind: str) -> bool:
         trouble = self._background_jobs.trouble.get(kind)

@@ -5,6 +5,7 @@ from contextvars import Context
 from dynamokv.api import waiting
 from dynamokv.api.atomic.transactions import transact
 from dynamokv.wire.messages.atomic import AtomicRequest
+from tests.support.handles import session_of
 
 
 def elsewhere(call, *arguments, **options):
@@ -22,7 +23,7 @@ class SteppedCaller:
     """
 
     def __init__(self, store, fn, timeout=60):
-        self._session, self._fn, self.runs = store.session, fn, 0
+        self._session, self._fn, self.runs = session_of(store), fn, 0
         self._call = transact(store, self._run, (), timeout)
         self.resume(None)
 

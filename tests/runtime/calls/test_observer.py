@@ -1,14 +1,12 @@
 """The log of slow calls costs an overloaded process little."""
 
-from types import SimpleNamespace
-
 from dynamokv.runtime.calls import observer
 from tests.protocol.single_node import get_request
 
 
 def test_slow_calls_are_sampled_only_while_their_log_is_full(monkeypatch):
     now, log = 100.0, observer.CallObserver()
-    monkeypatch.setattr(observer, "time", SimpleNamespace(monotonic=lambda: now, time_ns=int))
+    monkeypatch.setattr(observer, "monotonic", lambda: now)
     for _ in range(observer.SLOW_CALLS_MAX):
         log.note_slow([get_request(b"burst")], 0)
     for name in b"1", b"2", b"3", b"4":

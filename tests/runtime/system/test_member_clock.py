@@ -1,8 +1,9 @@
 """Members and clients while freezegun or time-machine moves the clock, and afterwards."""
 
 import asyncio
+import threading
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 
 import freezegun
@@ -12,6 +13,8 @@ import time_machine
 import dynamokv
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.util import real_time
+from dynamokv.wire.messages.atomic import COMMIT
+from tests.api.atomic.callers import SteppedCaller
 from tests.documents import ROOT
 from tests.support.handles import runtime_of
 from tests.upgrade.releases import Release
@@ -26,6 +29,10 @@ def frozen(year):
 
 def travelled(year):
     return time_machine.travel(datetime(year, 1, 1, tzinfo=UTC))
+
+
+def stopped(year):
+    return time_machine.travel(datetime(year, 1, 1, tzinfo=UTC), tick=False)
 
 
 def hold_lock(kv):
@@ -126,3 +133,46 @@ def test_timers_run_on_a_frozen_loop_of_the_application():
         await kv.aclose()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("move", [frozen, stopped])
+def test_a_dead_transaction_frees_its_keys_while_the_clock_stands(move):
+    """Only the wall clock aborted it. The reads are shorter than its patience, and add up."""
+
+    def is_free():
+        with suppress(dynamokv.Overloaded):
+            return bank.get("b", timeout=0.3) == 10
+        return False
+
+    with move(2100), dynamokv.join(partitions=4) as kv:
+        (bank := kv.atomic("bank")).batch_put({"a": 10, "b": 10}).raise_for_errors()
+        caller = SteppedCaller(kv, lambda tx: (tx[bank].decr("a"), tx[bank].incr("b")))
+        caller.before(COMMIT)
+        assert any(is_free() for _ in range(20))
+        caller.finish()
+        assert (caller.runs, bank.get("a"), bank.get("b")) == (2, 9, 11)
+
+
+@pytest.mark.parametrize("real_asyncio", [True, False])
+def test_the_waits_of_calls_end_in_frozen_time(real_asyncio):
+    async def main():
+        async with dynamokv.AsyncNode(partitions=4) as kv, kv.lock("job"):
+            assert not await asyncio.create_task(kv.lock("job").acquire(timeout=0.05))
+        with pytest.raises(TimeoutError):
+            async with real_time.timeout(0.01):
+                await asyncio.Event().wait()
+
+    with freezegun.freeze_time("2100-01-01", real_asyncio=real_asyncio):
+        asyncio.run(main())
+
+
+def test_a_cancelled_timer_of_a_frozen_loop_ends_its_thread():
+    async def main():
+        loop, before = asyncio.get_running_loop(), set(threading.enumerate())
+        timer = real_time.call_at(loop, loop.time() + 3600, pytest.fail)
+        [thread] = set(threading.enumerate()) - before
+        timer.cancel()
+        thread.join()
+
+    with frozen(2100):
+        asyncio.run(main())

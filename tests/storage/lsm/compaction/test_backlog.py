@@ -67,7 +67,8 @@ def test_writers_are_slowed_once_the_backlog_exceeds_a_step(monkeypatch, tables,
     engine, _ = behind(SimulatedDisk(tracing=False), tables)
     assert (engine.stats()["level_0_bytes"] > step_bytes(OPTIONS)) == is_slowed
     engine.write_stall._background = Mock()
-    monkeypatch.setattr(write_stall, "time", clock := Mock(monotonic=lambda: 0.0))
+    monkeypatch.setattr(write_stall, "time", clock := Mock())
+    monkeypatch.setattr(write_stall, "monotonic", lambda: 0.0)
     for number in range(12):
         engine.apply([(b"%d" % number, bytes(8000))], sync=False)
     assert clock.sleep.called == is_slowed
