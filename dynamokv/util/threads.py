@@ -8,11 +8,6 @@ With gevent or eventlet, these threads are greenlets. Unlike threads, greenlets 
 forked child, where they would use the parent's sockets and write to its store. So the child
 suspends them.
 
-The kernel gives a signal to any thread that does not block it, so these threads block the signals
-that control a process. Otherwise the application could neither put one off, as Celery does while it
-holds a lock, nor collect it with ``sigwait``. And uWSGI's handlers, which finalize Python on the
-thread that gets the signal, would wait for the main thread for ever.
-
 Python 3.12, unlike 3.11 and 3.13, starts no thread once the main thread has ended. But a worker
 that exits may have to open the shared member, to hand its data over. So there, these threads are
 started through Python's C API.
@@ -20,7 +15,6 @@ started through Python's C API.
 
 from __future__ import annotations
 
-import signal
 import sys
 import threading
 from collections.abc import Callable
@@ -29,16 +23,10 @@ from mmap import mmap
 from typing import Any, Final
 
 from dynamokv.errors import UsageError
-from dynamokv.util import forks, gil
+from dynamokv.util import forks, gil, signal_mask
 
 START_BYTES: Final = 12 << 20
 """The stack of a thread, which is 8 MiB on Linux, and what it needs to begin."""
-
-CONTROL_SIGNALS: Final = ("SIGALRM", "SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2")
-"""Signals of faults and of profilers are not among them: those concern the thread itself."""
-
-_masked: set[int] = set()
-"""The signals that the library's threads block, except those that the application had blocked."""
 
 _own: set[int] = set()
 """Identifiers of the library's running threads."""
@@ -51,13 +39,15 @@ _entries: list[object] = []
 
 
 class MaskedThread(threading.Thread):
-    """A thread that leaves signals to the application's threads."""
+    """A thread that leaves signals to the application's threads (see ``signal_mask.py``)."""
+
+    def start(self) -> None:
+        with signal_mask.kept() as self._inherited:
+            super().start()
 
     def run(self) -> None:
-        # A greenlet shares the application's mask, and Windows has none.
-        if hasattr(signal, "pthread_sigmask") and not _spawned_greenlet():
-            signals = {getattr(signal, name) for name in CONTROL_SIGNALS}
-            _masked.update(signals - signal.pthread_sigmask(signal.SIG_BLOCK, signals))
+        if not _spawned_greenlet():  # which shares the application's mask
+            signal_mask.block(self._inherited)
         super().run()
 
 
@@ -66,11 +56,7 @@ class MaskedTimer(MaskedThread, threading.Timer):
 
 
 class CallbackThread(threading.Thread):
-    """A thread for the application's code. It drops the mask inherited from a ``MaskedThread``."""
-
-    def run(self) -> None:
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, _masked)
-        super().run()
+    """A thread for the application's code, with the application's signal mask."""
 
 
 class OwnThread(MaskedThread):
