@@ -219,6 +219,7 @@ def compressed(pieces: Iterator[bytes]) -> Iterator[bytes]:
         ("json", b'{"key": "a", "value": [', b"0,", "line 1"),
         ("json", b'{"a": 1,\n"b": [', b"[],", "line 2"),
         ("json", b"[", b" ", "line 1"),
+        ("json", b'[{"key": "a", "value": [', b"\n" + b" " * 15, "line 1"),
         ("csv", b'key,value\na,1\nb,"', b"text\n", "line 3"),
         ("csv", b"key,value\n", b",", "line 2"),
         ("csv", b"key,value\n", b"\n", r"line \d+"),
@@ -231,6 +232,7 @@ def test_an_endless_entry_is_refused(
     monkeypatch, format: str, start: bytes, repeated: bytes, where: str, is_compressed: bool
 ) -> None:
     monkeypatch.setattr(file_input, "ENTRY_CHARACTERS_MAX", 20_000)
+    monkeypatch.setattr(file_input, "INDENTATION_MAX", 20_000)
     monkeypatch.setattr(cbor_reader, "ENTRY_BYTES_MAX", 20_000)
     pieces = chain([start], repeat(repeated * 1000))
     file = Pipe(compressed(pieces) if is_compressed else pieces)

@@ -7,6 +7,8 @@ import gzip
 import io
 import json
 import shlex
+from datetime import UTC, datetime
+from decimal import Decimal
 from pathlib import Path
 from random import Random
 from typing import Any, Final
@@ -14,6 +16,7 @@ from typing import Any, Final
 import pytest
 
 from dynamokv import UsageError, backup, sort_key
+from dynamokv.backup.exchange import file_input
 from tests.backup.test_tables import (
     COPY,
     DYNAMODB,
@@ -96,7 +99,9 @@ def test_items_are_found_in_any_envelope_and_damage_gives_a_usage_error(draw: An
         ({"TableName": "t", "SavedAt": "May", "Items": [ITEM]}, {}, "--key-column"),
         ({"TableName": "t", "SavedAt": "May", "Items": []}, {}, "--key-column"),
         ({"from": "t", "saved": [ITEM]}, {}, "--key-column"),
-        ({"from": "t", "saved": [ITEM | {"n": {"N": 0.1}}]}, {}, "attribute 'n'.*quotes"),
+        ({"from": "t", "saved": [ITEM | {"n": {"N": "x"}}]}, {}, "attribute 'n'.*typed"),
+        (ITEM | {"m": {"M": {"a": 1, "b": [{"S": "x"}]}}}, JSON, "attribute 'm'.*found 1"),
+        ("id,t\na,26-01-02 03:04:05.000+0000", COPY | {"columns": "t timestamp"}, "year"),
         ({"t": [ITEM | {"n": {"N": True}}]}, JSON, "attribute 'n'"),
         ({"t": [PUT]}, JSON | {"table": "u"}, "'u'.*'t'"),
         ({"id": "a"}, JSON | {"table": "u"}, "--table"),
@@ -156,14 +161,14 @@ def test_keys_other_than_those_of_the_model_get_a_warning(sort_column, caplog) -
     keys = KEYS | {"SortKey": {"AttributeName": "at"}}
     table = {"TableName": "t", "KeyAttributes": keys, "TableData": [ITEM | {"at": {"S": "x"}}]}
     values(file_of({"DataModel": [table]}), sort_column=sort_column, **JSON)
-    assert ("--sort-column 'at'" in caplog.text) == (not sort_column)
+    assert ("--sort-column at" in caplog.text) == (not sort_column)
 
 
 def test_a_table_that_begins_after_the_survey_is_not_mixed_in(monkeypatch) -> None:
     monkeypatch.setattr("dynamokv.backup.exchange.dynamodb_reader.SURVEY_ITEMS", 0)
     entries = backup.preview(file_of([ITEM, {"other": [PUT]}]), **JSON)
     assert next(entries)["key"] == "a"
-    with pytest.raises(UsageError, match=r"--table.*'other'"):
+    with pytest.raises(UsageError, match="--table other"):
         next(entries)
 
 
@@ -227,3 +232,48 @@ def test_deep_nesting_is_a_usage_error_in_every_format(depth: int) -> None:
     for data, options in cases:
         with pytest.raises(UsageError, match=r"nest(ed|ing)"):
             values(io.BytesIO(data) if type(data) is bytes else file_of(data), **options)
+
+
+def test_a_list_or_map_may_hold_plain_json() -> None:
+    """Models of NoSQL Workbench have such maps. Their fractions keep all digits."""
+    plain = '{"on": true, "sizes": {"S": 1, "M": [null, "x"]}, "pi": 3.14159265358979323846}'
+    item = (
+        f'{{"id": {{"S": "a"}}, "m": {{"M": {plain}}}, "l": {{"L": [1, {{}}]}}, "n": {{"N": 0.1}}}}'
+    )
+    expected = json.loads(plain, parse_float=Decimal)
+    model = f'{{"TableName": "t", "KeyAttributes": {json.dumps(KEYS)}, "TableData": [{item}]}}'
+    for data in (item, f'{{"Item": {item}}}', f'{{"DataModel": [{model}]}}'):
+        (row,) = values(file_of(data), **JSON)
+        assert row == {"id": "a", "m": expected, "l": [1, {}], "n": Decimal("0.1")}
+
+
+@pytest.mark.parametrize("kind", ["int", "boolean", "timestamp", "list<int>", "set<text>", "text"])
+def test_the_null_of_the_console_is_none_unless_it_may_be_text(kind: str) -> None:
+    file = file_of('"id","it","other","until"\n"a","null","null","null"')
+    (row,) = values(file, columns=f"it {kind}", expires_column="until", **CSV)
+    assert (row["it"], row["other"]) == ("null" if kind == "text" else None, "null")
+
+
+@pytest.mark.parametrize("year", [1, 987])
+def test_the_year_of_a_copy_need_not_be_padded(year: int) -> None:
+    """A COPY on Linux stopped halfway, at the smallest time of .NET."""
+    cell, time = f"{year}-01-01 00:00:00.000+0000", datetime(year, 1, 1, tzinfo=UTC)
+    file, columns = file_of(f"id,at,all\na,{cell},['{cell}']"), "at timestamp, all list<timestamp>"
+    found = values(file, columns=columns, sort_column="at", **COPY)
+    assert found == [{"id": "a", "at": time, "all": [time]}]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("envelope", ["Items", "Item", "orders"])
+def test_the_indentation_of_an_item_does_not_count(envelope: str) -> None:
+    """A legal item, as the aws command prints it, was refused as too large."""
+    item = ITEM | {"it": {"L": [{"S": " \n  x"}] * 9000}}
+    around = {"Items": [item], "Item": item, "orders": [{"PutRequest": {"Item": item}}]}
+    text = json.dumps(
+        ({"Count": 1} if envelope == "Items" else {}) | {envelope: around[envelope]}, indent=100
+    )
+    assert len(text) > file_input.ENTRY_CHARACTERS_MAX
+    assert values(file_of(text), **JSON) == [{"id": "a", "it": [" \n  x"] * 9000}]
+    lines = text.count("\n")
+    with pytest.raises(UsageError, match=f"^line {lines + 2}: "):
+        values(file_of(f"{text}\n?"), **JSON)

@@ -333,7 +333,7 @@ def test_an_expiry_column_that_no_row_has_is_refused_before_any_write(
         }[kind]
         return backup.import_from(kv, file, bucket=kind, expires_column=column, **DYNAMODB)[1:]
 
-    with pytest.raises(UsageError, match=r"'expires_at'.*'id'.*--expires-column 'expiresAt'"):
+    with pytest.raises(UsageError, match=r"'expires_at'.*'id'.*--expires-column expiresAt,"):
         run("expires_at")
     assert [*kv.bucket(kind)] == []
     assert run("expiresAt") == (7, 0, 1)

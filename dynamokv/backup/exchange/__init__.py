@@ -3,7 +3,7 @@
 ``entries`` converts between rows and entries. The readers turn the bytes of ``file_input`` into
 entries, and ``imports`` and ``redis_import`` write them to a ring. ``redis_moves`` copies the keys
 of an adapter from Redis and back, by their ``layouts``. ``tables`` makes entries of the rows of
-other stores.
+other stores. ``advice`` writes the options that errors name.
 """
 
 from dynamokv.backup.exchange.exports import FORMATS, export_to

@@ -21,15 +21,15 @@ Rules:
 from __future__ import annotations
 
 import re
-import shlex
 from contextlib import suppress
 from functools import cache
 from typing import Any, Final
 
-from dynamokv.backup.exchange.cql_types import TEXT, cell_value
+from dynamokv.backup.exchange.advice import NeedsOption, option
+from dynamokv.backup.exchange.cql_types import TEXT, cell_value, columns_text
 from dynamokv.backup.exchange.csv_reader import DELIMITERS, refuse_rounded, skip_preamble
 from dynamokv.backup.exchange.file_input import Entries, PeekableFile, Text, located
-from dynamokv.backup.exchange.tables import TableSchema, check_header
+from dynamokv.backup.exchange.tables import TableSchema, check_header, key_correction
 from dynamokv.util.logs import get_logger
 
 EXCERPT_CHARACTERS: Final = 12
@@ -74,8 +74,9 @@ def read_copy(
                 _warn_of_similar_names(cells, names)
                 is_order_open = names != _default_order(schema)
             if begins_spaced and _is_spaced(row, delimiter):
-                raise ValueError(
-                    "a space follows each delimiter: remove these, or pass --delimiter"
+                raise NeedsOption(
+                    "a space follows each delimiter: remove these, or pass "
+                    f"{option('--delimiter', delimiter)} to keep them"
                 )
             if is_order_open:
                 is_order_open = not _compare_orders(cells, schema, backslashes)
@@ -169,24 +170,20 @@ def _compare_orders(cells: list[str], schema: TableSchema, backslashes: int | No
         "the cell {!r:.40} is {!r} in the order of --columns, but {!r} in COPY's default order "
         "(the key, then the alphabet)"
     ).format(*moved[0])
-    columns = shlex.quote(", ".join(f"{_quoted(it)} {schema.types[it]}" for it in default))
+    columns = option("--columns", columns_text({it: schema.types[it] for it in default}))
     try:
         _typed(listed, cells, schema, backslashes)
     except ValueError:
-        raise ValueError(
+        raise NeedsOption(
             f"the row does not fit the listed types: {readings}. Export WITH HEADER=true, or pass "
-            f"--columns {columns}"
+            f"{columns}"
         ) from None
     _log.warning(
         "the file has no header, so its values may get into the wrong columns: %s. The order of "
-        "--columns is used. If that is wrong, import into an empty bucket with --columns %s",
+        "--columns is used. If that is wrong, import into an empty bucket with %s",
         *(readings, columns),
     )
     return True
-
-
-def _quoted(name: str) -> str:
-    return name if name.isidentifier() else f'"{name}"'
 
 
 def _delimiter(row: str, schema: TableSchema) -> str:
@@ -198,13 +195,15 @@ def _delimiter(row: str, schema: TableSchema) -> str:
     fitting = [it for cells, it in splits.items() if _is_header(list(cells), schema)]
     fitting = fitting or [it for cells, it in splits.items() if len(cells) == len(schema.types)]
     if len(fitting) > 1:
-        raise ValueError(f"the delimiter may be {fitting[0]!r} or {fitting[1]!r}: pass --delimiter")
+        options = " or ".join(option("--delimiter", it) for it in fitting)
+        raise NeedsOption(f"the first row fits several delimiters: pass {options}")
     if not fitting:
+        cure = key_correction(row, schema.keys[0], DELIMITERS) if schema.keys else ""
         count = len(max(splits, key=len, default=()) or _cells(row, ","))
-        raise ValueError(
+        raise NeedsOption(
             f"the first row, with {count} cells, is no header with the column of --key-column. "
             "Remove any title. Without a header, --columns must list all columns in the file's "
-            "order, as in 'id uuid, age int'"
+            f"order, as in 'id uuid, age int'{cure}"
         )
     return fitting[0]
 
@@ -217,7 +216,7 @@ def _check_header(names: list[str], schema: TableSchema) -> None:
     try:
         _check_names(names, schema)
     except ValueError as error:
-        raise ValueError(
+        raise type(error)(
             f"the first row is taken for a header (if it is data, put a header above it): {error}"
         ) from None
 
@@ -278,6 +277,7 @@ def _unescaped(escape: re.Match[str]) -> str:
         return chr(int(code[1:], 16))
     if code not in _ESCAPED:
         raise ValueError(
-            f"COPY writes no backslash before {code!r}: check --backslashes, or pass --format csv"
+            f"COPY writes no backslash before {code!r}: check --backslashes; or, without that "
+            "option, pass --format csv, where a cell in quotes keeps its backslashes"
         )
     return _ESCAPED[code]

@@ -3,6 +3,8 @@
 Rules:
     - A type comes from the user. No cell's form decides it, so ``007`` in a text stays text.
     - Only cqlsh's default spellings are read. ``1,5`` or a time without a zone is ambiguous.
+    - On Linux, cqlsh does not pad the year of a timestamp. So the year 1 is read, but a year of two
+      digits is refused: in other files it stands for one of this century.
     - ``time``, ``duration`` and ``inet`` stay text, because no stored type holds them exactly.
 """
 
@@ -37,8 +39,8 @@ _SCALARS: Final[dict[str, tuple[re.Pattern[str], Callable[[str], Any], str]]] = 
         ("date", _DAY, date.fromisoformat, "2026-12-20"),
         (
             "timestamp",
-            rf"{_DAY}[ T][\d:.]+(Z|[-+][\d:]+)",
-            datetime.fromisoformat,
+            r"(\d|\d{3,4})-\d\d-\d\d[ T][\d:.]+(Z|[-+][\d:]+)",
+            lambda it: datetime.fromisoformat("0" * (4 - it.index("-")) + it),
             "2026-12-20 12:00:00.000+0000",
         ),
     )
@@ -47,7 +49,7 @@ _SCALARS: Final[dict[str, tuple[re.Pattern[str], Callable[[str], Any], str]]] = 
 """By type: the form of a value, what converts it, and an example."""
 
 _BRACKETS: Final = {"list": "[]", "set": "{}", "map": "{}", "tuple": "()"}
-_WORD: Final = re.compile(r'"[^"]+"|[^\s,<>"]+|\S')
+_WORD: Final = re.compile(r'"(?:[^"]|"")+"|[^\s,<>"]+|\S')
 _LITERAL: Final = re.compile(r"'(?:[^']|'')*+'|\d\d:\d\d:[\d.]+|[\w.+-]+|\S")
 
 
@@ -56,6 +58,11 @@ class CqlType(NamedTuple):
 
     name: str
     parts: tuple[CqlType, ...] = ()
+
+    @property
+    def is_text(self) -> bool:
+        """Whether any cell is a value of this type, as it is."""
+        return self.name in _TEXTS
 
     def __str__(self) -> str:
         return f"{self.name}<{', '.join(map(str, self.parts))}>" if self.parts else self.name
@@ -96,7 +103,7 @@ def parse_columns(text: str) -> dict[str, CqlType]:
     tokens, columns = _Tokens(_WORD, text), dict[str, CqlType]()
     try:
         for _ in tokens.until(""):
-            if (name := tokens.take().strip('"')) in ("", ",", *columns):
+            if (name := _unquoted(tokens.take())) in ("", ",", *columns):
                 raise ValueError(f"the name {name!r} is empty or repeated")
             columns[name] = TEXT if tokens.next in (",", "") else _type(tokens)
     except ValueError as error:
@@ -104,6 +111,19 @@ def parse_columns(text: str) -> dict[str, CqlType]:
             f"--columns must list names and CQL types, as in 'id uuid, tags set<text>': {error}"
         ) from None
     return columns
+
+
+def columns_text(columns: dict[str, CqlType]) -> str:
+    """The reverse of ``parse_columns``."""
+    return ", ".join(f"{_quoted(name)} {kind}" for name, kind in columns.items())
+
+
+def _quoted(name: str) -> str:
+    return name if name.isidentifier() else '"{}"'.format(name.replace('"', '""'))
+
+
+def _unquoted(word: str) -> str:
+    return word[1:-1].replace('""', '"') if word.startswith('"') else word
 
 
 def _type(tokens: _Tokens, depth: int = 0) -> CqlType:
@@ -125,7 +145,7 @@ def _type(tokens: _Tokens, depth: int = 0) -> CqlType:
 
 def cell_value(column: str, kind: CqlType, cell: str) -> Any:
     """The value of a cell. An empty one is None, unless it is text. Raises ``ValueError``."""
-    if not cell and kind.name not in _TEXTS:
+    if not cell and not kind.is_text:
         return None
     try:
         if not kind.parts:
@@ -138,13 +158,15 @@ def cell_value(column: str, kind: CqlType, cell: str) -> Any:
 
 
 def _scalar(kind: CqlType, text: str) -> Any:
-    if kind.name in _TEXTS:
+    if kind.is_text:
         return text
     pattern, read, example = _SCALARS[kind.name]
     if pattern.fullmatch(text):
         with suppress(ValueError):
             return read(text)
-    if kind.name == "timestamp":
+    if kind.name in ("date", "timestamp") and re.match(r"-?(?!\d{4}-)\d+-\d\d-\d\d", text):
+        example += " (write the year with four digits, or declare the column as text)"
+    elif kind.name == "timestamp":
         example += " (declare days as date, and times without a zone as text)"
     raise ValueError(f"expected {kind.name} of the form {example}, found {reprlib.repr(text)}")
 

@@ -27,7 +27,7 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Any, Final
 
-from dynamokv.backup.exchange.cql_types import TEXT
+from dynamokv.backup.exchange.advice import NeedsOption
 from dynamokv.backup.exchange.dynamodb_types import (
     TYPED_COLUMN,
     CellValues,
@@ -36,7 +36,7 @@ from dynamokv.backup.exchange.dynamodb_types import (
 )
 from dynamokv.backup.exchange.entries import FIELDS, ITEM_FIELDS, Foreign
 from dynamokv.backup.exchange.file_input import Entries, PeekableFile, Text, located
-from dynamokv.backup.exchange.tables import TableSchema, check_header
+from dynamokv.backup.exchange.tables import TableSchema, check_header, key_correction
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
 
@@ -107,6 +107,7 @@ def read_rows(
                     yield f"line {start}", table.entry(row, start)
                     text.begin_entry()
                 start = text.line
+            table.finish()
         except csv.Error as error:
             raise ValueError(
                 f"the row is not valid CSV ({error}): check its quotes, and remove any space after "
@@ -167,9 +168,10 @@ def _delimiter(text: Text, keys: tuple[str, ...], choices: str) -> str:
             if any(map(found.issuperset, wanted)):
                 return delimiter
     if keys:
-        raise ValueError(
+        raise NeedsOption(
             f"the first row must name the columns, and one of them {keys[0]!r} (remove any title "
             "above that row); for Cassandra's COPY, pass --format cassandra"
+            f"{key_correction(text.peek_line(), keys[0], choices)}"
         )
     raise ValueError(
         "the first row must name the columns, and one of them 'key', as in: key,value (remove any "
@@ -223,8 +225,7 @@ class _Columns:
             self._fields = self._keys = (*schema.keys, *schema.sort_keys)
             tags = _type_tags(names, schema.keys)
             self._columns = names = [*tags] or names
-            texts = dict.fromkeys({*self._keys} - {*tags}, TEXT)
-            self._values = CellValues(texts | schema.types, tags, is_console)
+            self._values = CellValues(schema.types, self._keys, tags, is_console)
             check_header([name for name in names if name], schema)
         else:
             self._fields = (*_fields(names), expires) if expires else _fields(names)
@@ -232,6 +233,12 @@ class _Columns:
             check_header([name for name in self._columns if name], schema._replace(expires=expires))
         self._is_spaced = all(left.after or right.before for left, right in pairwise(header))
         self._has_warned = self._has_typed_cells = False
+        self._is_quoted = all(cell.is_quoted for cell in header)
+
+    def finish(self) -> None:
+        """Warn of what only all rows together show."""
+        if self._schema.keys:
+            self._values.warn_of_untyped_columns(self._is_quoted)
 
     def entry(self, row: list[_Cell], line: int) -> dict[str, Any]:
         columns = self._columns
@@ -246,6 +253,7 @@ class _Columns:
         if self._schema.keys:
             if all(name == cell for name, cell in cells.items()):
                 raise ValueError("the header is repeated: remove this row")
+            self._is_quoted = self._is_quoted and all(it.is_quoted for it in row if it.text)
             return {name: self._values.value(name, cell) for name, cell in cells.items()}
         self._warn_of_typed_cells(cells, line)
         expires = self._schema.expires

@@ -18,6 +18,7 @@ import re
 import reprlib
 from collections.abc import Iterator
 from contextlib import suppress
+from decimal import Decimal
 from typing import Any, Final
 
 from dynamokv.backup.exchange.dynamodb_types import TYPE_TAG, is_typed
@@ -50,6 +51,10 @@ _TYPED_VALUE: Final = re.compile(rf'\{{\s*"{TYPE_TAG}"\s*:')
 _LIST_OF_ITEMS: Final = re.compile(
     rf'\[\s*\{{\s*(?:"(?:{"|".join(_WRAPPERS)})"\s*:\s*\{{|"[^"]*"\s*:\s*{_TYPED_VALUE.pattern})'
 )
+_START_OF_AN_ITEM: Final = re.compile(
+    rf'\A\{{\s*"Item"\s*:\s*\{{\s*"[^"]*"\s*:\s*{_TYPED_VALUE.pattern}|{_LIST_OF_ITEMS.pattern}'
+)
+_EXACT: Final = json.JSONDecoder(parse_float=Decimal)
 _GENERAL_NAME: Final = re.compile(r"(?i)items|(table)?data|TableFacets|rows|records|results?|pages")
 _TABLE_NAME: Final = re.compile(r"(?i)table(_?name)?")
 
@@ -103,12 +108,13 @@ class Envelopes:
             if _holds_items(text, name, depth):
                 self._lists, paged = self._lists + 1, inner
                 for index in parts(text, "]"):
-                    yield _unwrapped(inner, f"line {text.line}, item {index}", next_value(text))
+                    at = f"line {text.line}, item {index}"
+                    yield _unwrapped(inner, at, next_value(text, _EXACT))
             elif depth < DEPTH_MAX and _may_hold_lists(text, name):
                 searched = name
                 yield from self._within(text, "" if name in _BY_TABLE else inner, depth + 1)
             else:
-                value = found[name] = next_value(text)
+                value = found[name] = next_value(text, _EXACT)
                 if type(value) is str and _names_table(name, depth):
                     table = value
                     if self._lists > lists:
@@ -223,7 +229,8 @@ def has_typed_items(start: str, keys: tuple[str, ...]) -> bool:
         for item in envelopes.in_object(Text.of(start)):
             typed = item.typed.get("Key") if item.request else item.typed
             return bool(envelopes.keys) or (_resembles_item(typed) and (bool(keys) or not is_bare))
-    return bool(envelopes.keys)
+    # The text may end within the first item.
+    return bool(envelopes.keys or (keys and _START_OF_AN_ITEM.search(start)))
 
 
 def _resembles_item(found: Any) -> bool:

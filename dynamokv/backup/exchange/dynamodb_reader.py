@@ -20,8 +20,9 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
+from dynamokv.backup.exchange.advice import LISTED_NAMES_MAX, listed, option, shell_word
 from dynamokv.backup.exchange.dynamodb_envelopes import FULL_EXPORT, UNNAMED, Envelopes, FoundItem
-from dynamokv.backup.exchange.dynamodb_types import attribute_value
+from dynamokv.backup.exchange.dynamodb_types import attribute_value, has_type
 from dynamokv.backup.exchange.file_input import (
     Entries,
     IncompleteSource,
@@ -43,9 +44,6 @@ SURVEY_ITEMS: Final = 10_000
 """After this many items without a table's name, the file counts as a plain scan or export. The
 survey then ends, so that a large pipe is not copied to disk."""
 
-LISTED_TABLES_MAX: Final = 20
-"""Names in an error, so that it can be read."""
-
 _log = get_logger("dynamokv.backup")
 
 
@@ -65,19 +63,18 @@ class ItemReader:
         names, is_whole = self._names(contents())
         if self._envelopes.late_names:
             names, is_whole = self._names(contents())
-        listed = ", ".join(f"{it!r:.260}" for it in names[:LISTED_TABLES_MAX]) or "none"
-        listed += " and others" * (len(names) > LISTED_TABLES_MAX)
         if not self._is_chosen:
             if len(names) > 1:
                 raise UsageError(
-                    "the file has several tables; nothing was imported: choose one with --table "
-                    f"(in Python, table=), and give each its own bucket. They are {listed}"
+                    "the file has several tables; nothing was imported: give each its own bucket, "
+                    f"and choose one, as with {option('--table', names[0])} (in Python, table=). "
+                    f"They are {listed(names)}"
                 )
             self._table = names[0] if names else None
         elif is_whole and self._table not in names:
             raise UsageError(
                 f"the file has no items for --table {self._table!r}; nothing was imported: omit "
-                f"the option, or name another table. The file has {listed}"
+                f"the option, or name another table. The file has {listed(names)}"
             )
         if self._envelopes.keys and is_whole and not names:
             _log.warning("the file is a NoSQL Workbench model without items")
@@ -113,7 +110,7 @@ class ItemReader:
         names: dict[str, None] = {}
         with suppress(InvalidEntry):  # damage is reported when the import reaches it
             for count, item in enumerate(chain.from_iterable(map(self._found, contents))):
-                if len(names) <= LISTED_TABLES_MAX or item.table == self._table:
+                if len(names) <= LISTED_NAMES_MAX or item.table == self._table:
                     names[item.table] = None
                 if count == SURVEY_ITEMS and not self._is_chosen and [*names] == [UNNAMED]:
                     break
@@ -130,18 +127,19 @@ class ItemReader:
 
     def _read(self, content: PeekableFile) -> Entries:
         in_model: set[bytes] = set()
-        for found in self._found(content):
+        for count, found in enumerate(self._found(content)):
             if self._table not in (None, found.table):
                 if self._is_chosen:
                     continue
                 raise InvalidEntry(
-                    f"{found.where}: the file has several tables: choose one with --table, such "
-                    f"as {found.table!r}"
+                    f"{found.where}: the file has several tables: choose one, as with "
+                    f"{option('--table', found.table)}"
                 )
-            item = _attributes(found)
+            item = _attributes(found, is_first=not count)
             if found.table in self._envelopes.keys:
                 with located(partial(str, found.where)):
-                    digest = sha256(json.dumps(found.typed, sort_keys=True).encode()).digest()
+                    text = json.dumps(found.typed, sort_keys=True, default=repr)
+                    digest = sha256(text.encode()).digest()
                 if digest in in_model:
                     continue
                 in_model.add(digest)
@@ -156,13 +154,19 @@ class ItemReader:
                 )
 
 
-def _attributes(found: FoundItem) -> dict[str, Any]:
+def _attributes(found: FoundItem, *, is_first: bool) -> dict[str, Any]:
     where, item, name = found.where, {}, ""
     if found.request:
         raise InvalidEntry(f"{where}: an import only puts items: remove this {found.request}")
     if type(found.typed) is not dict:
         raise InvalidEntry(f"{where}: an item must be an object, not {reprlib.repr(found.typed)}")
-    with located(lambda: f"{where}, attribute {reprlib.repr(name)}"):
+    # After a typed item, the extracted array would be recognised as DynamoDB's again.
+    if is_first and found.typed and not any(map(has_type, found.typed.values())):
+        raise InvalidEntry(
+            f'{where}: no attribute is a typed value such as {{"N": "1.5"}}: for plain objects, '
+            "extract their array with jq, and pass --format json"
+        )
+    with located(lambda: f"{where}, attribute {listed([name])}"):
         for name, typed in found.typed.items():
             item[name] = attribute_value(typed, strict=False)
     return item
@@ -189,7 +193,8 @@ def data_files(folder: Path) -> list[tuple[Path, int | None]]:
     places = ["", "*/", "AWSDynamoDB/*/", *["../"] * (folder.resolve().name == "data")]
     exports = {it.parent for place in places for it in folder.glob(f"{place}manifest-*.json")}
     if len(exports) > 1:
-        raise UsageError(f"{folder} has {len(exports)} exports: name one, such as {max(exports)}")
+        example = shell_word(str(max(exports).absolute()))
+        raise UsageError(f"{folder} has {len(exports)} exports: name one, such as {example}")
     if exports:
         return _listed_files(exports.pop())
     patterns = ("[!.]*.json", "[!.]*.json.gz", "data/[!.]*.json", "data/[!.]*.json.gz")

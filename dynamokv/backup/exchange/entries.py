@@ -321,24 +321,29 @@ def is_date(ttl: Any, wall_ms: int) -> bool:
     return type(ttl) is datetime or (type(ttl) is str and bool(re.match(r"\d{4}-\d\d-", ttl)))
 
 
+def zoned_time(found: Any) -> datetime | None:
+    """A ``datetime`` or a text in ISO 8601 as a time, if it has a zone."""
+    with suppress(ValueError, TypeError):
+        found = datetime.fromisoformat(found)
+    return found if type(found) is datetime and found.tzinfo is not None else None
+
+
 def _expires_ms(expires: Any, ttl: Any, wall_ms: int) -> int:
     if ttl is not None and ttl != NO_TTL:
         if expires is not None:
             raise ValueError("an entry may have 'ttl' or 'expires', but not both")
         if type(ttl) not in (int, float) and is_date(ttl, wall_ms):
+            cure = "pass" if zoned_time(ttl) else "make it a time with a zone, and pass"
             raise ValueError(
                 f"the ttl {ttl!s:.40} looks like a date, but a ttl counts "
-                "seconds from now: pass --expires-column ttl to read it as the time of expiry"
+                f"seconds from now: {cure} --expires-column ttl to read it as the time of expiry"
             )
         return wall_ms + milliseconds("the field 'ttl'", ttl)
     if expires is None:
         return 0
-    moment = expires
-    with suppress(ValueError, TypeError):
-        moment = datetime.fromisoformat(expires)
-    if type(moment) is not datetime or moment.tzinfo is None:
+    if not (moment := zoned_time(expires)):
         raise ValueError(
             "the field 'expires' must be an ISO 8601 time with a time zone, such as "
-            f"2026-12-20T12:00:00Z, not {expires!r} (--expires-column expires reads Unix times)"
+            f"2026-12-20T12:00:00Z, not {expires!r} (--expires-column expires reads Unix seconds)"
         )
     return max(1, (moment - _EPOCH) // _MILLISECOND)

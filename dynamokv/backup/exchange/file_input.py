@@ -4,7 +4,8 @@ Rules:
     - gzip and UTF-16 are recognised by their first bytes, so that they also work in a pipe. So are
       files that cannot be imported, such as a Redis dump, and the error says what to do instead.
     - An entry has a maximum size, which includes the blank space before it. So an endless or
-      highly compressed file is refused after a few megabytes.
+      highly compressed file is refused after a few megabytes. The indentation of JSON does not
+      count: it is dropped once an entry would not fit otherwise.
     - Damage is reported when the reader reaches it, so that all entries before it are imported and
       the error has the right line.
     - The caller's file is only read: it need not be seekable, and stays open.
@@ -30,6 +31,9 @@ from dynamokv.errors import BackupError, UsageError
 ENTRY_CHARACTERS_MAX: Final = 8 * limits.VALUE_BYTES_MAX
 """An entry as text. JSON needs up to seven characters for a byte of a stored list or string."""
 
+INDENTATION_MAX: Final = 256 * limits.MiB
+"""What is dropped of one entry. An item of DynamoDB may have a million indented lines."""
+
 CHUNK_BYTES: Final = 64 * limits.KiB
 
 PIPE_MEMORY_BYTES: Final = limits.MiB
@@ -49,6 +53,7 @@ _HEAD_BYTES: Final = 64
 _GZIP: Final = b"\x1f\x8b"
 _UTF_16: Final = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 _SPACE: Final = re.compile(r"\s*")
+_INDENTATION: Final = re.compile(r"\n[ \t]+")
 _LINE_END: Final = re.compile(r"\r\n?|\n")
 
 _FROM_A_SERVER: Final = (
@@ -250,6 +255,7 @@ class Text:
         self._pieces = _decoded(content)
         self.entry_size = 0
         self._damage: ValueError | None = None
+        self._drops_indentation, self._dropped = False, 0
 
     @classmethod
     def of(cls, text: str) -> Text:
@@ -267,7 +273,23 @@ class Text:
 
     def begin_entry(self) -> None:
         """Count the size of an entry from here."""
-        self.entry_size = 0
+        self.entry_size = self._dropped = 0
+
+    def drop_indentation(self) -> bool:
+        """Leave out the spaces that begin a line, from here to the end of the file. That changes no
+        JSON, whose strings have no line ends. Returns False if they are left out already."""
+        if self._drops_indentation:
+            return False
+        self._drops_indentation = True
+        self.buffer, self.at = self._unindented(self.buffer[self.at :]), 0
+        return True
+
+    def _unindented(self, piece: str) -> str:
+        if not self._drops_indentation or self._dropped > INDENTATION_MAX:
+            return piece
+        rest = _INDENTATION.sub("\n", piece)
+        self._dropped += len(piece) - len(rest)
+        return rest
 
     def take(self, size: int) -> str:
         """Use up this many characters of the buffer."""
@@ -285,7 +307,7 @@ class Text:
             raise TooLarge(ENTRY_CHARACTERS_MAX)
         pieces, missing = [], min(GROWTH * unused, room)
         try:
-            for piece in filter(None, self._pieces):
+            for piece in map(self._unindented, filter(None, self._pieces)):
                 pieces.append(piece)
                 if (missing := missing - len(piece)) < 0:
                     break

@@ -33,6 +33,7 @@ from dynamokv.backup.exchange import (
     json_reader,
     tables,
 )
+from dynamokv.backup.exchange.advice import NeedsOption, option
 from dynamokv.backup.exchange.dynamodb_envelopes import has_typed_items
 from dynamokv.backup.exchange.entries import FirstEntry, OnFirst, bucket_scope, entries_of
 from dynamokv.backup.exchange.file_input import (
@@ -347,12 +348,12 @@ class _ImportSource:
         """Use the keys that a model declares, unless the user has named others."""
         if not declared or declared == (*self._schema.keys, *self._schema.sort_keys):
             return
-        options = " --sort-column ".join(map(repr, declared))
+        options = " ".join(map(option, ("--key-column", "--sort-column"), declared))
         if self._schema.keys:
-            _log.warning("your keys are used, but the model's are --key-column %s", options)
+            _log.warning("your keys are used, but the model's are %s", options)
         else:
             self._schema = self._schema._replace(keys=declared[:1], sort_keys=declared[1:])
-            _log.warning("the model's keys are used: --key-column %s", options)
+            _log.warning("the model's keys are used: %s", options)
 
     def _parse(self, content: PeekableFile) -> Entries:
         schema = self._schema
@@ -368,7 +369,8 @@ class _ImportSource:
 
 
 def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> UsageError:
-    if len(reason := str(error)) > MESSAGE_CHARACTERS_MAX:
+    needs_option = isinstance(error.__cause__, NeedsOption)
+    if len(reason := str(error)) > MESSAGE_CHARACTERS_MAX and not needs_option:
         reason = f"{reason[:MESSAGE_CHARACTERS_MAX]}..."
     if isinstance(error, IncompleteSource):
         return UsageError(f"{reason}; {imported:,} items were imported")
@@ -378,7 +380,7 @@ def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> Us
             f"{reason}; all earlier entries were imported, and an import with other key columns "
             "leaves their keys behind: delete them first, or use another bucket"
         )
-    if imported and isinstance(error.__cause__, tables.UndeclaredExpiry):
+    if imported and needs_option:
         return UsageError(
             f"{reason}; all earlier entries were imported, and the import can be repeated"
         )
@@ -391,9 +393,10 @@ def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> Us
         what, right = found
         return UsageError(
             f"the file is {what}, but was read as {format}; nothing was imported: pass --format "
-            f"{right} (in Python, format={right!r}), or end the file's name with .{right}"
+            f"{right} (in Python, format={right!r}), or omit it and end the file's name with "
+            f".{right}"
         )
-    names_option = re.search("pass --(format|expires)", reason) or is_repeated
+    names_option = needs_option or is_repeated or re.search("pass --(format|expires)", reason)
     if names_option or format in ("dynamodb", "cassandra"):
         return UsageError(f"{reason}; nothing was imported")
     return UsageError(

@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final
 
+from dynamokv.backup.exchange.advice import NeedsOption, shell_word
 from dynamokv.backup.exchange.entries import FIELDS, ITEM_FIELDS, Foreign
 from dynamokv.backup.exchange.file_input import (
     FAULTS,
@@ -42,7 +43,7 @@ _LOOKAHEAD_CHARACTERS: Final = 1 << 18
 """A first object of more characters is judged by its first members, and not decoded twice."""
 
 _RECOGNISED_CHARACTERS: Final = 1 << 20
-"""How far a document is searched for its first typed item, which DynamoDB limits to 400 KB."""
+"""How far a document is searched for its first typed item. A larger one is known by its start."""
 
 _REST_OF_A_NUMBER: Final = re.compile(r"[.eE+-]*\Z")
 _NO_SPACE: Final = re.compile(r"\S")
@@ -171,9 +172,11 @@ def _refuse_envelope(text: Text) -> None:
     is_list = _RECORDS.fullmatch(name) and _OBJECTS.match(value)
     is_batch = "UnprocessedKeys" in found or _BATCH.match(value)
     if is_batch or (is_list and (len(found) > 1 or not is_whole)):
-        raise ValueError(
+        path = f".{name}" if name.isascii() and name.isalpha() else f".[{json.dumps(name)}]"
+        raise NeedsOption(
             f"the file looks like an envelope around the records in {name!r}: extract them with "
-            "jq and pass --key-column, or pass --format map to make a key of each member"
+            f"jq {shell_word(path)} and name their key with --key-column; or, without that option, "
+            "pass --format map to make a key of each member"
         )
 
 
@@ -221,20 +224,27 @@ def _expect(text: Text, characters: str) -> str:
     return text.take(1)
 
 
-def next_value(text: Text) -> Any:
+def next_value(text: Text, decoder: json.JSONDecoder = _DECODER) -> Any:
     """Use up the next value."""
     text.skip_space()
-    value, size = _peek_value(text)
+    try:
+        value, size = _peek_value(text, decoder=decoder)
+    except TooLarge:
+        if not text.drop_indentation():
+            raise
+        value, size = _peek_value(text, decoder=decoder)
     text.take(size)
     return value
 
 
-def _peek_value(text: Text, bound: int | None = None) -> tuple[Any, int]:
+def _peek_value(
+    text: Text, bound: int | None = None, decoder: json.JSONDecoder = _DECODER
+) -> tuple[Any, int]:
     """The value that begins here, and its number of characters. Raises ``TooLarge`` instead of
     reading on beyond ``bound``."""
     while True:
         try:
-            value, end = _DECODER.raw_decode(text.buffer, text.at)
+            value, end = decoder.raw_decode(text.buffer, text.at)
         except json.JSONDecodeError as error:
             is_near_end = len(text.buffer) - error.pos <= _TOKEN_CHARACTERS
             if is_near_end or error.msg.startswith("Unterminated"):

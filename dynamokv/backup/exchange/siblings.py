@@ -45,8 +45,8 @@ def rows_of(
                 has_warned = True
                 _log.warning(
                     "%s: the ttl %d is read as seconds from now, which is over 31 years. If the "
-                    "file's ttls are Unix times, delete any imported keys, and import it with "
-                    "--expires-column ttl",
+                    "file's ttls are Unix times in seconds, delete any imported keys, and import "
+                    "it with --expires-column ttl",
                     where,
                     entry["ttl"],
                 )

@@ -16,20 +16,25 @@ from __future__ import annotations
 
 import re
 import reprlib
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
-from difflib import get_close_matches
 from functools import lru_cache
-from itertools import islice
 from typing import Any, Final
 from uuid import UUID
 
 from dynamokv.api.calls import Scope
 from dynamokv.api.ordered.sort_keys import EXPONENT_MAX, sort_key
+from dynamokv.backup.exchange.advice import NeedsOption, listed, nearest, option
 from dynamokv.backup.exchange.cql_types import TEXT, CqlType, parse_columns
-from dynamokv.backup.exchange.entries import UNIX_SECONDS_MIN, check_parts, is_date, row_of
+from dynamokv.backup.exchange.dynamodb_types import is_typed
+from dynamokv.backup.exchange.entries import (
+    UNIX_SECONDS_MIN,
+    check_parts,
+    is_date,
+    row_of,
+    zoned_time,
+)
 from dynamokv.backup.exchange.file_input import FAULTS, Entries, InvalidEntry, reason_of
 from dynamokv.backup.plain_values import CBOR_TYPES, plain
 from dynamokv.backup.ring_rows import described
@@ -44,9 +49,6 @@ UNIX_SECONDS_MAX: Final = 253_402_300_799
 COMPARED_COLUMNS_MAX: Final = 1000
 """Names that are kept to find the nearest to a misspelt one. Each row may have names of its own."""
 
-LISTED_COLUMNS_MAX: Final = 20
-"""Of those, the ones that the error lists, so that it can be read."""
-
 _PLAIN_NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?")
 
 _TTL_NAMES: Final = ("ttl", "timetolive")
@@ -58,10 +60,6 @@ _log = get_logger("dynamokv.backup")
 
 class RepeatedKey(ValueError):
     """Two rows get the same key, most likely because a column of the key was not named."""
-
-
-class UndeclaredExpiry(ValueError):
-    """A column looks like an expiry. The row is valid, but an option has to say what it is."""
 
 
 class TableSchema(NamedTuple):
@@ -121,51 +119,59 @@ def _entry(row: Any, schema: TableSchema) -> dict[str, Any]:
     if type(row) is not dict:
         raise ValueError(f"a row must be an object, not {type(row).__name__}")
     if not schema.keys:
-        raise ValueError(
+        raise NeedsOption(
             "the items of --format dynamodb need a key: name the partition key with "
-            f"--key-column; the row has {_listed(row)}"
+            f"--key-column; the row has {listed(row)}"
         )
     check_parts(row)
     entry = {"value": plain(row, CBOR_TYPES)}
     if schema.expires:
         entry["expires"] = _expiry(schema.expires, row.get(schema.expires))
-    key = _partition_key([_key_part(row, name) for name in schema.keys])
+    key = _partition_key([_key_part(row, name, "--key-column") for name in schema.keys])
     if not key:
         raise ValueError(_empty_key(schema.keys[0], "--key-column"))
     if not schema.sort_keys:
         return entry | {"key": key}
     parts = []
     for name in schema.sort_keys:
-        part = _key_part(row, name)
+        part = _key_part(row, name, "--sort-column")
         parts += [part.time, part] if schema.types.get(name, TEXT).name == "timeuuid" else [part]
     if not (sort := _joined(parts)):
         raise ValueError(_empty_key(schema.sort_keys[0], "--sort-column"))
     return entry | {"partition_key": key, "sort_key": sort}
 
 
-def _empty_key(column: str, option: str) -> str:
+def _empty_key(column: str, flag: str) -> str:
     return (
         f"the key column {column!r} is empty, which only a key of several columns allows: fill it, "
-        f"or import into a new bucket with a second {option}, which may name the same column"
+        f"or import into a new bucket with a second {flag}, which may name the same column"
     )
 
 
-def _listed(row: dict[Any, Any]) -> str:
-    return ", ".join(map(reprlib.repr, row)) or "no columns"
-
-
-def _key_part(row: dict[str, Any], name: str) -> Any:
+def _key_part(row: dict[str, Any], name: str, flag: str) -> Any:
     if name not in row:
-        hint = " (pass --format dynamodb)" if "Item" in row or "Items" in row else ""
-        raise ValueError(f"the row has no column {name!r} for its key{hint}, but {_listed(row)}")
+        cure = ": pass --format dynamodb" if _is_envelope(row) else _correction(flag, name, row)
+        raise NeedsOption(f"the row has no column {name!r} for its key, but {listed(row)}{cure}")
     if (part := row[name]) is None:
         raise ValueError(f"the key column {name!r} is empty")
     if type(part) in (dict, list, set):
-        raise ValueError(
-            f"the key column {name!r} holds a {type(part).__name__}: name another column, or pass "
-            "--format dynamodb for DynamoDB's JSON"
-        )
+        cure = "pass --format dynamodb" if is_typed(part) else "name another column"
+        raise ValueError(f"the key column {name!r} holds a {type(part).__name__}: {cure}")
     return part
+
+
+def _is_envelope(row: dict[Any, Any]) -> bool:
+    """Whether a row holds DynamoDB's typed items, and not only has a column of their name."""
+    match row:
+        case {"Item": dict(item)} | {"Items": [dict(item), *_]}:
+            return any(map(is_typed, item.values()))
+    return False
+
+
+def _correction(flag: str, wrong: str, names: Collection[Any]) -> str:
+    """The end of an error about a column that is missing, if another has a similar name."""
+    near = nearest(wrong, names) if len(names) <= COMPARED_COLUMNS_MAX else None
+    return f". If {wrong!r} is misspelt, pass {option(flag, near)} in its place" if near else ""
 
 
 def _partition_key(parts: list[Any]) -> str | bytes:
@@ -189,14 +195,19 @@ def _joined(parts: list[Any]) -> str | bytes:
 
 
 def _has_ttl(row: dict[Any, Any], wall_ms: int) -> bool:
-    """Whether a row has a ``ttl``. Raises ``UndeclaredExpiry`` if that, or a column with another
+    """Whether a row has a ``ttl``. Raises ``NeedsOption`` if that, or a column with another
     usual name of an expiry, looks like a date."""
     names = [name for name in row if type(name) is str and _names_expiry(name) and row[name]]
     for name in names:
         if is_date(_as_number(row[name]), wall_ms):
-            raise UndeclaredExpiry(
-                f"the column {name!r} looks like a date: pass --expires-column {name} to let the "
-                "keys expire then, or --expires-column '' to keep them for ever"
+            keep = "--expires-column '' to keep the keys for ever"
+            try:
+                _expiry(name, row[name])
+            except ValueError as error:
+                raise NeedsOption(f"to be an expiry, {error}: convert it, or pass {keep}") from None
+            raise NeedsOption(
+                f"the column {name!r} looks like a date: pass {option('--expires-column', name)} "
+                f"to let the keys expire then, or {keep}"
             )
     return any(_folded(name) in _TTL_NAMES for name in names)
 
@@ -216,18 +227,16 @@ def _as_number(value: Any) -> Any:
 
 
 def _expiry(column: str, value: Any) -> datetime | None:
-    if (found := _as_number(value)) in (None, "", 0, -1):
+    if (found := _as_number(value)) in (None, "", "null", 0, -1):
         return None
     if type(found) in (int, float, Decimal) and UNIX_SECONDS_MIN <= found <= UNIX_SECONDS_MAX:
         return datetime.fromtimestamp(float(found), UTC)
-    with suppress(ValueError, TypeError):
-        found = datetime.fromisoformat(found)
-    if type(found) is not datetime or found.tzinfo is None:
+    if not (moment := zoned_time(found)):
         raise ValueError(
             f"the column {column!r} must hold a Unix time in seconds (no milliseconds or duration) "
             f"or an ISO 8601 time with a time zone, not {reprlib.repr(value)}"
         )
-    return found
+    return moment
 
 
 def with_expiry(entries: Entries, field: str) -> Entries:
@@ -245,26 +254,22 @@ def with_expiry(entries: Entries, field: str) -> Entries:
 
 def check_expiry_column(rows: Entries, column: str) -> None:
     """Read up to the first row with this column. Raises ``UsageError`` if all rows lack it."""
-    names: dict[str, None] = {}
+    names, is_envelope = dict[str, None](), False
     for _, row in rows:
         if type(row) is dict:
             if column in row:
                 return
+            is_envelope |= _is_envelope(row)
             if len(names) < COMPARED_COLUMNS_MAX:
                 names |= dict.fromkeys(name for name in row if type(name) is str)
     if not names:
         return
-    lowered = {name.lower(): name for name in names}
-    cure = "correct its spelling"
-    if near := get_close_matches(column.lower(), lowered, n=1):
-        cure = f"pass --expires-column {reprlib.repr(lowered[near[0]])}"
-    elif "Item" in names or "Items" in names:
-        cure = "pass --format dynamodb"
-    listed = _listed(dict.fromkeys(islice(names, LISTED_COLUMNS_MAX)))
+    cure = "pass --format dynamodb" if is_envelope else "correct its spelling"
+    if near := nearest(column, names):
+        cure = f"pass {option('--expires-column', near)}"
     raise UsageError(
-        f"no row has the column {column!r} of --expires-column, but {listed}"
-        f"{' and others' if len(names) > LISTED_COLUMNS_MAX else ''}; nothing was imported: "
-        f"{cure}, or omit the option if no row expires"
+        f"no row has the column {column!r} of --expires-column, but {listed(names)}; nothing was "
+        f"imported: {cure}, or omit the option if no row expires"
     )
 
 
@@ -272,6 +277,21 @@ def check_header(names: Sequence[str], schema: TableSchema) -> None:
     """Raise ``ValueError`` unless these are distinct columns, with all that the user has named."""
     if len(set(names)) < len(names):
         raise ValueError("two columns have the same name")
-    for name in (*schema.keys, *schema.sort_keys, *schema.types, schema.expires):
-        if name and name not in names:
-            raise ValueError(f"there is no column {name!r}, but {_listed(dict.fromkeys(names))}")
+    for flag, wanted in (
+        ("--key-column", schema.keys),
+        ("--sort-column", schema.sort_keys),
+        ("--expires-column", [schema.expires]),
+        ("--columns", [*schema.types]),
+    ):
+        for name in wanted:
+            if name and name not in names:
+                cure = "" if flag == "--columns" else _correction(flag, name, names)
+                raise NeedsOption(
+                    f"there is no column {name!r} for {flag}, but {listed(names)}{cure}"
+                )
+
+
+def key_correction(first_row: str, key: str, delimiters: str) -> str:
+    """The end of an error about a row of CSV without the key column, if it has a similar name."""
+    cells = re.split(f"[{re.escape(delimiters)}]", first_row, maxsplit=COMPARED_COLUMNS_MAX)
+    return _correction("--key-column", key, [it.strip().strip('"') for it in cells])

@@ -1,0 +1,54 @@
+"""The options and names in an import's errors and warnings, written so that they can be pasted.
+
+Rules:
+    - An option is quoted for a shell, and never shortened.
+    - A value that begins with a dash follows ``=``. As a word of its own, it would be an option.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable
+from difflib import get_close_matches
+from itertools import islice
+from typing import Any, Final
+
+LISTED_NAMES_MAX: Final = 20
+"""Names in an error, so that it can be read."""
+
+NAME_CHARACTERS_MAX: Final = 300
+"""Of a name in such a list. DynamoDB allows 255 for a table or a key."""
+
+
+class NeedsOption(ValueError):
+    """The entry may be valid, and the text names the option that reads it. It is shown whole."""
+
+
+def shell_word(text: str) -> str:
+    """A text as one word for a shell. Characters that a terminal would not show are escaped."""
+    if text.isprintable():
+        return shlex.quote(text)
+    escaped = (
+        it
+        if it.isprintable() and it not in "'\\"
+        else "".join(f"\\x{byte:02x}" for byte in it.encode(errors="surrogatepass"))
+        for it in text
+    )
+    return f"$'{''.join(escaped)}'"
+
+
+def option(name: str, value: str) -> str:
+    """An option with its value, as in ``--table 'my orders'``."""
+    return f"{name}{'=' if value.startswith('-') else ' '}{shell_word(value)}"
+
+
+def listed(names: Collection[Any]) -> str:
+    """The first of these names."""
+    first = ", ".join(f"{it!r:.{NAME_CHARACTERS_MAX}}" for it in islice(names, LISTED_NAMES_MAX))
+    return (first or "none") + " and others" * (len(names) > LISTED_NAMES_MAX)
+
+
+def nearest(wrong: str, names: Iterable[Any]) -> str | None:
+    """The name of which this may be a misspelling."""
+    lowered = {name.lower(): name for name in names if type(name) is str and name != wrong}
+    return next((lowered[it] for it in get_close_matches(wrong.lower(), lowered, n=1)), None)
