@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections import deque
 from functools import partial
+from itertools import islice
 from math import inf
 
 from dynamokv import limits
@@ -50,7 +51,8 @@ class ExpirySweep(BackgroundTask):
         self._before_ms = 0
         # By partition, the horizon up to which its listed rows have been read.
         self._read_up_to: dict[int, int] = {}
-        self._expired: list[Candidate] = []
+        # By row, because the index may lead to one twice: by its list, and by spans that overlap.
+        self._expired: dict[bytes, Candidate] = {}
         self._began, self._next_at = 0.0, inf
 
     def begin_if_needed(self, now: float) -> None:
@@ -68,8 +70,8 @@ class ExpirySweep(BackgroundTask):
         if self._remover.victims:
             return self._poll(now)
         if self._expired:
-            victims, self._expired = self._expired[:VICTIMS_MAX], self._expired[VICTIMS_MAX:]
-            return self._remover.begin(victims, now)
+            keys = [*islice(self._expired, VICTIMS_MAX)]
+            return self._remover.begin([*map(self._expired.pop, keys)], now)
         if not self._finds_rows():
             self.sleep()
             self._next_at = now + max(limits.COLLECT_SECONDS, REST_SCANS * (now - self._began))
@@ -98,7 +100,7 @@ class ExpirySweep(BackgroundTask):
             for key, record in page.rows:
                 it = candidate_of(key, record) if record and records.is_passing(record) else None
                 if it is not None and it.has_expired(self._before_ms) and not it.is_small:
-                    self._expired.append(it)
+                    self._expired[key] = it
 
     def _page(self, count: int) -> BorrowedPage | None:
         if self._keys:

@@ -10,6 +10,7 @@ from dynamokv.errors import CorruptionError
 from dynamokv.ports import WouldBlock
 from dynamokv.protocol.extensions.eviction.removal import Remover
 from dynamokv.protocol.replica import trees
+from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS
 from tests.protocol.extensions.eviction.caching import Cache
 
 GRACE = 15.0
@@ -96,3 +97,14 @@ def test_a_partition_that_cannot_be_read_is_left_to_repair(monkeypatch):
     reader.newest = newest
     cache.run(2 * limits.COLLECT_SECONDS)
     assert cache.kept(range(6)) == []
+
+
+@pytest.mark.slow
+def test_a_row_that_is_listed_and_in_a_span_is_freed_once(monkeypatch):
+    """The batch named its key twice, so the other owner dropped it as malformed."""
+    cache = away(monkeypatch, room=10_000)
+    monkeypatch.setattr(limits, "COLLECT_STEP_ROWS", 100)
+    cache.first.state.trees.expiry_index(0).cover(UNKNOWN_ROWS)
+    cache.run(limits.COLLECT_SECONDS + 2)
+    assert cache.kept(range(6), cache.members[1]) == []
+    assert cache.count("expired_freed") == 6

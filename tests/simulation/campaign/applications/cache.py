@@ -114,7 +114,7 @@ class CacheUsers(Application):
         ]
 
         def hand_over() -> None:
-            sweep._expired += self.random.sample(found, min(2, len(found)))
+            sweep._expired |= {it.key: it for it in self.random.sample(found, min(2, len(found)))}
             sweep.due = min(sweep.due, member.clock.monotonic())
             member.core.state.deadlines.report()
 
