@@ -26,7 +26,7 @@ from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.failed_batches import watched
 from dynamokv.api.key_errors import raise_for_page
-from dynamokv.api.listing import Pages
+from dynamokv.api.listing import Pages, warn_of_other_partition_keys
 from dynamokv.api.markers import unshared
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
@@ -153,6 +153,7 @@ def page_of_items(scope: Scope, pages: Pages, session: Access) -> Call[list[tupl
 def clear(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
     """Delete the keys with this prefix, and the items of such partition keys, page by page. Returns
     how many had a value."""
+    yield from warn_of_other_partition_keys(session, scope, prefix)
     count = 0
     for of_items in (False, True):
         pages = Pages(scope, prefix, with_hidden=True, of_items=of_items)
