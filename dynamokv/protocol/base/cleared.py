@@ -7,6 +7,9 @@ An atomic key is stored as a Paxos *register*: its value, its ballot, and the la
 were applied to it. A ballot begins with the epoch under which it was taken, and ends with the actor
 id that identifies its proposer. So a mark of epoch 7 hides a value that was written under a ballot
 of epoch 6, but not one of epoch 7. No clock takes part.
+
+A mark clears the values in a transaction's intent, and never the intent itself. That may be the
+only record of a commit, without which the transaction's other keys would be undone.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from dynamokv.types import Actor, NodeId
 from dynamokv.wire.messages.clears import CLEARED_MS
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored import registers
+from dynamokv.wire.stored.intents import without_values
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 from dynamokv.wire.stored.registers import Register, latest
 
@@ -49,7 +53,7 @@ def emptied(
     clearing = _clearing(marks, key, register.ballot)
     if not clearing:
         return register
-    register = register._replace(content=b"", expires_ms=0)
+    register = register._replace(content=without_values(register.content), expires_ms=0)
     # A retry that is found among the applied requests is told that it has succeeded. That stays
     # true if this member wrote the list, and the clear waited for it (it was not ``absent``).
     if register.ballot.endswith(actor) and not any(node_id in mark.absent for mark in clearing):

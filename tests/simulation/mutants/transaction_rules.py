@@ -8,6 +8,7 @@ _PAXOS = "dynamokv.protocol.extensions.paxos."
 _MEMORY = "dynamokv.protocol.overload.memory:"
 _RULE = "api/atomic/test_transaction_rules.py::test_"
 _DRAWN = "api/atomic/test_drawn_transactions.py::test_each_result_is_that_of_the_model"
+_CLEAR = "protocol/extensions/clearing/test_intents.py::TestAHeldKey::test_"
 _PAGE = (
     "protocol/coordinator/test_range_listing.py::"
     "test_an_atomic_item_is_left_out_only_if_its_delete_is_chosen"
@@ -51,6 +52,25 @@ TRANSACTION_RULES = (
         "an intent expires with its old value",
         Edit(_PAXOS + "holding:hold", "expires_ms=0, ", ""),
         _RULE + "an_intent_outlives_the_expiry_of_its_old_value",
+    ),
+    Mutant(
+        "a clear mark spares the old value in an intent",
+        Edit("dynamokv.wire.stored.intents:without_values", 'old=b"", ', ""),
+        _CLEAR + "an_undo_does_not_bring_the_old_value_back",
+    ),
+    Mutant(
+        "a clear mark spares the new value in an intent",
+        Edit("dynamokv.wire.stored.intents:without_values", "new=new, ", ""),
+        _CLEAR + "a_commit_of_a_dead_caller_stays_whole",
+    ),
+    Mutant(
+        "the sweep of a clear waits for a dead caller",
+        Edit(
+            "dynamokv.protocol.extensions.clearing.sweep:ClearSweep._clearing_request",
+            "register is None",
+            "True",
+        ),
+        _CLEAR + "a_commit_of_a_dead_caller_stays_whole",
     ),
     Mutant(
         "an undo makes a new version",

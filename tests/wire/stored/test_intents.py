@@ -7,7 +7,13 @@ import cbor2
 import pytest
 
 from dynamokv.causality.vector_clock import Dot, Version
-from dynamokv.wire.stored.intents import INTENT, WriteIntent, intent_in, is_hold_without_growth
+from dynamokv.wire.stored.intents import (
+    INTENT,
+    WriteIntent,
+    intent_in,
+    is_hold_without_growth,
+    without_values,
+)
 from dynamokv.wire.stored.keys import atomic_name, name_of, row_key
 from dynamokv.wire.stored.registers import Register
 from tests.support.records import record
@@ -24,6 +30,15 @@ def drawn(random):
     a, b, c, d, e = (random.getrandbits(random.choice([1, 20, 48])) for _ in range(5))
     new, is_committed = random.choice([None, content()]), random.random() < 0.5
     return WriteIntent(content(), names[0], names[1:], a, new, b, c, content(), d, e, is_committed)
+
+
+def test_an_intent_without_values_still_decides_its_transaction():
+    assert without_values(b"\0a value") == b""
+    for intent in map(drawn, map(Random, range(20))):
+        left = intent_in(without_values(intent.encode()))
+        assert not any((left.old, left.new, left.old_expires_ms, left.new_expires_ms))
+        assert (left[:4], left[-3:]) == (intent[:4], intent[-3:])
+        assert (left.new is None) == (intent.new is None)
 
 
 def test_any_intent_is_read_as_it_was_written():

@@ -3,6 +3,8 @@
 Rules:
     - A value goes by a delete whose condition never holds. That only has the clearing decided, and
       spares a value that was written meanwhile.
+    - A key that a transaction holds refuses deletes. It gets a release that names no intent, which
+      also only has the clearing decided. Otherwise a dead caller would keep the mark for ever.
     - The first owner that is up deletes for all. The others only report what they still hold, and
       anti-entropy brings them level.
     - Watched keys come first, and do not wait for the background rate: a watcher reads its key
@@ -32,8 +34,10 @@ from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest
 from dynamokv.wire.messages.clears import Swept
+from dynamokv.wire.stored.intents import INTENT, Release
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, partition_of, prefix_range
 from dynamokv.wire.stored.part_names import parts_of
+from dynamokv.wire.stored.registers import latest
 
 ROWS_AT_ONCE: Final = 64
 """Rows of one step. Their deletes keep an owner busy for a few milliseconds."""
@@ -188,7 +192,7 @@ class ClearSweep(BackgroundTask):
     def _delete(self, keys: list[bytes], *, is_batch: bool) -> list[Effect]:
         self._heads.update({key: parts for key in keys if (parts := self._parts_of(key))})
         names = [key[ROW_PREFIX_BYTES:] for key in keys]
-        requests: list[Any] = [*map(self._request, names)]
+        requests: list[Any] = [*map(self._clearing_request, keys)]
         if is_batch:
             calls = [*map(atomic.encode_call, requests)]
             requests = [AtomicBatch(0, 0, BUDGET_MS, names, calls, [])]
@@ -200,6 +204,14 @@ class ClearSweep(BackgroundTask):
         for ticket, request in zip(self._tickets, requests, strict=True):
             effects += self._coordinate(Origin(LOCAL, ticket), request)
         return effects
+
+    def _clearing_request(self, key: bytes) -> AtomicRequest:
+        """A request that changes nothing by itself, and that the row does not refuse."""
+        name, register = key[ROW_PREFIX_BYTES:], latest(self.state.store.peek(key) or b"")
+        if register is None or not register.content.startswith(INTENT):
+            return self._request(name)
+        call = (Action.RELEASE, b"", Release.UNDO.value, 0, False, atomic.NO_TOKEN, False)
+        return AtomicRequest(0, 0, BUDGET_MS, [name], *call)
 
     def _request(self, name: bytes, expected: int = 0) -> AtomicRequest:
         state = self.state
