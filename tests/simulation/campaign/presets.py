@@ -483,6 +483,7 @@ TRANSACTIONS: Final = Preset(
         "engine": ["lsm", "memory"],
         "bound": BOUNDS + [{}] * 16,
         "early_evictions": True,
+        "tombstone_grace": [0.3, 1.0, NO_GRACE_SECONDS],
         "rate_limit": [0.0, 0.0, 0.0, 0.0, 8.0, 20.0],
         "latency_us": one_in(6, (100, 20_000), (100, 2_000)),
         "read_lease": one_in(3, 0.5, 0.0),

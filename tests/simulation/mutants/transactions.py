@@ -17,6 +17,9 @@ _EDITS = {
     "the transaction of a dead caller is never aborted": Edit(
         f"{_HOLDING}:hold", "began_ms=wall_ms", "began_ms=wall_ms, patience_ms=10**9"
     ),
+    "a clear mark removes an intent": Edit(
+        "dynamokv.protocol.base.cleared:emptied", "without_values(register.content)", 'b""'
+    ),
     "a write leaves its old index entry behind": Edit(
         "dynamokv.api.atomic.indexes:IndexEntries.changes", "changes[old] = NO_ENTRY", "pass"
     ),

@@ -155,15 +155,19 @@ class ClearUsers(Application):
                 world.happened["atomic histories undecided"] += 1
 
     def _await_sweep(self, host: Host) -> None:
-        world = self.world
-        world.cluster.wait(
-            lambda: not any(it.state.ring.clears for it in world.members()), SWEEP_SECONDS
-        )
-        if any(it.state.ring.clears for it in world.members()):
-            world.history.report(Rule.LIVENESS, b"", "all is healed, and a clear mark stays")
+        await_sweep(self.world)
         for key in KEYS:
             self._call(host, key, "get")
-        world.cluster.run(1.0)
+        self.world.cluster.run(1.0)
+
+
+def await_sweep(world: World) -> None:
+    """All is healed, so all clear marks have to go."""
+    world.cluster.wait(
+        lambda: not any(it.state.ring.clears for it in world.members()), SWEEP_SECONDS
+    )
+    if any(it.state.ring.clears for it in world.members()):
+        world.history.report(Rule.LIVENESS, b"", "all is healed, and a clear mark stays")
 
 
 def _passing(call: Any, change: Any) -> Any:

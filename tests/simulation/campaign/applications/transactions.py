@@ -40,6 +40,9 @@ RARE_STATES: Final = (
     *("commits", "commits in a worker", "commits with regions", "commits in a split"),
     *("commits during a move", "commits with wrong clocks", "commits beside a full store"),
     *("commits after an eviction", "commits under a rate limit", "commits after a removal"),
+    *("commits after a clear", "commits after an expiry sweep", "commits after a collection"),
+    *("clears by a mark", "clears key by key", "clears after a death before HOLD"),
+    *("clears after a death before COMMIT", "clears after a death before RELEASE"),
     *("commits that came after an abort", "primaries asked by a waiting call"),
     *("callers that died", "callers that froze", "transactions: no room"),
     *("transactions: RateLimited", "transactions: Indeterminate", "transactions: UniqueViolation"),
@@ -60,7 +63,7 @@ FREEZE_SECONDS: Final = (0.2, 1.3)
 HEALED_TIMEOUT_SECONDS: Final = 10.0
 CALL_SECONDS_MAX: Final = 120.0
 
-_COMMIT_STEPS: Final = (Action.HOLD, Action.COMMIT, Action.RELEASE)
+COMMIT_STEPS: Final = (Action.HOLD, Action.COMMIT, Action.RELEASE)
 
 
 class CallerDied(BaseException):
@@ -68,7 +71,13 @@ class CallerDied(BaseException):
 
 
 class Caller(TaskSession):
-    """The session of one job. It counts commits, and may die or freeze in the middle of one."""
+    """The session of one job. It counts commits, and may die or freeze in the middle of one.
+
+    Attributes:
+        dies_at: a step of a commit at which it dies once, whatever is drawn.
+    """
+
+    dies_at: Action | None = None
 
     def __init__(self, world: World, host: Host, random: Random) -> None:
         usual = world.plan.budget_ms / 1_000 + world.plan.round_trips(10)
@@ -77,10 +86,11 @@ class Caller(TaskSession):
 
     async def requests(self, messages):
         world, random = self._world, self._random
-        steps = (it for it in messages if type(it) is AtomicRequest and it.content)
-        is_committing = any(it.action in _COMMIT_STEPS for it in steps)
-        if world.chaos and is_committing and random.random() < MISHAP_SHARE:
-            if random.random() < 0.5:
+        steps = {it.action for it in messages if type(it) is AtomicRequest and it.content}
+        is_committing, is_due = not steps.isdisjoint(COMMIT_STEPS), self.dies_at in steps
+        if world.chaos and is_committing and (is_due or random.random() < MISHAP_SHARE):
+            if is_due or random.random() < 0.5:
+                self.dies_at = None
                 world.happened["callers that died"] += 1
                 await super().requests([it for it in messages if random.random() < 0.5])
                 raise CallerDied
@@ -109,6 +119,9 @@ class Caller(TaskSession):
             "with wrong clocks": any(kind.wrong_clocks for kind in world.plan.kinds),
             "beside a full store": any(it.bounded and it.bounded.used_share >= 1 for it in members),
             "after an eviction": any(it.state.counters["evicted"] for it in members),
+            "after a clear": world.happened["clears by a mark"],
+            "after an expiry sweep": any(it.state.counters["expired_freed"] for it in members),
+            "after a collection": any(it.state.counters["collected"] for it in members),
             "under a rate limit": any(it.state.counters["rate_limited"] for it in members),
             "after a removal": world.happened["removed by the ring"],
         }
