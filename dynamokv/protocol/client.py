@@ -34,9 +34,9 @@ from dynamokv.protocol.extensions.feeds.channels.publisher import ChannelPublish
 from dynamokv.protocol.extensions.feeds.client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.extensions.feeds.page_forward import PAGE_REQUESTS, PageForward
 from dynamokv.protocol.extensions.feeds.relay import PollRelay
-from dynamokv.protocol.extensions.leases.borrower import Borrower
+from dynamokv.protocol.extensions.leases.borrower.borrower import Borrower
+from dynamokv.protocol.extensions.leases.gate import TableGate
 from dynamokv.protocol.extensions.leases.replies import READS, may_be_local
-from dynamokv.protocol.extensions.leases.state.gate import TableGate
 from dynamokv.protocol.membership.agreeing.former_members import FormerMembers
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.ring.record import RingRecord, addresses_of, is_withheld

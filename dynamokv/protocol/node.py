@@ -210,7 +210,8 @@ class MemberNode:
             m.Features: self._on_features,
             marks.Mark: self._on_mark,
             marks.Marked: lambda peer, message: (
-                self.stale_disk.on_marked(peer, message) + self.read_leases.on_witness(NodeId(peer))
+                self.stale_disk.on_marked(peer, message)
+                + self.read_leases.grantor.on_heard_from(NodeId(peer))
             ),
             m.Identify: self._on_identify,
             m.WrongCluster: self._on_other_ring,

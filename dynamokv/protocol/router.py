@@ -42,8 +42,8 @@ from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.extensions.clearing.dispatch import Clearing
 from dynamokv.protocol.extensions.eviction.dispatch import Eviction
 from dynamokv.protocol.extensions.feeds.server import FeedServer
-from dynamokv.protocol.extensions.leases import confirmations
 from dynamokv.protocol.extensions.leases.dispatch import ReadLeases
+from dynamokv.protocol.extensions.leases.grantor import confirmations
 from dynamokv.protocol.extensions.leases.replies import is_nearer
 from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator
 from dynamokv.protocol.extensions.state import ExtendedState
@@ -175,8 +175,8 @@ class RequestRouter:
         self._fast = self._unguarded = node.fast_path.messages | node.read_leases.fast_handlers
         self._guarded = confirmations.guarded(node.state, self._unguarded)
         self.tables = self.messages, self._unguarded, self._guarded
-        self._fast_requests, self._leased = node.fast_path.requests, node.read_leases.reads
-        self._make_room, self._read_leased = node.eviction.see, node.read_leases.read
+        self._fast_requests, self._leased = node.fast_path.requests, node.read_leases.local.requests
+        self._make_room, self._read_leased = node.eviction.see, node.read_leases.local.read
         self.is_steady = self.uses_fast_path = False
 
     # --- the choice of a path ---------------------------------------------------------------------
@@ -314,7 +314,7 @@ class RequestRouter:
         state, now = self._state, self._state.clock.monotonic()
         if state.health.stalled:
             return self._pending.forward(origin, request)
-        if self._node.read_leases.may_list_alone(request) and (
+        if self._node.read_leases.local.may_list_alone(request) and (
             own := list_alone(state, origin, request)
         ):
             return own
@@ -413,7 +413,7 @@ class RequestRouter:
         if message.id in self._node.feeds.publisher.calls:
             return self._node.feeds.publisher.receive(peer, message)
         # A write that has its quorum may still wait for this peer, if that holds a read lease.
-        effects = self._node.read_leases.on_reply(peer, message)
+        effects = self._node.read_leases.grantor.on_reply(peer, message)
         if type(message) is m.Refused:
             return effects + self._pending.fail(
                 message.id, peer, message.detail, untouched=True, no_room=message.no_room

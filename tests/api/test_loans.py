@@ -7,8 +7,8 @@ import sys
 import pytest
 
 import dynamokv
-from dynamokv.protocol.extensions.leases import borrower, lender
-from dynamokv.protocol.extensions.leases.state import loans
+from dynamokv.protocol.extensions.leases.borrower import borrower
+from dynamokv.protocol.extensions.leases.lender import lender, loans
 from dynamokv.runtime.shared.settings import described, differences
 from tests.api.test_secrets import secret_file
 from tests.documents import ROOT

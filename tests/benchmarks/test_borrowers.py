@@ -6,7 +6,7 @@ import pytest
 
 from benchmarks.harness.figures import Results
 from benchmarks.workloads.scale import borrowers
-from dynamokv.protocol.extensions.leases import lender
+from dynamokv.protocol.extensions.leases.lender import lender
 
 
 @pytest.mark.slow

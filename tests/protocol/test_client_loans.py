@@ -5,7 +5,7 @@ from math import inf
 import pytest
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases import borrower
+from dynamokv.protocol.extensions.leases.borrower import borrower
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature

@@ -202,7 +202,7 @@ def test_a_client_returns_its_loans_at_sigterm(tmp_path):
     """uvicorn skips ``atexit``, so writes waited as for a client that was killed."""
     spy = """
 from pathlib import Path
-from dynamokv.protocol.extensions.leases.borrower import Borrower
+from dynamokv.protocol.extensions.leases.borrower.borrower import Borrower
 
 Borrower.close = lambda _: Path("returned").touch() or []
 """

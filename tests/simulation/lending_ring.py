@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from dynamokv.protocol.base.effects import Tick
-from dynamokv.protocol.extensions.leases.demand import READS_MIN
+from dynamokv.protocol.extensions.leases.borrower.demand import READS_MIN
 from dynamokv.protocol.extensions.leases.replies import reply_from
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds

@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 import pytest
 
 from dynamokv import Indeterminate
-from dynamokv.protocol.extensions.leases.state.loans import NEWCOMERS
+from dynamokv.protocol.extensions.leases.lender.loans import NEWCOMERS
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.loans import LoanRequest, Recall
 

@@ -11,7 +11,8 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 import dynamokv
-from dynamokv.protocol.extensions.leases.state import grants, loans
+from dynamokv.protocol.extensions.leases.grantor import grants
+from dynamokv.protocol.extensions.leases.lender import loans
 from tests.support.handles import runtime_of
 from tests.support.ports import free_addresses
 from tests.upgrade.releases import RemoteHandle

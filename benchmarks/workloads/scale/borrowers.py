@@ -16,8 +16,8 @@ from benchmarks.harness.figures import Figure, Results, Target, progress
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Event, Received, Send
 from dynamokv.protocol.client import ClientNode
-from dynamokv.protocol.extensions.leases.holder import RENEWALS
-from dynamokv.protocol.extensions.leases.lender import BORROWERS_MAX, REFUSAL_MS
+from dynamokv.protocol.extensions.leases.holder.holder import RENEWALS
+from dynamokv.protocol.extensions.leases.lender.lender import BORROWERS_MAX, REFUSAL_MS
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.messages import loans, read_leases

@@ -16,7 +16,7 @@ from typing import Any
 
 from dynamokv.ports import CopyTable, Row
 from dynamokv.protocol.base.effects import LOCAL, AcknowledgedRecords, Coordinated, Effect, answer
-from dynamokv.protocol.extensions.leases.state.leases import Leases
+from dynamokv.protocol.extensions.leases.facade import Leases
 from dynamokv.protocol.extensions.paxos.acceptor import Acceptor
 from dynamokv.protocol.extensions.paxos.proposer import Proposer
 from dynamokv.protocol.node_state import NodeState

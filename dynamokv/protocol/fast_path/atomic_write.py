@@ -17,7 +17,7 @@ from typing import Final
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.write_path import replicate
-from dynamokv.protocol.extensions.leases.confirmations import delayed
+from dynamokv.protocol.extensions.leases.grantor.confirmations import delayed
 from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
 from dynamokv.protocol.extensions.paxos.operation import AtomicOp
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater

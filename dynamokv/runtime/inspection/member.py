@@ -165,7 +165,7 @@ class MemberObserver(CallObserver):
         runtime = self._runtime
         self._tap_local_reads(runtime.table)
         self._taps.set(runtime.state, "read_here", self._local_reads.add_hit)
-        self._taps.set(runtime.core.read_leases, "stored_copy", self._local_reads.add_hit)
+        self._taps.set(runtime.core.read_leases.local, "stored_copy", self._local_reads.add_hit)
         self._taps.set(runtime.calls, "submit", self._on_submit)
         self._taps.set(runtime.core, "receive", self._on_receive)
         for heard, send in self._reporters.values():

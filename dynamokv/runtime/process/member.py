@@ -111,7 +111,7 @@ class MemberRuntime(Runtime):
         if table is None or table.is_limited:
             return None
         try:
-            return self.core.read_leases.stored_copy(name)
+            return self.core.read_leases.local.stored_copy(name)
         except Exception as error:  # a foreign engine may raise anything; the request reports it
             raise_interrupt(error)
             return None

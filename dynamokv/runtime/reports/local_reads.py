@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.merkle.tree import FAN_OUT
 from dynamokv.protocol.client import ClientNode
-from dynamokv.protocol.extensions.leases.borrower import Borrower
+from dynamokv.protocol.extensions.leases.borrower.borrower import Borrower
+from dynamokv.protocol.extensions.leases.lender.loans import NEWCOMERS
 from dynamokv.protocol.extensions.leases.replies import MISS_CAUSES
-from dynamokv.protocol.extensions.leases.state.loans import NEWCOMERS
 from dynamokv.runtime.reports.owners import RunningProcess
 from dynamokv.wire.stored.keys import END_OF_DATA, is_lock_row, partition_of
 
@@ -27,19 +27,20 @@ NO_LOANS: Final = "has read_loans=False"
 def read_counters(core: MemberNode) -> dict[str, int]:
     """The keys that this member and its workers have read locally, those that they have asked other
     hosts for, and those that its copies have answered for other hosts."""
-    copies, leases = core.state.leases.copies, core.read_leases
+    copies, local = core.state.leases.copies, core.read_leases.local
     in_callers = 0 if copies.table is None else copies.table.hits - copies.table_reads
     return {
-        "local_reads": max(0, in_callers) + leases.own_reads,
-        "local_read_misses": sum(leases.misses.values()),
-        "reads_for_others": leases.reads_for_others,
+        "local_reads": max(0, in_callers) + local.own_reads,
+        "local_read_misses": sum(local.misses.values()),
+        "reads_for_others": local.reads_for_others,
     }
 
 
 def local_reads(core: MemberNode) -> dict[str, Any]:
     """The reads of a member and its workers."""
     leases, why_not = core.read_leases, _why_no_leases(core) or _why_no_loans(core)
-    return _reads(read_counters(core)["local_reads"], leases.misses, leases.borrower, why_not)
+    hits = read_counters(core)["local_reads"]
+    return _reads(hits, leases.local.misses, leases.borrower, why_not)
 
 
 def with_own_reads(document: Mapping[str, Any], process: RunningProcess) -> dict[str, Any]:

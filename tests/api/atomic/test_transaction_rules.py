@@ -11,7 +11,7 @@ import pytest
 from dynamokv import Indeterminate, Index, Overloaded, RateLimited
 from dynamokv.api.held_keys import HeldKeys
 from dynamokv.ports import Bound
-from dynamokv.protocol.extensions.leases.borrower import AGE_SECONDS_MIN
+from dynamokv.protocol.extensions.leases.borrower.borrower import AGE_SECONDS_MIN
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 
-from dynamokv.protocol.extensions.leases.borrower import Borrower
-from dynamokv.protocol.extensions.leases.demand import READS_MIN, Demand
+from dynamokv.protocol.extensions.leases.borrower.borrower import Borrower
+from dynamokv.protocol.extensions.leases.borrower.demand import READS_MIN, Demand
 from dynamokv.testing.simulation.process import Process
 
 WANTED_KEYS = 12

@@ -55,7 +55,7 @@ KEY_KINDS: Final = (
     Mutant(
         "a holder lists alone after a missed write",
         Edit(
-            "dynamokv.protocol.extensions.leases.state.settled:SettledKeys.has_every_write",
+            "dynamokv.protocol.extensions.leases.holder.settled:SettledKeys.has_every_write",
             "in self.missed",
             "in ()",
         ),
@@ -64,7 +64,7 @@ KEY_KINDS: Final = (
     Mutant(
         "a holder lists alone after its lease",
         Edit(
-            "dynamokv.protocol.extensions.leases.dispatch:ReadLeases.may_list_alone",
+            "dynamokv.protocol.extensions.leases.holder.reads:LocalReads.may_list_alone",
             " and copies.seconds_left() > 0",
             "",
         ),

@@ -108,7 +108,7 @@ STALE_READS = (
     Mutant(
         "an atomic read waits for no holder",
         Edit(
-            "dynamokv.protocol.extensions.leases.state.answers:HeldAnswers.answer",
+            "dynamokv.protocol.extensions.leases.grantor.answers:HeldAnswers.answer",
             "if not leases:",
             "if not leases or shown.is_read:",
         ),
@@ -117,7 +117,7 @@ STALE_READS = (
     Mutant(
         "the lease of one other owner is enough",
         Edit(
-            "dynamokv.protocol.extensions.leases.holder:LeaseHolder._reset",
+            "dynamokv.protocol.extensions.leases.holder.holder:LeaseHolder._reset",
             "owners - without <= granted",
             "owners & granted",
         ),
@@ -126,7 +126,7 @@ STALE_READS = (
     Mutant(
         "a lease counts from its arrival",
         Edit(
-            "dynamokv.protocol.extensions.leases.holder:LeaseHolder.on_granted",
+            "dynamokv.protocol.extensions.leases.holder.holder:LeaseHolder.on_granted",
             "grantor.after = message.number",
             "grantor.after = message.number\n"
             "    sent = self._state.clock.monotonic(), self._state.clock.wall_ms()",
@@ -135,13 +135,15 @@ STALE_READS = (
     ),
     Mutant(
         "a grantor counts no longer than its holder",
-        Edit("dynamokv.protocol.extensions.leases.state.grants:Grants.on_request", " * MARGIN", ""),
+        Edit(
+            "dynamokv.protocol.extensions.leases.grantor.grants:Grants.on_request", " * MARGIN", ""
+        ),
         "simulation/schedules/test_leases.py::test_a_holder_is_cut_off_from_the_writer",
     ),
     Mutant(
         "a write keeps the copy",
         Edit(
-            "dynamokv.protocol.extensions.leases.state.copies:LeasedCopies._on_stage",
+            "dynamokv.protocol.extensions.leases.holder.copies:LeasedCopies._on_stage",
             "if self.partitions and",
             "if False and",
         ),
@@ -150,7 +152,7 @@ STALE_READS = (
     Mutant(
         "a restart forgets the leases that were granted",
         Edit(
-            "dynamokv.protocol.extensions.leases.dispatch:ReadLeases.start",
+            "dynamokv.protocol.extensions.leases.grantor.grantor:Grantor.start",
             "state.settings.has_witnesses",
             "False",
         ),
@@ -168,7 +170,7 @@ STALE_READS = (
     Mutant(
         "a grantor confirms to the absent owner at once",
         Edit(
-            "dynamokv.protocol.extensions.leases.confirmations:delayed",
+            "dynamokv.protocol.extensions.leases.grantor.confirmations:delayed",
             "peer in state.leases.grants.left_out or ",
             "",
         ),
@@ -177,7 +179,7 @@ STALE_READS = (
     Mutant(
         "a store is current without a comparison",
         Edit(
-            "dynamokv.protocol.extensions.leases.state.settled:SettledKeys.__contains__",
+            "dynamokv.protocol.extensions.leases.holder.settled:SettledKeys.__contains__",
             "self.current.get(partition, 0)",
             "ALL_BRANCHES",
         ),
@@ -186,7 +188,7 @@ STALE_READS = (
     Mutant(
         "a key stays settled when it is written",
         Edit(
-            "dynamokv.protocol.extensions.leases.state.copies:LeasedCopies._on_stage",
+            "dynamokv.protocol.extensions.leases.holder.copies:LeasedCopies._on_stage",
             "self.settled.unsettled[key] = now",
             "pass",
         ),
@@ -195,7 +197,7 @@ STALE_READS = (
     Mutant(
         "a loan runs for a whole term",
         Edit(
-            "dynamokv.protocol.extensions.leases.lender:Lender.on_request",
+            "dynamokv.protocol.extensions.leases.lender.lender:Lender.on_request",
             "left / MARGIN",
             "self._lease_seconds / MARGIN",
         ),
@@ -204,7 +206,7 @@ STALE_READS = (
     Mutant(
         "a write recalls nothing",
         Edit(
-            "dynamokv.protocol.extensions.leases.state.copies:LeasedCopies._on_stage",
+            "dynamokv.protocol.extensions.leases.holder.copies:LeasedCopies._on_stage",
             "if self.loans.lent:",
             "if False:",
         ),
@@ -213,7 +215,7 @@ STALE_READS = (
     Mutant(
         "a restart forgets the loans",
         Edit(
-            "dynamokv.protocol.extensions.leases.lender:Lender.start",
+            "dynamokv.protocol.extensions.leases.lender.lender:Lender.start",
             "self._loans.assume(state.leases.term.assumed_until)",
             "pass",
         ),

@@ -119,7 +119,7 @@ TRANSACTION_RULES = (
     Mutant(
         "a local copy shows an intent",
         Edit(
-            "dynamokv.protocol.extensions.leases.state.copies:LeasedCopies._copy_of",
+            "dynamokv.protocol.extensions.leases.holder.copies:LeasedCopies._copy_of",
             "register.content[:2] == INTENT",
             "False",
         ),

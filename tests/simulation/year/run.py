@@ -20,9 +20,9 @@ object that two tables share counts for either."""
 
 SMALL_BOUNDS: Final = {
     "protocol.extensions.paxos.dispatch.SEEN_MAX": 8,
-    "protocol.extensions.leases.demand.KEYS_MAX": 8,
-    "protocol.extensions.leases.state.settled.UNSETTLED_MAX": 64,
-    "protocol.extensions.leases.comparison.UNSETTLED_MAX": 64,
+    "protocol.extensions.leases.borrower.demand.KEYS_MAX": 8,
+    "protocol.extensions.leases.holder.settled.UNSETTLED_MAX": 64,
+    "protocol.extensions.leases.holder.comparison.UNSETTLED_MAX": 64,
     "api.feeds.channels.PUBLISHERS_MAX": 8,
 }
 """Tables of the latest requests, reads, writes and publishers. The traffic here is far thinner

@@ -1,4 +1,9 @@
-"""Replies from the table of copies. Members and their workers use them, in any thread."""
+"""Builds the reply to a read from *copies*: records that may be shown without a quorum.
+
+Members and their workers call this, in any thread. A copy of an ordinary key is the checksum of its
+context (the *seal*), followed by its record. That of an atomic key is the encoded result of a read.
+A copy stands for a majority, so it serves only the levels that ask for no more.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,8 @@ READS: Final = frozenset({m.GetRequest, m.AtomicRequest, m.AtomicBatch})
 """The requests that may be reads."""
 
 MISS_CAUSES: Final = ("no_lease", "unsettled", "not_borrowed")
-"""Why a read has asked other hosts: the first two for a key that its member owns."""
+"""Why a read has asked other hosts: the first two for a key that its member owns. It had
+no lease, or did not know whether its record is the latest."""
 
 _MAJORITIES: Final = MAJORITIES | {int(Consistency.TWO)}
 
@@ -59,6 +65,7 @@ def is_nearer(state: ProcessState, request: Any) -> bool:
         state.settings.read_lease and may_be_local(state, request)
     ):
         return False
+    # ``to_majority`` is 0 if a majority is near, and ``distances`` has only the far members.
     owners, trips = state.ring.locate_all(request.names)[1], state.round_trips
     if not owners or state.node_id in owners or not trips.to_majority(owners):
         return False
@@ -78,6 +85,7 @@ def overlaps_local_quorum(state: ProcessState, level: int, owners: Sequence[Node
 def _records(
     table: CopyReader, state: ProcessState, id: int, request: m.GetRequest
 ) -> m.GetDone | None:
+    """The reply to a get. ``ring.regional`` has the levels that count only one region."""
     ring = state.ring
     # A write at LOCAL_QUORUM waits for no holder, so a read that has to see it cannot use a copy.
     if request.level == Consistency.ALL or request.level in ring.regional or not ring.topology:

@@ -3,7 +3,7 @@
 from itertools import count
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases.summaries import summary_of
+from dynamokv.protocol.extensions.leases.grantor.summaries import summary_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.messages.loans import LoanGranted, LoanRequest, Recall, Recalled

@@ -5,7 +5,7 @@ from math import inf
 import pytest
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases.state.term import MARGIN
+from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack, Prepare, PrepareAll, encode_call

@@ -1,6 +1,6 @@
 """Leases exist only while they save more than they cost."""
 
-from dynamokv.protocol.extensions.leases.balance import ADVANCE, SAVINGS_MAX, Balance
+from dynamokv.protocol.extensions.leases.holder.balance import ADVANCE, SAVINGS_MAX, Balance
 
 
 def seconds_without(balance, now):

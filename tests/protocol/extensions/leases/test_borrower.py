@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynamokv.protocol.extensions.leases import demand
+from dynamokv.protocol.extensions.leases.borrower import demand
 from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 from dynamokv.wire.messages.loans import LoanGranted, LoanRequest, LoanReturned
 from dynamokv.wire.stored.context import SEAL_BYTES
@@ -69,7 +69,7 @@ def test_a_member_that_closes_returns_its_loans(lone):
 def test_with_loans_off_a_member_only_counts_its_misses():
     lone = Leasing(count=5)
     lone.get(lone.name(mine=False))
-    assert (lone.node.read_leases.borrower, lone.node.read_leases.misses["not_borrowed"]) == (
+    assert (lone.node.read_leases.borrower, lone.node.read_leases.local.misses["not_borrowed"]) == (
         None,
         1,
     )

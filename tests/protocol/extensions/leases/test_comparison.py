@@ -5,9 +5,8 @@ from itertools import pairwise
 import pytest
 
 from dynamokv.merkle.tree import branch_of
-from dynamokv.protocol.extensions.leases import comparison
-from dynamokv.protocol.extensions.leases.state import settled
-from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES
+from dynamokv.protocol.extensions.leases.holder import comparison, settled
+from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES
 from dynamokv.protocol.replica.doubt import Cause
 from dynamokv.wire.messages.atomic import ballot_of
 from dynamokv.wire.messages.features import Feature
@@ -74,7 +73,7 @@ def test_first_reads_and_misses_need_no_message_but_locks_do(lone):
 
 def test_a_task_gets_the_stored_copy_that_a_request_would(lone):
     lone.hold(NEW, COLD)
-    copies, leases = lone.state.leases.copies, lone.node.read_leases
+    copies, leases = lone.state.leases.copies, lone.node.read_leases.local
     copies.allowance = 0
     assert leases.stored_copy(COLD).endswith(NEW)
     for name in (*NAMES[:2], lone.name_, LOCK):
@@ -93,7 +92,7 @@ def test_a_task_gets_the_stored_copy_that_a_request_would(lone):
 )
 def test_a_task_gets_no_stored_copy_that_needs_a_request(lone, change):
     change(lone, lone.state.ring.locate(COLD)[0])
-    assert lone.node.read_leases.stored_copy(COLD) is None
+    assert lone.node.read_leases.local.stored_copy(COLD) is None
 
 
 def test_only_some_first_reads_enter_the_table(lone):
@@ -253,7 +252,7 @@ def test_an_only_owner_settles_a_few_partitions_with_each_step(monkeypatch):
     lone.holder.on_miss(100)
     for whole in (4, 8):
         lone.after(TERM / 4)
-        assert sum(map(lone.state.leases.copies.settled.is_whole, range(8))) == whole
+        assert sum(map(lone.state.leases.copies.settled.is_complete, range(8))) == whole
 
 
 # --- atomic keys
@@ -267,7 +266,7 @@ def test_without_an_owner_equal_records_are_decided_only_if_a_grantor_says_so(de
 
 
 @pytest.mark.parametrize(
-    ("is_own", "fields", "is_fenced"),
+    ("is_own", "fields", "is_decided"),
     [
         (True, {"promised": Promised.DURABLE}, True),
         (True, {"promised": Promised.IN_MEMORY}, False),
@@ -276,13 +275,13 @@ def test_without_an_owner_equal_records_are_decided_only_if_a_grantor_says_so(de
         (False, {}, False),
     ],
 )
-def test_all_owners_must_have_stored_one_ballot_that_is_in_use(is_own, fields, is_fenced):
+def test_all_owners_must_have_stored_one_ballot_that_is_in_use(is_own, fields, is_decided):
     lone = holding()
     kind = TakeBallots if is_own else PromiseBallots
     lone.receive(lone.peers[0], kind(1, [partition_of(lone.key)], [LOW]))
     lone.durable()
     lone.compare(**fields)
-    assert is_local(lone, lone.name_) is is_fenced
+    assert is_local(lone, lone.name_) is is_decided
 
 
 def test_the_coordinator_of_each_partition_takes_a_ballot_above_all_promises():

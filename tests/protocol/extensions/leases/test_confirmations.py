@@ -3,7 +3,7 @@
 import pytest
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases.state.term import MARGIN
+from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll, Promise, ballot_of
 from dynamokv.wire.messages.read_leases import (

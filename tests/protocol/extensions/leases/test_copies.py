@@ -5,8 +5,8 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import ProcessState, Settings
+from dynamokv.protocol.extensions.leases.holder import copies
 from dynamokv.protocol.extensions.leases.replies import reply_from
-from dynamokv.protocol.extensions.leases.state import copies
 from dynamokv.protocol.fast_path.get import FastGet
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m

@@ -4,8 +4,8 @@ import pytest
 
 from dynamokv.merkle.messages import CompareRoots
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases.state.grants import PAUSE_SECONDS, STRIKES_MAX
-from dynamokv.protocol.extensions.leases.state.term import MARGIN
+from dynamokv.protocol.extensions.leases.grantor.grants import PAUSE_SECONDS, STRIKES_MAX
+from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.marks import Marked
@@ -200,7 +200,7 @@ def test_no_timer_is_left_for_an_earlier_lease_that_has_ended(is_returned, monke
     lone.durable()
     lone.after(0)
     monkeypatch.setattr(lone.state.trees, "unknown", {})
-    ends = lone.state.leases.grants.due
+    ends = lone.node.read_leases.grantor.due
     assert lone.node.next_deadline() == ends
     if is_returned:
         lone.receive(lone.peers[0], LeaseReturned(RUN, 9))

@@ -4,7 +4,7 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases.holder import NOT_READ
+from dynamokv.protocol.extensions.leases.holder.holder import NOT_READ
 from dynamokv.protocol.replica.doubt import Cause
 from dynamokv.ring.record import MemberState
 from dynamokv.types import Consistency

@@ -4,9 +4,9 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases import lender
-from dynamokv.protocol.extensions.leases.state.loans import LENDING
-from dynamokv.protocol.extensions.leases.state.term import MARGIN
+from dynamokv.protocol.extensions.leases.lender import lender
+from dynamokv.protocol.extensions.leases.lender.loans import LENDING
+from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanReturned, NoLoan, Recall
 from dynamokv.wire.messages.read_leases import DropCopies, LeaseReturned

@@ -5,8 +5,8 @@ from math import inf
 import pytest
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases.state.pauses import PAUSES_MAX, Pauses
-from dynamokv.protocol.extensions.leases.state.term import MARGIN
+from dynamokv.protocol.extensions.leases.pauses import PAUSES_MAX, Pauses
+from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.loans import (

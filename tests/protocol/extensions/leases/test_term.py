@@ -7,7 +7,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases.state.term import (
+from dynamokv.protocol.extensions.leases.term import (
     LONG_LEASES,
     MARGIN,
     ROUND_TRIPS,

@@ -23,9 +23,9 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Scope
 from dynamokv.errors import DynamoKVError
 from dynamokv.protocol.base.effects import Event, Received, Tick
+from dynamokv.protocol.extensions.leases.grantor.answers import OVERDUE_SHARE
 from dynamokv.protocol.extensions.leases.replies import reply_from
-from dynamokv.protocol.extensions.leases.state.answers import OVERDUE_SHARE
-from dynamokv.protocol.extensions.leases.state.term import MARGIN
+from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency

@@ -1,7 +1,7 @@
-"""The facade of read leases: all that the fast path and other extensions need to know of them.
+"""The state of read leases, as ``state.leases``: all that the rest of the core needs of them.
 
-Rule: only ``extensions/leases/`` and ``extensions/state.py``, which serves the Dynamo, use the
-parts, and the status reads them. So a change of the rules for leases stays within these.
+Rule: only ``extensions/leases/`` and ``extensions/state.py`` use the parts, and the status reads
+them. So a change of the rules for leases stays within these.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from collections.abc import Collection, Iterator, Sized
 from dynamokv.ports import CopyTable, Reader
 from dynamokv.protocol.base.effects import Coordinated
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.extensions.leases.state.answers import HeldAnswers
-from dynamokv.protocol.extensions.leases.state.copies import LeasedCopies
-from dynamokv.protocol.extensions.leases.state.grants import Grants
-from dynamokv.protocol.extensions.leases.state.term import LeaseTerm
+from dynamokv.protocol.extensions.leases.grantor.answers import HeldAnswers
+from dynamokv.protocol.extensions.leases.grantor.grants import Grants
+from dynamokv.protocol.extensions.leases.holder.copies import LeasedCopies
+from dynamokv.protocol.extensions.leases.term import LeaseTerm
 from dynamokv.types import NodeId
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, partition_of
 from dynamokv.wire.stored.record import digest
@@ -27,13 +27,16 @@ class Leases:
     are collections that the parts change in place.
 
     Attributes:
-        term, grants, copies, loans, answers: the parts.
-        table: the copies that other threads and processes read, if there is one.
+        term: how long a lease lasts.
+        grants, answers: the grantor's leases, and its answers that wait for their holders.
+        copies: the records that the holder may show without a quorum.
+        loans: those of them that the lender has passed on to borrowers.
+        table: the read table, which caches copies for other threads and processes; or None.
         granted: flag: others hold leases. A read of an atomic key then asks all owners.
         leased: flag: this member holds leases.
         recalls: flag: borrowers have yet to drop copies.
         held: the ids of the requests whose answers wait. Their replies go to ``on_reply``.
-        untold: flag: notices of ended writes wait for a message to their holders.
+        untold: flag: some holders have yet to be told that writes were answered.
     """
 
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
@@ -66,7 +69,8 @@ class Leases:
         return ((held.operation, held.leases) for held in self.answers.held.values())
 
     def show_no_older(self, key: bytes, record: bytes) -> None:
-        """This process has shown a record, whose write may not have ended. Drop any other copy."""
+        """This process has shown a record to a caller, maybe before its write was answered. Drop
+        any other copy of the key, or the caller's next read could go back in time."""
         if not self._state.ring.is_owner_of(partition_of(key)):
             self.copies.distrust_borrowed(key[ROW_PREFIX_BYTES:])
         elif self.leased:
@@ -78,6 +82,7 @@ class Leases:
         self.copies.settled.forget(range(len(self._state.ring.owners)))
 
     def on_damage(self, partitions: Collection[int], *, is_new: bool) -> None:
-        """A read of these partitions has failed, so their records are no copies."""
+        """A read of these partitions has failed, so their records are no copies. ``is_new``:
+        the damage was not known before."""
         if is_new or any(map(self.copies.settled.knows, partitions)):
             self.copies.settled.forget(partitions)

@@ -1,4 +1,9 @@
-"""The lender's side of loans: a holder passes its copies on, to clients and to other members.
+"""The lender: a holder of read leases lets clients and other members cache some of its records.
+
+A *borrower* renews its *loan* several times in a lease time. Each ``LoanRequest`` names the keys
+that it wants, and the grant carries their *copies*. Before a lent key changes, the lender *recalls*
+it. A borrower is known by its *run*, an id that is new at each start. The stored *lending row*
+tells this member after a restart that loans may be running.
 
 Rules:
     - A loan ends with the lender's leases. The borrower is told less, by the margin for its clock.
@@ -11,18 +16,19 @@ Rules:
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.protocol.base.effects import Effect, Send, Write
-from dynamokv.protocol.extensions.leases.demand import READS_MIN
-from dynamokv.protocol.extensions.leases.holder import RENEWALS, LeaseHolder
-from dynamokv.protocol.extensions.leases.state.answers import OVERDUE_SHARE
-from dynamokv.protocol.extensions.leases.state.loans import LENDING, NEWCOMERS, Loan
-from dynamokv.protocol.extensions.leases.state.term import MARGIN
+from dynamokv.protocol.extensions.leases.borrower.demand import READS_MIN
+from dynamokv.protocol.extensions.leases.grantor.answers import OVERDUE_SHARE
+from dynamokv.protocol.extensions.leases.holder.holder import RENEWALS, LeaseHolder
+from dynamokv.protocol.extensions.leases.lender.loans import LENDING, NEWCOMERS, Loan
+from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.protocol.extensions.state import ExtendedState
-from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanRequest, LoanReturned, NoLoan
+from dynamokv.wire.messages import loans as wire
+from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanRequest, NoLoan
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import LENDING_ROW, partition_of
 
@@ -39,6 +45,7 @@ GRANT_BYTES: Final = 512 * 1024
 """A grant takes no further copy beyond this size."""
 
 REFUSAL_MS: Final = 30_000
+"""For how long a borrower is refused for a reason that lasts, such as a setting."""
 
 OUTWEIGHED_MS: Final = 2000
 """A borrower's pause while writes outweigh reads. Its repeated requests would count as reads, and
@@ -56,19 +63,25 @@ class Lender:
         self._lease_seconds = state.settings.read_lease
         self._holder = holder if state.settings.read_loans else None
         self._has_row = False
+        self.handlers: dict[type[Any], Any] = {
+            LoanRequest: self.on_request,
+            wire.LoanReturned: self.on_returned,
+            wire.Recalled: self._loans.on_recalled,
+        }
 
     def start(self) -> None:
-        """Honour what the earlier run may have lent."""
+        """Honour what this member may have lent before its restart."""
         state = self._state
         self._has_row = state.leases.copies.durable(LENDING_ROW) != b""
         if self._has_row or (state.health.store_damaged and self._holder is not None):
             self._loans.assume(state.leases.term.assumed_until)
 
     def on_renewal(self, peer: bytes, request: LoanRequest) -> list[Effect] | None:
-        """``on_request`` for the fast path. A new loan may change the node's handlers."""
+        """``on_request`` for the fast path, which leaves new loans to the router (``None``)."""
         return self.on_request(peer, request) if request.run in self._loans.running else None
 
     def on_request(self, peer: bytes, request: LoanRequest) -> list[Effect]:
+        """Grant, renew or refuse a loan. A request that is ignored comes again."""
         state, loans, now = self._state, self._loans, self._state.clock.monotonic()
         if refusal := self._refusal(request.run, now):
             return [Send(peer, refusal)]
@@ -113,7 +126,8 @@ class Lender:
         )
 
     def _lend(self, loan: Loan, request: LoanRequest) -> dict[bytes, bytes]:
-        """The copies of those wanted keys that are worth lending, by name."""
+        """The copies of those wanted keys that are worth lending, by name. ``spans_ms`` has the
+        time in which the borrower has read each several times."""
         state, copies, lent = self._state, self._state.leases.copies, dict[bytes, bytes]()
         in_all = sum(len(it.keys) for it in self._loans.running.values())
         room, size = min(LENT_MAX - in_all, limits.LOAN_KEYS_MAX - len(loan.keys)), 0
@@ -131,7 +145,7 @@ class Lender:
                 lent[name], size = copy, size + len(copy)
         return lent
 
-    def on_returned(self, _: bytes, message: LoanReturned) -> list[Effect]:
+    def on_returned(self, _: bytes, message: wire.LoanReturned) -> list[Effect]:
         loan = self._loans.running.get(message.run)
         return self._loans.end(loan) if loan is not None and loan.number <= message.number else []
 
@@ -143,6 +157,7 @@ class Lender:
         forgotten_before = now - GAP_LEASES * self._lease_seconds
         for loan in [it for it in loans.running.values() if it.until < forgotten_before]:
             effects += loans.end(loan)
+        # An idle member stops raising the stored ceiling of its clock, and writes nothing then.
         rests_from_ms = wall_ms_of(state.hybrid.ceiling) + limits.CLOCK_CEILING_SYNC_MS
         is_resting = state.clock.wall_ms() >= rests_from_ms - limits.CLOCK_CEILING_STEP_MS
         is_kept = loans.running or state.leases.leased or is_resting
@@ -155,7 +170,7 @@ class Lender:
         return [Write(reader.stage([(LENDING_ROW, LENDING)]), synced=True)]
 
     def close(self) -> list[Effect]:
-        """Spare the next run its wait, if all copies are back. The member holds no leases."""
+        """Delete the lending row, if all copies are back. The member holds no leases by now."""
         if not self._has_row or self._loans.recalls:
             return []
         self._has_row = False

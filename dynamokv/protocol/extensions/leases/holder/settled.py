@@ -1,14 +1,14 @@
-"""Which records of a holder's store may be shown without a quorum.
+"""Which records of a lease holder's store may be shown without a quorum: those of *settled* keys.
 
 It keeps the exceptions, as Hermes keeps its invalid keys (Katsarakis and others, ASPLOS 2020). The
 unit of everything else is a *branch* of a partition's Merkle tree: a 32nd of its keys.
 
 Rules:
-    - A branch is *current* if it has equalled that of each grantor, under the present generations.
-      The holder then has every write that was acknowledged, or knows that it has *missed* it.
+    - A branch is *current* if it has equalled that of each other owner, and the leases have had no
+      gap since. The holder then has every acknowledged write, or knows that it has *missed* it.
     - A branch is *decided* if no value of an atomic key in it can be lost to another proposal, and
-      no copy shows an older one. That stays true under later leases.
-    - A write *unsettles* its key, whether it is staged here or missed. A key is *settled* unless
+      no process can read an older one. That stays true under later leases.
+    - A write *unsettles* its key, whether it is staged here or missed. A key is settled unless
       that has happened, if its branch is current and, for an atomic key, decided.
 """
 
@@ -45,6 +45,7 @@ class SettledKeys:
         self.missed: set[bytes] = set()
 
     def __contains__(self, key: bytes) -> bool:
+        """Whether the key of this row is settled. That of a lock never is."""
         partition = partition_of(key)
         branches = self.current.get(partition, 0)
         if not branches or key in self.unsettled:
@@ -62,8 +63,8 @@ class SettledKeys:
         """Whether there is anything to ``forget``."""
         return bool(self.current.get(partition) or self.decided.get(partition))
 
-    def is_whole(self, partition: int) -> bool:
-        """Whether all keys of a partition are settled, but for the exceptions."""
+    def is_complete(self, partition: int) -> bool:
+        """Whether all branches of a partition are current and decided."""
         return self.current.get(partition) == self.decided.get(partition) == ALL_BRANCHES
 
     def branches_of(self, keys: Iterable[bytes], partitions: Iterable[int]) -> dict[int, int]:
@@ -79,7 +80,8 @@ class SettledKeys:
         self.missed.discard(key)
 
     def on_compared(self, began: float, found: dict[int, tuple[int, int]]) -> None:
-        """By partition, the branches that were equal at that time, and the decided ones of them."""
+        """A comparison that ``began`` then has ended. ``found`` has, by partition, the branches
+        that were equal, and the decided ones of them."""
         for partition, (equal, decided) in found.items():
             self.current[partition] = self.current.get(partition, 0) | equal
             self.decided[partition] = self.decided.get(partition, 0) | decided

@@ -1,5 +1,6 @@
-"""Whether a holder's leases pay: the reads that they save, against what they cost.
+"""Whether a holder's read leases pay: the reads that they save, against what they cost.
 
+The holder reports its reads and writes at each renewal, and asks for leases while ``pays`` is true.
 The unit is a quorum read in a local network that was not made. A write costs a part of that,
 because it waits for the slowest holder, and so does a renewal. Between far members, a read is worth
 the time that it would take, and a write costs a part of the time by which this holder may delay it.
@@ -51,7 +52,8 @@ class Stakes(NamedTuple):
 
 
 def stakes_of(state: ProcessState, shares: Mapping[frozenset[NodeId], Sized]) -> Stakes:
-    """The average over a holder's partitions. ``shares`` has these by their other owners."""
+    """The average over a holder's partitions. ``shares`` has these by their other owners.
+    ``trips.distances`` has the round trips to the far members only, in seconds."""
     trips, partitions = state.round_trips, sum(map(len, shares.values()))
     if not (trips.distances and partitions and state.ring.topology):
         return Stakes()

@@ -1,4 +1,7 @@
-"""Which keys a borrower reads again and again without having a copy."""
+"""Which keys a process reads from others again and again, and should borrow a copy of.
+
+Readers only append the names that they miss. The borrower counts them at each renewal of its loans.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,7 @@ class Demand:
             since, reads = self._reads.pop(name, (before, 0))
             if reads + 1 < READS_MIN:
                 self._remember(name, since, reads + (since <= now))
-            elif not is_lease_name(name):
+            elif not is_lease_name(name):  # locks are never lent
                 yield name, now - since
 
     def _remember(self, name: bytes, since: float, reads: int) -> None:

@@ -1,4 +1,9 @@
-"""The borrower's side of loans: a client, or a member, keeps copies of keys that it does not own.
+"""The borrower: a client, or a member, caches keys that it does not own, without stale reads.
+
+An owner with read leases, the *lender*, grants it a *loan* for a short time. Each renewal may bring
+*copies* of further keys, which go into the read table. Before such a key changes, the lender sends
+a *recall*, and waits for the answer. A grant names a *generation*, which is new if the borrower may
+have missed a recall.
 
 Reads know nothing of loans: they find a copy in the table, or go their usual way. The borrower
 counts those misses, and asks for the frequent keys with its next renewal.
@@ -29,10 +34,10 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.extensions.leases.balance import COST, UNIT_SECONDS
-from dynamokv.protocol.extensions.leases.demand import READS_MIN, Demand
-from dynamokv.protocol.extensions.leases.state.gate import TableGate
-from dynamokv.protocol.extensions.leases.state.pauses import Pauses
+from dynamokv.protocol.extensions.leases.borrower.demand import READS_MIN, Demand
+from dynamokv.protocol.extensions.leases.gate import TableGate
+from dynamokv.protocol.extensions.leases.holder.balance import COST, UNIT_SECONDS
+from dynamokv.protocol.extensions.leases.pauses import Pauses
 from dynamokv.wire.messages import loans as wire
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.loans import NoLoan
@@ -49,6 +54,7 @@ SAMPLE_KEYS: Final = 64
 """Of one request: the keys that it asks for, and those whose hits it looks up."""
 
 USE_SLOTS: Final = 1 << 16
+"""The counters in which the table notes the hits of single keys."""
 
 UNANSWERED_MAX: Final = 3
 """A loan lasts for about this many periods. Requests count, and not seconds, so a stall of the
@@ -59,6 +65,7 @@ SAVINGS_MAX: Final = 120.0
 """Round trips that a loan may cost before its first hit, and that earlier hits may pay for."""
 
 AGE_SECONDS_MIN: Final = 1.5
+"""A younger process borrows nothing."""
 
 PAUSE_SECONDS: Final = 2.0
 """The first pause after a loan has not paid."""
@@ -83,7 +90,8 @@ class _Borrowed:
 
     Attributes:
         generation: of the last grant; ``None`` before one.
-        names: the borrowed keys with their last known hits, in the order in which they are sampled.
+        names: the borrowed keys with the time of their last known hit,
+            in the order in which they are sampled.
         wanted: keys for the next requests, each with the time in which it was read several times.
         asked: the unanswered requests, by number: when by both clocks, and for which keys.
         savings: its hits, less its renewals and recalls.
@@ -122,6 +130,7 @@ class Borrower:
         self._not_before = now + AGE_SECONDS_MIN * self._scale
         self._pauses = Pauses[bytes](PAUSE_SECONDS, self._scale)
         self._late = Pauses[bytes](LATE_SECONDS, self._scale)
+        # By lender: until when it refuses, and the ``NoLoan``.
         self._refusals: dict[bytes, tuple[float, int]] = {}
         # By member without a loan: what one would have saved, and until when that is counted.
         self._estimates: dict[bytes, tuple[float, float]] = {}
@@ -163,6 +172,7 @@ class Borrower:
         return effects
 
     def _want(self, name: bytes, seconds: float, now: float) -> None:
+        """Choose a lender for a key that was missed several times within these seconds."""
         state = self._state
         owners = state.ring.owners[partition_of(state.ring.locate(name)[0])]
         present = [it for it in owners if it in self.loans and name in self.loans[it].names]
@@ -199,6 +209,7 @@ class Borrower:
         return not is_paused and (peer in self.loans or len(self.loans) < LENDERS_MAX)
 
     def _renew(self, lender: bytes, now: float) -> list[Effect]:
+        """Ask for more time and the wanted keys, or return the loan."""
         loan, state = self.loans[lender], self._state
         used, hits, unused = self._sample(loan, now)
         cost = COST / self._worth(lender) if loan.names else 1
@@ -271,7 +282,8 @@ class Borrower:
         return [Send(lender, wire.Recalled(recall.id))]
 
     def distrust(self, name: bytes) -> None:
-        """A watch has shown a write of this key, which its lender may not have yet."""
+        """A watch has shown a write of this key, which its lender may not have yet. Drop it, and
+        do not borrow it for a while."""
         # A client has no such setting, and a far lender has a longer time.
         lease_seconds = max(self._state.settings.read_lease, 4 * self._period)
         self.demand.ignore(name, self._state.clock.monotonic() + 2 * lease_seconds)

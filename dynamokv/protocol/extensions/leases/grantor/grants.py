@@ -1,14 +1,20 @@
-"""The leases that one member has granted, and to whom it grants none.
+"""The read leases that one member has granted, and the slow holders to which it grants none.
+
+A lease promises its *holder* that this member answers no write without the holder's confirmation,
+until the lease runs out. Renewals keep its *generation*. After a write has ended without the
+holder, the next lease has a new one, at which the holder stops trusting its store. A holder may go
+*without* the lease of an absent owner; this member then waits for it in that owner's writes too.
 
 Rules:
-    - A lease belongs to one run of its holder. Another run gets one when that has ended, so no late
-      message of an earlier run can return it.
+    - A lease belongs to one *run* (one start) of its holder. Another run gets one when that has
+      ended, so no late message of an earlier run can return it.
     - A lease is granted only under a topology that is on the disk. After a restart, this member
       then knows whom it may have granted one, and all writes of earlier topologies are visible.
-    - A lease without an owner is granted through the log. Writes of that owner which were accepted
-      before will not wait for the holder, so the holder has to find them.
-    - A holder for which answers wait long, or whose lease they have had to outwait, is refused for
-      a while. Its distance does not count, nor the time for which it waits for its borrowers.
+    - A grant that leaves out a further owner waits for the writes that are on their way to the
+      disk. That owner's earlier writes will not wait for the holder, which has to find them here.
+    - A holder for which answers wait long, or until its lease runs out, is *paused*: it is refused
+      for a while. Its distance does not count, nor the time for which it waits for its borrowers.
+    - A *notice* tells a holder that writes were answered, so that it reads them locally again.
 """
 
 from __future__ import annotations
@@ -16,14 +22,13 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
 from itertools import islice
-from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import NO_ROWS, Effect, GrantDue, Send, Write
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.extensions.leases.state.pauses import Pauses, StallBudget
-from dynamokv.protocol.extensions.leases.state.term import MARGIN, LeaseTerm
+from dynamokv.protocol.extensions.leases.pauses import Pauses, StallBudget
+from dynamokv.protocol.extensions.leases.term import MARGIN, LeaseTerm
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import read_leases as wire
 from dynamokv.wire.stored.keys import partition_of
@@ -55,14 +60,15 @@ class GrantedLease(StallBudget):
         run, number: of the last request that was granted.
         takes_notices: its holder is of a release that knows what it has missed.
         without: the owners whose leases the holder goes without.
-        barrier: the request that has last added to them, until its grant is sent; then 0.
+        behind_writes: the request that has last added to them, until its grant is sent; then 0.
+        strikes: by how many its slow intervals between renewals outnumber its quick ones.
         waits: the seconds that each answer has waited for the holder since ``judged``.
         excused: by request id, until when the holder may wait for its borrowers.
     """
 
     def __init__(self, run: int, generation: int, until: float) -> None:
         self.run, self.generation, self.until = run, generation, until
-        self.number = self.strikes = self.barrier = 0
+        self.number = self.strikes = self.behind_writes = 0
         self.without: frozenset[bytes] = frozenset()
         self.takes_notices = False
         self.waits: list[float] = []
@@ -79,11 +85,12 @@ class Grants:
     Attributes:
         leases: by holder. One that has run out stays until an answer misses its holder.
         left_out: the owners that some lease goes without.
-        outdated: holders of a lease of an earlier topology, during moves and under clear marks.
+        outdated: holders of a lease of an earlier topology, while a move or the clear of a cache
+            has to wait for them.
         former: holders that are no members any more. A forced recovery does not move their
             partitions, so they count as holders of every key.
         pauses: by holder, until when it is refused, and for how many seconds.
-        settled: the latest answered writes: their keys, and their records' digests.
+        answered: the latest writes that need a notice: their keys, and their records' digests.
         untold: by holder, those digests of which it is yet to be told.
     """
 
@@ -94,7 +101,7 @@ class Grants:
         self.outdated: set[NodeId] = set()
         self.former: set[NodeId] = set()
         self.pauses = Pauses[NodeId](PAUSE_SECONDS, state.settings.lease_time_scale)
-        self.settled: deque[tuple[Sequence[bytes], list[int]]] = deque(maxlen=NOTICE_KEYS_MAX)
+        self.answered: deque[tuple[Sequence[bytes], list[int]]] = deque(maxlen=NOTICE_KEYS_MAX)
         self.untold: dict[NodeId, dict[bytes, int]] = {}
         self._state = state
         self._generation = 0
@@ -115,11 +122,6 @@ class Grants:
         self.former = set(self.leases).difference(state.ring.member_ids)
         for peer in self.pauses.keys() - state.ring.member_ids:
             del self.pauses[peer]
-
-    @property
-    def due(self) -> float:
-        """When the first outdated lease ends."""
-        return min([self.leases[holder].until for holder in self.outdated], default=inf)
 
     def on_request(
         self, holder: NodeId, request: wire.LeaseRequest | wire.PartialLeaseRequest, now: float
@@ -147,44 +149,44 @@ class Grants:
         without = frozenset(getattr(request, "without", ()))
         if without != lease.without:
             if without - lease.without:
-                lease.barrier = request.number
+                lease.behind_writes = request.number
             lease.without = without
             self._find_left_out()
-        if lease.barrier:
+        if lease.behind_writes:
             return [Write(NO_ROWS, GrantDue(holder, granted), GrantDue(holder, granted))]
         return [Send(holder, granted), *self.notices((holder,))]
 
     def on_due(self, event: GrantDue) -> list[Effect]:
-        """Send a grant that has passed the log."""
+        """Send a grant that has waited for the earlier writes."""
         lease, grant = self.leases.get(NodeId(event.holder)), event.grant
-        if lease and lease.generation == grant.generation and lease.barrier <= grant.number:
-            lease.barrier = 0
+        if lease and lease.generation == grant.generation and lease.behind_writes <= grant.number:
+            lease.behind_writes = 0
         return [Send(*event)]
 
     def _find_left_out(self) -> None:
         self.left_out = frozenset().union(*[lease.without for lease in self.leases.values()])
 
     def make_notices(self) -> None:
-        """Sort the settled writes by their holders."""
+        """Sort the answered writes by their holders."""
         owners = self._state.ring.owners
         for holder, lease in self.leases.items() if owners else ():
             news = (
                 (key, digest)
-                for keys, digests in self.settled
+                for keys, digests in self.answered
                 if lease.takes_notices
                 for key, digest in zip(keys, digests, strict=True)
                 if holder in owners[partition_of(key)]
             )
             if new := dict(islice(news, NOTICE_KEYS_MAX - len(self.untold.get(holder, ())))):
                 self.untold.setdefault(holder, {}).update(new)
-        self.settled.clear()
+        self.answered.clear()
 
     def notices(self, peers: Iterable[Any]) -> list[Effect]:
         """The notices that wait for these peers, which get another message now."""
         effects: list[Effect] = []
         for peer in filter(self.untold.__contains__, peers):
-            lease, settled = self.leases[peer], self.untold.pop(peer)
-            notice = wire.WritesSettled(lease.run, 0, [*settled], [*settled.values()])
+            lease, digests = self.leases[peer], self.untold.pop(peer)
+            notice = wire.WritesSettled(lease.run, 0, [*digests], [*digests.values()])
             effects.append(Send(peer, notice))
         return effects
 
@@ -229,7 +231,8 @@ class Grants:
     def unconfirmed(
         self, owners: Iterable[NodeId], confirmed: Collection[bytes], now: float
     ) -> dict[NodeId, GrantedLease]:
-        """The running leases of those owners that have not confirmed an answer."""
+        """The running leases of those owners that have not confirmed an answer. Those that have
+        run out are ended, because their holders miss this answer."""
         found = {}
         for holder in {*owners, *self.former} if self.former else owners:
             if holder not in confirmed and (lease := self.leases.get(holder)):

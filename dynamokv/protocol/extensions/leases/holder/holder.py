@@ -1,4 +1,10 @@
-"""The holder's side of read leases: it asks for them, renews them, and opens the table.
+"""The holder of read leases: asks the other owners for them, renews them, and opens the read table.
+
+A member may read a partition locally while it has a lease from each of its other owners, the
+*grantors*. It asks them ``RENEWALS`` times in each lease time, for as long as that pays. A grant
+names a *generation*. A new one means that a write may have been answered without this holder, which
+then drops its *copies*, the records that it knew to be the latest. A *run* is one start of a
+member.
 
 Rules:
     - The table is open until the first lease ends, by the monotonic and by the wall clock, because
@@ -6,14 +12,14 @@ Rules:
       lease time, since workers go on reading the table of a member that was killed.
     - A holder asks only owners whose leases complete those of some partition. Any other lease would
       delay writes for nothing.
-    - It goes without an owner that is down, or has granted nothing for a lease time, where the
+    - It goes *without* an owner that is down, or has granted nothing for a lease time, where the
       others are a majority together with it. It never goes without one that refuses.
     - A grant counts only if it was asked for under the present topology, without the owners that
       are left out now, and after the holder has heard of the grantor's present run.
-    - No lease is asked for while a member runs an earlier release. It may coordinate a write of
-      keys that it does not own.
-    - Requests and returns wait until the copies of earlier leases are recalled. With them, grantors
-      would stop waiting for those.
+    - No lease is asked for while a member runs a release without leases. It may coordinate a write
+      of keys that it does not own.
+    - Requests and returns wait until borrowers have dropped the copies of earlier leases. With
+      them, grantors would stop waiting for those.
     - A member that is not read has no timer.
 """
 
@@ -22,13 +28,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from math import ceil, inf
 from operator import sub
-from typing import Final
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Send
-from dynamokv.protocol.extensions.leases import balance
-from dynamokv.protocol.extensions.leases.comparison import Comparisons
-from dynamokv.protocol.extensions.leases.state.gate import TableGate
+from dynamokv.protocol.extensions.leases.gate import TableGate
+from dynamokv.protocol.extensions.leases.holder import balance
+from dynamokv.protocol.extensions.leases.holder.comparison import Comparisons
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
@@ -52,7 +58,7 @@ _REFUSALS: Final[dict[int, str]] = {
 }
 
 
-class _Grantor:
+class _HeldLease:
     """What a holder has from one grantor.
 
     Attributes:
@@ -81,23 +87,30 @@ class LeaseHolder:
         why_not: why some or all of its partitions have no leases; empty if all have.
     """
 
-    def __init__(self, state: ExtendedState, gate: TableGate, run: int) -> None:
+    def __init__(self, state: ExtendedState, gate: TableGate) -> None:
         self.due = inf
         self.misses = 0
         self.why_not = NOT_READ
         self.comparisons = Comparisons(state)
+        self.handlers: dict[type[Any], Any] = {
+            wire.LeaseGranted: self.on_granted,
+            wire.LeaseRefused: self.on_refused,
+            wire.StoreSummary: self.comparisons.on_summary,
+        }
         self._state = state
         self._gate, self._table = gate, gate.table
-        self._run = run
+        self._run = state.load.queue_delay.life
         self._lease_seconds = state.settings.read_lease
         self._balance = balance.Balance(state.settings.lease_reads_min)
         self._copies_per_renewal = ceil(balance.COPIES_PER_SECOND * self._lease_seconds / RENEWALS)
-        self._grantors: dict[NodeId, _Grantor] = {}
+        self._grantors: dict[NodeId, _HeldLease] = {}
         self._runs: dict[NodeId, int] = {}
+        # By grantor: until when it refuses, and why.
         self._refusals: dict[NodeId, tuple[float, str]] = {}
         # By other owners: the partitions that this member shares with them, and that do not move.
         self._shares: dict[frozenset[NodeId], list[int]] = {}
         self._number = self._borrowed = 0
+        # By the number of a request: when it was sent, by both clocks.
         self._sent: dict[int, tuple[float, int]] = {}
         self._counted = (0, 0, 0, 0)
         self._last_read = 0.0
@@ -105,6 +118,11 @@ class LeaseHolder:
         self._stakes = self._balance.stakes
         self._weighed: object = None
         self._is_asking = self._is_closed = False
+
+    @property
+    def is_read(self) -> bool:
+        """Whether this member's keys have been read lately."""
+        return self.due < inf
 
     @property
     def grantors(self) -> list[NodeId]:
@@ -121,7 +139,7 @@ class LeaseHolder:
             self._state.deadlines.report(self.due)
 
     def on_borrowed(self, count: int) -> None:
-        """Count reads that its loans have saved, or might save."""
+        """Count reads of its borrowers, which need its leases too."""
         self._borrowed += count
         self.on_miss(0)
 
@@ -169,6 +187,7 @@ class LeaseHolder:
         return self._ask(shares, now, without if shares else frozenset())
 
     def _account(self, now: float) -> None:
+        """Tell the balance of the reads and writes since the last renewal."""
         copies = self._state.leases.copies
         counted = self.misses, self._table.hits, copies.store_reads + self._borrowed, copies.writes
         misses, hits, others, writes = map(sub, counted, self._counted)
@@ -187,6 +206,7 @@ class LeaseHolder:
         copies.allowance = min(earned + self._copies_per_renewal, balance.COPIES_AT_ONCE)
 
     def _why_none(self) -> str:
+        """Why this member should hold no lease at all; empty if it should."""
         state = self._state
         if state.settings.request_timeout < 2 * self._lease_seconds:
             return f"this member {_REFUSALS[wire.RefusalReason.SHORT_TIMEOUT]}"
@@ -210,15 +230,16 @@ class LeaseHolder:
         return "has not answered yet" if is_silent else ""
 
     def _is_late(self, peer: NodeId, now: float) -> bool:
-        """Requests count, and not seconds, so a stall of the holder itself makes nobody late."""
-        grantor = self._grantors.get(peer) or _Grantor(self._number)
+        """Whether a grantor has left several requests unanswered, or is back and has not granted
+        yet. Requests count, and not seconds, so a stall of the holder makes nobody late."""
+        grantor = self._grantors.get(peer) or _HeldLease(self._number)
         if self._number - grantor.after >= RENEWALS:
             grantor.late_until = now + PROBATION_LEASES * self._lease_seconds
         is_returning = peer in self._state.leases.copies.without and not grantor.generation
         return is_returning or now < grantor.late_until
 
     def _can_spare(self, owners: frozenset[NodeId], absent: Iterable[NodeId]) -> bool:
-        """Whether the rest of these other owners are enough."""
+        """Whether these other owners, less the absent ones, make a majority with this member."""
         rest, supports = owners.difference(absent), self._state.features.supports
         is_majority = 2 * len(rest) >= len(owners)
         return rest == owners or (
@@ -247,7 +268,7 @@ class LeaseHolder:
             Send(peer, wire.LeaseReturned(self._run, self._number)) for peer in returned
         ]
         for peer in wanted:
-            self._grantors.setdefault(peer, _Grantor(self._number))
+            self._grantors.setdefault(peer, _HeldLease(self._number))
         self._number += 1
         self._sent[self._number] = now, state.clock.wall_ms()
         self._sent.pop(self._number - RENEWALS, None)
@@ -259,7 +280,7 @@ class LeaseHolder:
             effects.append(Send(peer, partial if is_partial else request))
         return state.leases.loans.after(state.leases.loans.total(), effects.copy)
 
-    def _granted(self) -> dict[NodeId, _Grantor]:
+    def _granted(self) -> dict[NodeId, _HeldLease]:
         """The grantors whose leases count."""
         without, grantors = self._state.leases.copies.without, self._grantors.items()
         return {peer: it for peer, it in grantors if it.generation and peer not in without}
@@ -344,7 +365,7 @@ class LeaseHolder:
     def _forget(self, peers: Iterable[NodeId]) -> None:
         """Stop using the leases of these members, also those that are under way."""
         known = {
-            peer: _Grantor(self._number, it.late_until)
+            peer: _HeldLease(self._number, it.late_until)
             for peer in peers
             if (it := self._grantors.get(peer))
         }
@@ -353,6 +374,7 @@ class LeaseHolder:
             self._reset()
 
     def _rest(self) -> list[Effect]:
+        """Return all leases, and stop the timer until the next miss."""
         effects = self._ask((), self._state.clock.monotonic())
         self.due, self.why_not = inf, NOT_READ
         self._balance = balance.Balance(self._state.settings.lease_reads_min)

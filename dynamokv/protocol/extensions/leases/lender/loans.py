@@ -39,7 +39,7 @@ from typing import Final
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.extensions.leases.state.pauses import Pauses, StallBudget
+from dynamokv.protocol.extensions.leases.pauses import Pauses, StallBudget
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.loans import Recall, Recalled
 from dynamokv.wire.stored.keys import LENDING_ROW, ROW_PREFIX_BYTES

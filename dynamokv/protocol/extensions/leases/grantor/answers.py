@@ -1,20 +1,23 @@
-"""Held answers: an answer that has its quorum waits until no holder can show anything older.
+"""Held answers: an answer that has its quorum waits until no holder of a read lease can show
+anything older.
 
-A holder confirms an answer in one of two ways. It answers the request that it got as an owner: it
-has stored the write, or holds the very record that was read. Or it is asked to drop its copies. Its
-next read then asks a quorum, and finds the value.
+A holder confirms an answer in one of two ways. It replies to the request that it got as an owner:
+it has stored the write, or has the very record that was read. Or it replies to ``DropCopies``, by
+which it stops reading the key locally. Otherwise the answer waits until its lease has run out.
 
 Rules:
     - The leases that count are those at the moment of the quorum, not those at the start. A lease
-      of a later generation begins without copies.
+      that begins later begins without trust in the holder's store.
     - A holder for which an answer has waited a tenth of the lease time gets no renewal, so the
       wait ends. This time, like all here, is longer for a far holder (``ProcessState.patience``).
-    - An answer also waits for this member's own recalls of its keys, as if for one more holder.
+      A holder that waits for its own borrowers is *excused* for one lease time.
+    - An answer also waits until this member's own borrowers have dropped its keys (a *recall*), as
+      if for one more holder.
     - If the request's time is over first, it fails as if the quorum had not answered.
     - A coordinator that has lost the key does not know its holders. The owners wait for them in its
       place (``Invalidate``).
     - Holders are told of writes that have ended, so that their next read is local again. Such a
-      notice waits for another message to the holder: a reply, a write, or the next grant. A frame
+      *notice* waits for another message to the holder: a reply, a write, or the next grant. A frame
       of its own would cost as much as the read that it might save. A single key that this member
       does not read itself waits for the next grant, where it shares a notice with many others.
 """
@@ -29,9 +32,9 @@ from typing import Any, Final
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.extensions.leases.state.copies import LeasedCopies
-from dynamokv.protocol.extensions.leases.state.grants import ASSUMED, GrantedLease, Grants
-from dynamokv.protocol.extensions.leases.state.term import MARGIN
+from dynamokv.protocol.extensions.leases.grantor.grants import ASSUMED, GrantedLease, Grants
+from dynamokv.protocol.extensions.leases.holder.copies import LeasedCopies
+from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
@@ -63,7 +66,14 @@ class _Confirmation(e.Coordinated):
 
 
 class _Held(NamedTuple):
-    """An answer, and the leases that it waits for. ``asked``: holders that got ``DropCopies``."""
+    """An answer that waits.
+
+    Attributes:
+        shown: its keys and records, the owners that have ``confirmed`` them, and those whose reply
+            is still ``awaited``.
+        leases: by holder, those that it waits for. This member stands for its own recalls.
+        asked: the holders that got ``DropCopies``.
+    """
 
     operation: e.Coordinated
     message: m.Message
@@ -96,7 +106,7 @@ class HeldAnswers:
         state = self._state
         now, owners = state.clock.monotonic(), state.ring.shared_owners or self._owners(shown.keys)
         if shown.keys and is_barrier_row(shown.keys[0]):
-            # It stands for a write of other keys, which no coordinator has answered.
+            # A barrier stands for any write of a crashed coordinator. So all copies are dropped.
             self._copies.clear()
             shown = e.NO_RECORDS
         leases = self._grants.unconfirmed(owners, shown.confirmed, now)
@@ -164,7 +174,8 @@ class HeldAnswers:
         return dict.fromkeys([owner for key in keys for owner in owners[partition_of(key)]])
 
     def _ask(self, holder: NodeId, held: _Held) -> list[Effect]:
-        # An assumed holder may be of a release that does not know the message.
+        """Ask a holder once to drop its copies of the answer's keys."""
+        # A holder whose lease is only assumed, after a restart, may not know this message.
         if holder in held.asked or held.leases[holder].is_assumed:
             return []
         held.asked.append(holder)
@@ -192,6 +203,7 @@ class HeldAnswers:
         return effects
 
     def _without(self, holder: NodeId, held: _Held, now: float) -> list[Effect]:
+        """Stop waiting for a holder, and note how long it took. The last releases the answer."""
         operation, message, shown, leases, since, _ = held
         if operation.id not in (lease := leases.pop(holder)).excused:
             trips = self._state.round_trips
@@ -210,13 +222,14 @@ class HeldAnswers:
     def _release(
         self, operation: e.Coordinated, message: m.Message, shown: e.AcknowledgedRecords
     ) -> list[Effect]:
+        """Send the answer, and let holders read its keys locally again."""
         copies, origin = self._copies, operation.origin
         if shown.is_read and copies.partitions:
             copies.after_read(operation.began, shown.keys, shown.records, shown.confirmed)
         if shown.is_new:
             # The holders may settle the keys of a write. This one hurries for those of its table.
             digests = [*map(records.digest, shown.records)]
-            self._grants.settled.append(write := (shown.keys, digests))
+            self._grants.answered.append(write := (shown.keys, digests))
             copies.ended.append(write)
             is_in_use = not copies.dropped.isdisjoint(shown.keys) and copies.settle_ended()
             if is_in_use or len(digests) > 1:

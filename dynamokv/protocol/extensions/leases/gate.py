@@ -1,4 +1,8 @@
-"""The gate of a table, which may have copies under leases and under several loans."""
+"""Opens and closes the read table, the cache from which other threads and processes read locally.
+
+Its entries come from several *sources*: this member's own read leases, and the loans of other
+members. Readers check a single deadline, so that has to be the earliest end of any source.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,8 @@ class TableGate:
     """Keeps a table open until the first lease or loan ends. Without any, it is closed.
 
     Attributes:
-        ends: by the monotonic and by the wall clock, for each source of the table's copies.
+        ends: by the node id of the source, in monotonic seconds and in milliseconds of the wall
+            clock. Readers check both, because the monotonic clock stops in a suspended machine.
     """
 
     def __init__(self, table: CopyTable) -> None:

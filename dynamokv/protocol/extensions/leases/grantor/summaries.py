@@ -1,15 +1,15 @@
 """Summaries of an owner's partitions, which the holder of a read lease compares with its own.
 
 The holder may read a branch of a Merkle tree from its own store if all owners have the same hash
-for it. A branch is *busy*, and equals no other, while a write or a recall of lent copies is under
+for it. A branch is *busy*, and equals no other, while a write or a recall of lent records is under
 way in it, or while this owner would answer no Paxos Prepare for its partition.
 
 Equal records do not prove that an atomic value is chosen. Repair may have copied it, while the
-Accept of a proposer that has crashed is still on its way, under a higher ballot. A partition is
-*fenced* against that if all owners have promised one ballot, and its proposer still uses it: that
-one has all its proposals in its own store.
+Accept of a proposer that has crashed is still on its way, under a higher ballot. That is ruled out
+if all owners have promised one ballot, and its proposer still uses it: that owner has all its
+proposals in its own store. A branch for which an owner knows this already is *decided*.
 
-To fence a partition, the holder sends ``TakeBallots`` to its coordinator, which sends
+Without such a ballot, the holder sends ``TakeBallots`` to the partition's coordinator, which sends
 ``PromiseBallots`` to the other owners. Only the coordinator takes a ballot, so a comparison
 preempts no proposer.
 """
@@ -19,7 +19,7 @@ from __future__ import annotations
 from itertools import chain
 
 from dynamokv.protocol.base.effects import Effect, Send
-from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES
+from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
@@ -27,8 +27,11 @@ from dynamokv.wire.messages import read_leases as wire
 
 
 def summary_of(state: ExtendedState, id: int, partitions: list[int]) -> wire.StoreSummary:
+    """This member's summary. Each list has an entry for each partition, with a bit mask of
+    branches for ``busy`` and ``decided``."""
     settled, summary = state.leases.copies.settled, wire.StoreSummary(id, [], [], [], [], [])
     settled.seed = state.trees.seed
+    # Just after a start, or while borrowers drop all their records, no branch proves anything.
     is_unsure = state.health.in_grace or state.leases.loans.total()
     recalled = [] if is_unsure else [it.keys or () for it in state.leases.loans.recalls.values()]
     busy = settled.branches_of(chain(state.reader.staged, *recalled), partitions)
@@ -47,8 +50,8 @@ def summary_of(state: ExtendedState, id: int, partitions: list[int]) -> wire.Sto
 
 
 def _promise(state: ExtendedState, partition: int) -> tuple[bytes, int]:
-    """The promised ballot, unless it is of an earlier version, whose requests are refused
-    anyway."""
+    """The promised ballot, and how it is promised. A ballot begins with the version of its
+    partition. One of an earlier version counts as none, because its requests are refused anyway."""
     ballot = state.acceptor.promised(partition)
     if ballot[:8] < state.ring.record.versions[partition].to_bytes(8):
         return b"", wire.Promised.IN_USE
@@ -58,8 +61,9 @@ def _promise(state: ExtendedState, partition: int) -> tuple[bytes, int]:
     return ballot, wire.Promised.IN_USE if is_in_use else wire.Promised.DURABLE
 
 
-def is_fenced(summaries: list[wire.StoreSummary], at: int) -> bool:
-    """Whether the summaries of all owners rule out a proposal that none of them has."""
+def have_one_ballot(summaries: list[wire.StoreSummary], at: int) -> bool:
+    """Whether the summaries of all owners rule out a proposal that none of them has, in the
+    partition at this position."""
     ballots, promised = {it.ballots[at] for it in summaries}, {it.promised[at] for it in summaries}
     return (
         len(ballots) == 1
@@ -73,6 +77,7 @@ def _may_serve(
     peer: bytes,
     message: wire.AskSummary | wire.TakeBallots | wire.PromiseBallots,
 ) -> bool:
+    """Whether both are owners under one stored topology, and the peer knows of this start."""
     is_current = (
         message.epoch == state.ring.epoch == state.ring.stored_epoch
         and peer not in state.peers.unheard

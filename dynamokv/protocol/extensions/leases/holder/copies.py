@@ -1,18 +1,24 @@
-"""The copies of one holder: the settled records of its store, and a table that caches them.
+"""The *copies* of a lease holder: the records that it may show without a quorum.
+
+These are the records of *settled* keys, whose latest write the own store is known to have. The read
+table caches some of them for other threads and processes, and borrowers cache some that were lent.
+This file keeps all three true as writes, reads and messages of the other owners come in.
 
 Rules:
-    - A key is unsettled, leaves the table, and is recalled, when a write of it is staged. That is
-      before any message shows or acknowledges the write.
-    - While an owner is absent, a staged barrier drops all copies. That owner and the holder may be
-      its whole quorum, so that no grantor asks for this.
+    - A key is unsettled, leaves the table, and is recalled from borrowers, when a write of it is
+      staged. That is before any message shows or acknowledges the write.
+    - A *barrier* is a write that stands for any write of a member that has crashed. While the
+      holder lacks the lease of an absent owner, a staged barrier drops all copies. That owner and
+      the holder may be its whole quorum, so that no other owner asks for this.
     - A quorum read settles a key if its result is the holder's own record. Where the rest of the
-      branch is not settled, only the table remembers that.
+      Merkle branch is not settled, only the table remembers that.
     - A read that began before ``since`` settles nothing. It may have missed a write that this
       holder lacks, and that has been answered meanwhile.
     - Nor does a read in which an absent owner has counted. That owner may be about to store a write
-      for which the grantors have waited already.
-    - The notice of a write settles its record, unless the holder has missed a write of the key. The
-      key returns to the table only if it was there, so keys that are only written take no room.
+      for which the others have waited already.
+    - The news that a write was answered settles its record, unless the holder has missed a write of
+      the key. The key returns to the table only if it was there, so keys that are only written
+      take no room.
 """
 
 from __future__ import annotations
@@ -26,8 +32,8 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import CopyTable, Reader, Row, WouldBlock
 from dynamokv.protocol.base.cleared import has_cleared_value
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.extensions.leases.state.loans import Loans
-from dynamokv.protocol.extensions.leases.state.settled import SettledKeys
+from dynamokv.protocol.extensions.leases.holder.settled import SettledKeys
+from dynamokv.protocol.extensions.leases.lender.loans import Loans
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.atomic import AtomicDone, encode_outcome
 from dynamokv.wire.stored import record as records

@@ -1,14 +1,19 @@
-"""A holder compares its store with those of its grantors, so that it may answer from it.
+"""A holder of read leases compares its store with the other owners', so that it may read it.
 
-One round trip compares many partitions, branch by branch, and reads no row. It ends under any load,
-because a branch that differs is left to a later *pass*. Until then, quorums read its keys.
+A lease only says that the holder misses no write from now on. So with each new lease, it asks its
+grantors for a *summary* of their Merkle trees, with a hash for each *branch* (a 32nd of a
+partition). One round trip compares many partitions, and reads no row. A *pass* compares all that
+are in doubt. It ends under any load, because a branch that differs is left to a later pass. Until
+then, quorums read its keys.
 
 Rules:
-    - A branch that equals that of each grantor is current, if the holder has lost no knowledge
-      since it asked (``extensions/leases/state/settled.py``).
-    - It is decided too if a grantor has all of it settled, or if all owners take part, and the
-      partition is fenced (``summaries.py``). Otherwise its coordinator is asked to take a ballot.
-    - Passes also settle the keys whose notices never came. Without those, they send nothing.
+    - A branch that equals that of each grantor is *current*: it has every acknowledged write. That
+      holds only if the holder has lost no knowledge since it asked, such as by a gap in its leases.
+    - Atomic keys also need it to be *decided*: no Paxos proposal under way can replace its values.
+      That is so if a grantor knows it, or if all owners take part and have promised the same
+      ballot. Otherwise the partition's first owner is asked to make them promise one.
+    - Passes also settle the keys for which the holder was never told that their write has ended.
+      If nothing is in doubt, they send nothing.
 """
 
 from __future__ import annotations
@@ -18,8 +23,12 @@ from typing import Final
 
 from dynamokv.merkle.tree import differing
 from dynamokv.protocol.base.effects import Effect, Send
-from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES, UNSETTLED_MAX
-from dynamokv.protocol.extensions.leases.summaries import is_fenced, summary_of, take_ballots
+from dynamokv.protocol.extensions.leases.grantor.summaries import (
+    have_one_ballot,
+    summary_of,
+    take_ballots,
+)
+from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES, UNSETTLED_MAX
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
@@ -34,11 +43,12 @@ QUESTIONS_AT_ONCE: Final = 4
 """Of one step, for an only owner, which waits for nobody."""
 
 PAUSE_LEASES: Final = (1 / 8, 16)
-"""The least and the most time between two passes. It doubles with each, until knowledge is lost."""
+"""The least and the most lease times between two passes. The pause doubles with each, until
+knowledge is lost."""
 
 
 class _OpenQuestion(NamedTuple):
-    """``summaries`` has those that have come, and the own one."""
+    """An ``AskSummary`` under way. ``summaries`` has the answers so far, and the own one."""
 
     id: int
     began: float
@@ -75,14 +85,14 @@ class Comparisons:
         return self._ask(now)
 
     def _plan(self, overdue: float) -> None:
-        """Queue the partitions that are not whole, or have keys that are unsettled since then."""
+        """Queue the partitions with a branch in doubt, or a key in doubt since before that time."""
         state, settled = self._state, self._settled
         settled.prune()
         lingering = {partition_of(key) for key, it in settled.unsettled.items() if it < overdue}
         absent = {state.node_id, *state.leases.copies.without}
         groups: dict[frozenset[NodeId], list[int]] = {}
         for partition in sorted(state.leases.copies.partitions):
-            if partition in lingering or not settled.is_whole(partition):
+            if partition in lingering or not settled.is_complete(partition):
                 present = frozenset(state.ring.owners[partition]) - absent
                 groups.setdefault(present, []).append(partition)
         for grantors, partitions in groups.items():
@@ -91,6 +101,7 @@ class Comparisons:
                     self._queue.append((grantors, partitions[at : at + PARTITIONS_AT_ONCE]))
 
     def _ask(self, now: float) -> list[Effect]:
+        """Send the next question. Partitions without other owners are concluded at once."""
         state, self._question = self._state, None
         for _ in range(min(len(self._queue), QUESTIONS_AT_ONCE)):
             (grantors, partitions), id = self._queue.popleft(), state.new_id()
@@ -114,6 +125,7 @@ class Comparisons:
         return self._conclude(question) + self._ask(self._state.clock.monotonic())
 
     def _conclude(self, question: _OpenQuestion) -> list[Effect]:
+        """Note the current and the decided branches, as bit masks, and ask for missing ballots."""
         state, summaries = self._state, [*question.summaries.values()]
         found, wanted = dict[int, tuple[int, int]](), dict[NodeId, dict[int, bytes]]()
         for at, partition in enumerate(question.partitions):
@@ -121,9 +133,9 @@ class Comparisons:
             for summary in summaries:
                 decided |= summary.decided[at]
             if len(summaries) == len(owners) and equal & ~decided:
-                if len(owners) == 1 or is_fenced(summaries, at):
+                if len(owners) == 1 or have_one_ballot(summaries, at):
                     decided = ALL_BRANCHES
-                else:
+                else:  # the first owner that is not full coordinates the atomic keys
                     first = min(owners, key=state.peers.full.__contains__)
                     wanted.setdefault(first, {})[partition] = max(
                         it.ballots[at] for it in summaries
@@ -139,7 +151,7 @@ class Comparisons:
 
 
 def _equal(summaries: list[StoreSummary], at: int) -> int:
-    """The branches of a partition that are the same in all summaries."""
+    """A bit for each branch that is the same in all summaries, and is being written in none."""
     equal, own = ALL_BRANCHES, summaries[0].branches[at]
     for summary in summaries:
         equal &= ~summary.busy[at]

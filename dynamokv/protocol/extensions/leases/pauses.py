@@ -1,4 +1,8 @@
-"""A stall budget and exponential backoff, for leases and loans that cost more than they save."""
+"""A leaky bucket and exponential backoff, for read leases and loans that cost more than they save.
+
+A slow process with a lease or loan delays the writes of others. ``StallBudget`` measures that, and
+``Pauses`` says for how long such a process is refused.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +15,7 @@ HALF_LIFE_SECONDS: Final = 45.0
 """After this time, half of a pause is forgotten."""
 
 PAUSES_MAX: Final = 1024
+"""With more, the oldest is forgotten."""
 
 
 class StallBudget:
@@ -29,14 +34,14 @@ class StallBudget:
 
 
 class Pauses(dict[Key, tuple[float, float]]):
-    """Until when each one is paused, and for how many seconds. A pause doubles each time, and
-    shrinks again while nothing happens."""
+    """By the id of a process: the end of its pause, and the pause's length in seconds. That
+    doubles each time, and shrinks again while nothing happens. Tests shorten ``time_scale``."""
 
     def __init__(self, first_seconds: float, time_scale: float) -> None:
         self._first, self._half_life = first_seconds * time_scale, HALF_LIFE_SECONDS * time_scale
 
     def begin(self, key: Key, now: float) -> bool:
-        """Pause one that is not paused. Returns whether it was not."""
+        """Begin a pause, unless one is running. Returns whether it has begun."""
         until, seconds = self.pop(key, (-inf, 0.0))
         if is_new := now >= until:
             half_lives = (now - until + seconds) / self._half_life

@@ -1,16 +1,20 @@
-"""A replica's confirmations wait for the copies that their coordinator does not know of.
+"""A replica delays its confirmation of a write until no process can read an older value locally.
 
-Those of its borrowers are recalled while its disk writes.
+Usually the coordinator waits for the holders of read leases. But it does not know of two kinds:
 
-A holder may go without the lease of an owner that is away. Each quorum of that owner includes the
-holder or one of its grantors, so the grantors wait for the holder in its place. The owner itself
-needs no rule, and may be slow, cut off from the holder, or of an earlier release.
+- The replica's own *borrowers*, which cache its records. They are told to drop the key (a *recall*)
+  while the replica's disk writes.
+- Holders that have no lease from this coordinator, because it seemed to be away (it is *left out*).
+  Each quorum of that coordinator includes such a holder or an owner that has granted it a lease,
+  and that owner waits for it. So the coordinator needs no rule, and may be slow, cut off from the
+  holder, or of an earlier release.
+
+The router wraps its handlers with ``guarded``, while ``is_needed`` says so.
 
 Rules:
     - The holder is asked when the record is durable here. So its next read finds that record.
-    - Repair and regional writes promise nothing to readers of copies, and locks have no copies.
+    - Repair and regional writes promise nothing to local readers, and locks are never read locally.
       None of them waits.
-    - A member without such copies does not come here on the fast path (``is_needed``).
 """
 
 from __future__ import annotations
@@ -20,13 +24,14 @@ from functools import partial
 from typing import Any, Final
 
 from dynamokv.protocol.base.effects import Confirm, Effect, PromiseStored, Send, Write
-from dynamokv.protocol.extensions.leases.state.answers import CONFIRMING
+from dynamokv.protocol.extensions.leases.grantor.answers import CONFIRMING
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.wire.messages import CALL, Replicate
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll
 from dynamokv.wire.stored.keys import is_lock_row
 
 _QUESTIONS: Final = (Replicate, Accept, AcceptAll, Prepare, PrepareAll)
+"""The requests whose answers count in a quorum. Those that say yes are ``CONFIRMING``."""
 
 
 def is_needed(state: ExtendedState) -> bool:
@@ -56,6 +61,7 @@ def delayed(state: ExtendedState, peer: bytes, request: Any, effects: list[Effec
     for effect in effects:
         if type(effect) is Send and type(effect.message) in CONFIRMING:
             diverted += on_confirm(state, Confirm(request, effect))
+        # ``then`` is what follows a write once it is durable. It now comes back as an event.
         elif type(effect) is Write and isinstance(effect.then, (Send, PromiseStored)):
             diverted.append(effect._replace(then=Confirm(request, effect.then)))
         else:

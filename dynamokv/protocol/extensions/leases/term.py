@@ -1,15 +1,15 @@
-"""The lease time of one member: ``read_lease``, or longer if members are far.
+"""The *lease time* of one member: the setting ``read_lease``, or longer if members are far apart.
 
-A holder counts a lease from when it asked, so each round trip on the way to a reader is lost.
-
-::
+A holder counts a lease from when it asked, so a round trip of it is lost on the way. Far members
+therefore stretch the time. But a member that restarts has to wait out the leases that it may have
+granted, and has measured no distance yet. One stored row tells it that they may have been long::
 
     long leases row = version u8 = 1         there while a longer lease or loan may be running
 
 Rules:
-    - The time is ``ROUND_TRIPS`` times the largest distance, if that is longer than ``read_lease``.
-    - A member neither grants nor holds a longer lease before the row is durable. Its next run has
-      measured no distance yet, and takes the row for a sign to honour the longest possible lease.
+    - The time is ``ROUND_TRIPS`` times the longest round trip, if that exceeds ``read_lease``.
+    - A member neither grants nor holds a longer lease before the row is durable.
+    - It deletes the row when it uses no leases, and the last long one has ended.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ class LeaseTerm:
 
     Attributes:
         seconds: of those that it asks for and grants now.
-        assumed_until: when all has ended that the earlier run has granted, even with the default
-            ``read_lease``. In the clock's monotonic seconds.
+        assumed_until: when all has ended that it may have granted before its restart, even with
+            the default ``read_lease``. In the clock's monotonic seconds.
     """
 
     def __init__(self, state: ProcessState, reader: Reader) -> None:
@@ -52,14 +52,14 @@ class LeaseTerm:
         self._has_row = False
 
     def start(self, *, is_damaged: bool) -> None:
-        """Read what the earlier run has left. A damaged store may have lost the row."""
+        """Read the row from before the restart. A damaged store may have lost the row."""
         self._has_row = self._stored() != b""
         stretch = limits.READ_LEASE_STRETCH_MAX if self._has_row or is_damaged else 1
         self.assumed_until = self._state.clock.monotonic() + self._usual * stretch
         self._needed_until = self.assumed_until
 
     def adapt(self, now: float, *, is_used: bool) -> list[Effect]:
-        """Follow the distances. ``is_used``: this member holds or grants leases."""
+        """Follow the round trips. ``is_used``: this member holds or grants leases."""
         state, reader, settings = self._state, self._reader, self._state.settings
         longest = min(
             settings.read_lease * limits.READ_LEASE_STRETCH_MAX, settings.request_timeout / 2

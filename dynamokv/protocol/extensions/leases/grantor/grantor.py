@@ -1,0 +1,111 @@
+"""The grantor of read leases: handles the messages by which a holder's lease begins and ends.
+
+A lease lets another owner, its *holder*, answer reads alone. In return, this member answers no
+write before that holder has confirmed it, or its lease has ended. ``Grants`` has the leases, and
+``HeldAnswers`` the answers that wait. So the end of a lease may release answers.
+
+A *run* is the id of one start of a member. After a restart, a grantor does not know what it has
+granted, and *assumes* that every other owner has a lease. A lease is *outdated* if it was granted
+under an earlier topology; moves wait until all of those have ended.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+from typing import Any
+
+from dynamokv.protocol.base.effects import Confirm, Effect, GrantDue, PromisesStored
+from dynamokv.protocol.extensions.leases.grantor import confirmations, summaries
+from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import read_leases as wire
+from dynamokv.wire.messages.loans import Recalling
+
+
+class Grantor:
+    """One member as a grantor. ``handlers``, ``gated`` and ``events`` are as in a mechanism."""
+
+    def __init__(self, state: ExtendedState) -> None:
+        self._state, self._grants, self._answers = state, state.leases.grants, state.leases.answers
+        self.handlers: dict[type[Any], Any] = {
+            wire.LeaseRequest: self._on_request,
+            wire.PartialLeaseRequest: self._on_request,
+            wire.LeaseReturned: self._on_returned,
+            wire.CopiesDropped: self.on_reply,
+            Recalling: self._answers.on_recalling,
+            wire.AskSummary: partial(summaries.serve_summary, state),
+            wire.TakeBallots: partial(summaries.take_ballots, state),
+            wire.PromiseBallots: partial(summaries.promise_ballots, state),
+        }
+        self.gated = {wire.Invalidate: lambda _, *received: self._answers.invalidate(*received)}
+        self.events: dict[type[Any], Any] = {
+            Confirm: partial(confirmations.on_confirm, state),
+            GrantDue: self._grants.on_due,
+            PromisesStored: lambda event: state.acceptor.on_stored(event.ballots),
+        }
+
+    def start(self) -> None:
+        """Assume the leases of the earlier run. A member without files has had none."""
+        state = self._state
+        if state.settings.has_witnesses:
+            shared = [owners for owners in set(state.ring.owners) if state.node_id in owners]
+            self._grants.assume(sorted(frozenset().union(*shared) - {state.node_id}))
+
+    @property
+    def due(self) -> float:
+        """When the first outdated lease ends. Any other is ended by the answer that misses it."""
+        return min([self._grants.leases[it].until for it in self._grants.outdated], default=inf)
+
+    def tick(self, now: float) -> list[Effect]:
+        effects = self._answers.tick(now)
+        for holder in sorted(self._grants.outdated):
+            if self._grants.leases[holder].until <= now:
+                effects += self._answers.on_lease_ended(holder, now)
+        return effects
+
+    def has_holders(self, now: float) -> bool:
+        """Whether a lease is running that this run has granted."""
+        return any(it.until > now for it in self._grants.leases.values() if it.number)
+
+    def _on_request(
+        self, peer: bytes, request: wire.LeaseRequest | wire.PartialLeaseRequest
+    ) -> list[Effect]:
+        """Grant or refuse a lease. A request that is ignored comes again with the next renewal."""
+        state, ring, holder = self._state, self._state.ring, NodeId(peer)
+        now = state.clock.monotonic()
+        if not request.epoch == ring.epoch == ring.stored_epoch or not ring.is_member(holder):
+            return []
+        if self._answers.is_overdue(holder, now) or state.health.holds_off_writes:
+            return []
+        if holder in self._grants.outdated:
+            state.deadlines.report()  # a move may have waited for this renewal
+        lease, effects = self._grants.leases.get(holder), list[Effect]()
+        if lease is not None and lease.run != request.run:
+            if lease.until > now:  # workers may still read the table of the holder's earlier run
+                return []
+            effects = self._answers.on_lease_ended(holder, now)
+        return effects + self._grants.on_request(holder, request, now)
+
+    def _on_returned(self, peer: bytes, message: wire.LeaseReturned) -> list[Effect]:
+        state, holder = self._state, NodeId(peer)
+        if not self._grants.is_returned(holder, message):
+            return []
+        if holder in self._grants.outdated:
+            state.deadlines.report()
+        return self._answers.on_lease_ended(holder, state.clock.monotonic())
+
+    def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+        """An owner's reply to a request that has its quorum. It may be a holder's confirmation."""
+        answers = self._answers
+        return answers.on_reply(NodeId(peer), message) if message.id in answers.held else []
+
+    def on_heard_from(self, peer: NodeId) -> list[Effect]:
+        """End a peer's assumed lease once it knows of this run, because it has dropped it then.
+        ``peers.unheard`` has those that have not confirmed this run yet."""
+        state = self._state
+        lease = self._grants.leases.get(peer)
+        is_heard = state.ring.is_member(peer) and peer not in state.peers.unheard
+        if lease and lease.is_assumed and is_heard:
+            return self._answers.on_lease_ended(peer, state.clock.monotonic())
+        return []

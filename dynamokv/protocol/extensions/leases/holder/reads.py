@@ -1,0 +1,120 @@
+"""Local reads: answers requests without a quorum, and counts why others cannot be answered so.
+
+A *copy* is a record that this member may show alone: one of its own, under its read leases, or a
+borrowed one. The router offers each read to ``read`` before it starts a quorum. Misses tell the
+holder and the borrower that leases and loans would pay.
+
+Grantors keep the copies true with two messages. ``DropCopies`` names a write that is about to be
+answered, and that this holder may lack. ``WritesSettled`` says that writes have been answered.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.extensions.leases.borrower.borrower import Borrower
+from dynamokv.protocol.extensions.leases.gate import TableGate
+from dynamokv.protocol.extensions.leases.holder.holder import LeaseHolder
+from dynamokv.protocol.extensions.leases.replies import MISS_CAUSES, READS, may_be_local, reply_from
+from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.types import MAJORITIES
+from dynamokv.wire.messages.ranges import ListRange
+from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, WritesSettled
+from dynamokv.wire.stored.keys import is_atomic_row, partition_of
+
+
+class LocalReads:
+    """The local reads of one member. Without a ``holder`` it has none, but still answers grantors.
+
+    Attributes:
+        requests: the types of requests to pass to ``read``.
+        own_reads, reads_for_others: keys that the core has answered for this host, and for others.
+        misses: keys that this host has asked others for, by cause. The first key of a batch
+            stands for all.
+    """
+
+    def __init__(
+        self,
+        state: ExtendedState,
+        gate: TableGate | None,
+        holder: LeaseHolder | None,
+        borrower: Borrower | None,
+    ) -> None:
+        self._state, self._copies = state, state.leases.copies
+        self._holder, self._borrower = holder, borrower
+        self._sources = gate.ends if gate else {}  # empty without a lease or a loan
+        self.requests = READS if holder else frozenset()
+        self.own_reads = self.reads_for_others = 0
+        self.misses = dict.fromkeys(MISS_CAUSES, 0)
+        self.handlers: dict[type[Any], Any] = {
+            DropCopies: self._on_drop,
+            WritesSettled: self._on_settled,
+        }
+        if borrower is not None:
+            self._copies.distrust_borrowed = borrower.distrust
+
+    def read(self, origin: Origin, request: Any) -> list[Effect] | None:
+        """Answer a request from the copies; ``None`` if that is not possible."""
+        state, names = self._state, request.names
+        assert self._holder is not None
+        if self._sources:
+            reply = reply_from(self._copies, state, origin.id, request)
+            if reply is not None:
+                if origin.peer == LOCAL:
+                    self.own_reads += len(names)
+                else:
+                    self.reads_for_others += len(names)
+                return [answer(origin, reply)]
+        if not (state.ring.owners and may_be_local(state, request)):
+            return None
+        if state.ring.owns_all or state.ring.owns(names[0]):
+            self._holder.on_miss(len(names))
+            cause = "unsettled" if self._sources and self._is_leased(names[0]) else "no_lease"
+        else:
+            cause = "not_borrowed"
+            if self._borrower is not None:
+                self._borrower.demand.note(names)
+        if origin.peer == LOCAL:
+            self.misses[cause] += len(names)
+        return None
+
+    def _is_leased(self, name: bytes) -> bool:
+        copies, key = self._copies, self._state.ring.locate(name)[0]
+        return partition_of(key) in copies.partitions and copies.seconds_left() > 0
+
+    def stored_copy(self, name: bytes) -> bytes | None:
+        """A copy that the read table lacks, for a task on the member's own event loop. A store that
+        is nearly full has to see each read for eviction, so it leaves them to ``read``."""
+        if not self._sources or self._state.store.note_reads:
+            return None
+        if (copy := self._copies.from_store(name, waits=False)) is not None:
+            self.own_reads += 1
+        return copy
+
+    def may_list_alone(self, request: ListRange) -> bool:
+        """Whether the own store has every item of a range that a quorum would list."""
+        ring, copies = self._state.ring, self._copies
+        # With regions, a write at a regional level waits for no holder.
+        if request.level not in MAJORITIES or request.level in ring.regional:
+            return False
+        prefix = ring.locate(request.names[0])[0]
+        if is_atomic_row(prefix):
+            return False  # only a majority knows whether a delete is chosen
+        return copies.settled.has_every_write(prefix) and copies.seconds_left() > 0
+
+    def _on_drop(self, peer: bytes, message: DropCopies) -> list[Effect]:
+        """Confirm when the copies are gone, also those that this member has lent."""
+        leases, done = self._state.leases, list[Effect]([Send(peer, CopiesDropped(message.id))])
+        if message.keys:
+            self._copies.drop_others(message.keys, message.record_digests)
+        else:
+            self._copies.clear()
+        if recalls := leases.loans.awaited(message.keys):
+            return leases.loans.after(recalls, done.copy) + leases.answers.excuse(peer, message.id)
+        return done
+
+    def _on_settled(self, _: bytes, message: WritesSettled) -> list[Effect]:
+        if message.run == self._state.load.queue_delay.life:  # not meant for an earlier start
+            self._copies.after_write(message.keys, message.record_digests)
+        return []
