@@ -56,6 +56,9 @@ class DynamoKVError(Exception):
     no_room = False
     """Whether a write has failed because a member is full, so that a retry is of no use."""
 
+    cause = 0
+    """For dynamokv itself: the ``Cause`` of the failure that a member has answered."""
+
     def __str__(self) -> str:
         return one_line(super().__str__())
 

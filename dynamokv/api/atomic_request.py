@@ -14,7 +14,6 @@ from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import ANY_VERSION, NO_TOKEN, Action
-from dynamokv.wire.stored.intents import HELD
 
 _HARMLESS: Final = (Action.READ, Action.TOUCH, Action.RELEASE)
 """Requests that may be applied twice, and need no token."""
@@ -53,7 +52,7 @@ def ask(
         reply = yield message
         if type(reply) is m.AtomicDone:
             return reply
-        if reply.detail == HELD and waits:
+        if m.Cause.HELD in reply.cause and waits:
             from dynamokv.api.held_keys import HeldKeys  # few applications need it
 
             is_write, again = action is not Action.READ, again or reply.code in _UNCERTAIN
@@ -62,7 +61,7 @@ def ask(
                     names[0], until_free=is_write
                 )
             except errors.Overloaded as error:
-                reply = reply._replace(detail=str(error))
+                reply = reply._replace(detail=str(error), cause=reply.cause & m.NO_ROOM)
             else:
                 if not is_write:
                     return found

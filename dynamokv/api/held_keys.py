@@ -25,7 +25,8 @@ from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Scope
 from dynamokv.ports import Clock
 from dynamokv.wire.messages.atomic import Action, AtomicDone
-from dynamokv.wire.stored.intents import HELD, Release, WriteIntent, intent_in
+from dynamokv.wire.messages.causes import Cause
+from dynamokv.wire.stored.intents import Release, WriteIntent, intent_in
 
 PAUSE_SECONDS_MIN: Final = 0.004
 PAUSE_SECONDS_MAX: Final = 0.05
@@ -47,9 +48,9 @@ _seen: Final[WeakKeyDictionary[Clock, dict[bytes, float]]] = WeakKeyDictionary()
 """By clock, because each simulated process has its own."""
 
 
-def is_held(error: Exception) -> bool:
+def is_held(error: errors.DynamoKVError) -> bool:
     """Whether a request has failed because a transaction holds its key."""
-    return HELD in error.args
+    return Cause.HELD in Cause(error.cause)
 
 
 class HeldKeys:
@@ -121,7 +122,8 @@ class HeldKeys:
             except errors.Overloaded:
                 continue
         raise errors.Overloaded(
-            f"{HELD}{cause}, so nothing was changed: try again, or pass a longer timeout"
+            f"a transaction holds the key{cause}, so nothing was changed: try again, or pass a "
+            "longer timeout"
         )
 
     def _resolve(self, name: bytes, intent: WriteIntent, since: float) -> Call[None]:

@@ -277,7 +277,8 @@ class ClientNode:
 
     def _on_refused(self, peer: bytes, message: m.Refused | m.JoinAnswer) -> list[Effect]:
         # ``untouched``: the member has certainly not applied the request.
-        return self.pending.fail(message.id, peer, message.detail, untouched=True)
+        cause = message.cause & m.Cause.CLOSING
+        return self.pending.fail(message.id, peer, message.detail, untouched=True, cause=cause)
 
     def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:
         """A member has refused a request, because it knows a newer topology. Ask for that once."""

@@ -362,9 +362,8 @@ class MemberNode:
             self.state.dots.take_new_actor()
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
-        return effects + self.pending.fail(
-            event.id, self.state.node_id, reason, untouched=False, no_room=event.no_room
-        )
+        me, cause = self.state.node_id, m.NO_ROOM if event.no_room else m.NO_CAUSE
+        return effects + self.pending.fail(event.id, me, reason, untouched=False, cause=cause)
 
     def _on_loss(self, cause: Cause) -> list[Effect]:
         """A peer remembers writes of this member that its store lacks. Nothing that relies on the

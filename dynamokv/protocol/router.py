@@ -416,7 +416,7 @@ class RequestRouter:
         effects = self._node.read_leases.grantor.on_reply(peer, message)
         if type(message) is m.Refused:
             return effects + self._pending.fail(
-                message.id, peer, message.detail, untouched=True, no_room=message.no_room
+                message.id, peer, message.detail, untouched=True, cause=message.cause
             )
         return effects + self._pending.reply(message.id, peer, message)
 

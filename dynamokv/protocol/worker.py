@@ -229,7 +229,7 @@ class WorkerNode:
             self.member = NodeId(message.node_id)
         elif type(message) is SampleReads:
             return [e.Observe(e.Origin(peer, 0), message)]
-        elif type(message) is m.Refused and message.detail == m.CLOSING:
+        elif type(message) is m.Refused and m.Cause.CLOSING in message.cause:
             # The member answers what it has begun. What it refuses waits for the next member.
             self._unlink()
             if message.id in self._calls:

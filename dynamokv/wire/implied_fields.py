@@ -7,9 +7,10 @@ other layer knows that form.
 Rules:
     - ``purpose`` travels as the budget. Two budgets mean repair, and a call is never sent with one
       of them. Otherwise a member in doubt would answer a read that has that timeout.
-    - ``no_room`` travels as a phrase in the texts, which is added if it is missing. So the texts of
-      errors may be reworded.
-    - NEVER CHANGE the budgets or the phrases.
+    - ``cause`` travels as the text by which earlier releases recognise it. That text replaces the
+      detail, or is a phrase that is added if it is missing. So it also survives a member of an
+      earlier release that passes the failure on, and all texts outside this file may be reworded.
+    - NEVER CHANGE the budgets or the texts of this file. No other code looks into an error's text.
 """
 
 from __future__ import annotations
@@ -19,12 +20,32 @@ from collections.abc import Callable, Container
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.wire.messages import CALL, REPAIR, Failed, FailedCode, Fetch, Refused, Replicate
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import CALL, REPAIR, Cause, Failed, Fetch, Refused, Replicate
+from dynamokv.wire.messages.features import NOT_UPGRADED
 
 REPAIR_BUDGET_MS: Final = 56_332
 
 REPAIR_BUDGETS: Final = {0: 1, REPAIR_BUDGET_MS: REPAIR_BUDGET_MS - 1}
 """The budgets that mean repair, each with the one that a call gets instead."""
+
+_DETAILS: Final = {
+    Cause.CLOSING: "closing",
+    Cause.STOPPED: "the member has stopped before it answered",
+    Cause.HELD: "a transaction holds the key",
+    Cause.TOO_LARGE: "in a transaction or an indexed bucket, a key's old and new value must fit "
+    "into 1 MiB together, so nothing was written: keep large data under a key of its own",
+    Cause.MAYBE_APPLIED: "cannot tell whether the first attempt of this write was applied, because "
+    "the key has had too many writes since: read the key to find out",
+    Cause.SUPERSEDED: "this recovery was superseded by another recovery call",
+}
+"""Earlier releases compare the whole detail with these."""
+
+_PHRASES: Final = {
+    Cause.TOO_OLD: "rollback_to",
+    Cause.OWNERS_LOST: "if the missing members will not return, run `python -m dynamokv recover",
+}
+"""Earlier releases search the detail for these."""
 
 _NO_ROOM: Final = re.compile(r"\b(memory|disk|data)\b[^;]* is full|the disk refused")
 
@@ -51,41 +72,45 @@ def _unpack_fetch(fields: list[Any]) -> Any:
     return REPAIR if budget_ms in REPAIR_BUDGETS and not digests else CALL
 
 
-def _pack_refused(message: Refused) -> tuple[Any, ...]:
-    id, reason, detail, no_room = message
-    return id, reason, _with_phrase(detail) if no_room and not _has_phrase(detail) else detail
+def _pack_cause(message: Failed | Refused | m.JoinAnswer) -> tuple[Any, ...]:
+    detail, lines = message.detail, getattr(message, "failed", ())
+    for cause in message.cause:
+        detail = _DETAILS.get(cause, detail)
+        if (phrase := _PHRASES.get(cause, "")) not in detail:
+            detail = f"{detail[: limits.TEXT_BYTES_MAX - len(phrase) - 2]}; {phrase}"
+    lacks_bound = getattr(message, "code", 0) == m.FailedCode.OVERLOADED and _AT_BOUND not in detail
+    if m.NO_ROOM in message.cause and (lacks_bound or m.NO_ROOM not in _cause_of(detail, *lines)):
+        detail = f"the memory or disk of a member is full ({detail or 'it has refused the write'})"
+        detail = detail[: limits.TEXT_BYTES_MAX]
+    return (*message[:-2], detail)
 
 
-def _pack_failed(message: Failed) -> tuple[Any, ...]:
-    detail = message.detail
-    lacks_bound = message.code == FailedCode.OVERLOADED and _AT_BOUND not in detail
-    if message.no_room and (lacks_bound or not _has_phrase(detail, *message.failed)):
-        detail = _with_phrase(detail)
-    return (*message[:5], detail)
+def _cause_of(detail: str, *lines: str) -> Cause:
+    """The causes that these texts stand for. ``lines`` say why each owner has failed."""
+    found = [it for it, text in _DETAILS.items() if text == detail]
+    found += [it for it, phrase in _PHRASES.items() if phrase in detail]
+    return Cause(sum(found) + any(map(_NO_ROOM.search, (detail, *lines))) * m.NO_ROOM.value)
 
 
-def _has_phrase(*texts: str) -> bool:
-    return any(map(_NO_ROOM.search, texts))
-
-
-def _with_phrase(detail: str) -> str:
-    text = f"the memory or disk of a member is full ({detail or 'it has refused the write'})"
-    return text[: limits.TEXT_BYTES_MAX]
+def with_present_advice(refusal: Failed) -> str:
+    """The detail of a refused ``RaiseLevel``, which is "<member> runs ...". Only the name is kept:
+    whatever the level, a member of 0.6.0 advises to install 0.6."""
+    member, is_named, _ = refusal.detail.partition(" runs ")
+    return f"{member} {NOT_UPGRADED}" if is_named else member
 
 
 PACK: Final[dict[type[Any], Callable[[Any], tuple[Any, ...]]]] = {
-    Replicate: _pack_purpose,
-    Fetch: _pack_purpose,
-    Refused: _pack_refused,
-    Failed: _pack_failed,
+    **dict.fromkeys((Replicate, Fetch), _pack_purpose),
+    **dict.fromkeys((Refused, Failed, m.JoinAnswer), _pack_cause),
 }
 """Returns the fields that travel: all but the last one, which they imply."""
 
 UNPACK: Final[dict[type[Any], Callable[[list[Any]], Any]]] = {
     Replicate: _unpack_replicate,
     Fetch: _unpack_fetch,
-    Refused: lambda fields: _has_phrase(fields[-1]),
-    Failed: lambda fields: _has_phrase(fields[-1], *fields[-2]),
+    Refused: lambda fields: _cause_of(fields[-1]),
+    m.JoinAnswer: lambda fields: _cause_of(fields[-1]),
+    Failed: lambda fields: _cause_of(fields[-1], *fields[-2]),
 }
 """Returns the implied field, given the tag and the validated fields that have arrived."""
 

@@ -26,7 +26,8 @@ def refuse(monkeypatch, kv, numbers, *, no_room=False):
     def call(request):
         requests.append(request)
         if len(requests) in numbers:
-            return m.Failed.because(0, m.FailedCode.OVERLOADED, "busy", no_room=no_room)
+            cause = m.NO_ROOM if no_room else m.NO_CAUSE
+            return m.Failed.because(0, m.FailedCode.OVERLOADED, "busy", cause)
         return real(request)
 
     monkeypatch.setattr(session_of(kv), "call", call)

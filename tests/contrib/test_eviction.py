@@ -40,7 +40,8 @@ def fill(kv, monkeypatch):
         def answer(request):
             kind = request.content[:1] if type(request) is m.AtomicRequest else b""
             if kind in evictable.KINDS or (kind and not only_marked):
-                return m.Failed.because(0, m.FailedCode.OVERLOADED, detail, no_room=no_room)
+                cause = m.NO_ROOM if no_room else m.NO_CAUSE
+                return m.Failed.because(0, m.FailedCode.OVERLOADED, detail, cause)
             return real([request])[0]
 
         monkeypatch.setattr(session_of(kv), "call_all", lambda all: [answer(it) for it in all])

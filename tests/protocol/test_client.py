@@ -293,7 +293,7 @@ def test_a_member_that_closes_is_not_asked_until_its_next_link() -> None:
     asking = Asking()
     ((peer, request),) = sent(m.PutRequest, asking.step(e.Request(5, put_request()))).items()
     ((other, again),) = sent(
-        m.PutRequest, asking.receive(peer, m.Refused(request.id, 3, "closing"))
+        m.PutRequest, asking.receive(peer, m.Refused.closing(request.id))
     ).items()
     assert other != peer
     asking.receive(other, m.PutDone(again.id, 1, 2, [other], False, [], [b""], []))
@@ -308,7 +308,7 @@ def test_a_late_refusal_of_a_member_that_is_back_counts_for_a_moment_only() -> N
     """The client never asked the member again: its next link was there already."""
     asking = Asking()
     ((peer, request),) = sent(m.PutRequest, asking.step(e.Request(5, put_request()))).items()
-    asking.receive(peer, m.Refused(request.id, 3, "closing"))
+    asking.receive(peer, m.Refused.closing(request.id))
     asking.after(CLOSE_SECONDS_MAX)
     assert set(sent(m.PutRequest, asking.step(e.Request(6, put_request())))) == {peer}
 
@@ -316,21 +316,21 @@ def test_a_late_refusal_of_a_member_that_is_back_counts_for_a_moment_only() -> N
 def test_a_member_tells_that_it_stops_before_it_is_asked() -> None:
     asking = Asking()
     ((peer, _),) = sent(m.PutRequest, asking.step(e.Request(5, put_request()))).items()
-    assert no_reply(asking.receive(peer, m.Refused(0, 3, "closing")))
+    assert no_reply(asking.receive(peer, m.Refused.closing(0)))
     assert peer not in sent(m.PutRequest, asking.step(e.Request(6, put_request())))
 
 
 def test_only_a_member_is_believed_to_stop() -> None:
     """Otherwise each stranger could leave an entry that stays."""
     asking = Asking()
-    asking.receive(b"stranger", m.Refused(0, 3, "closing"))
+    asking.receive(b"stranger", m.Refused.closing(0))
     assert asking.client.state.peers.stopping == {}
 
 
 def test_members_that_all_stop_are_not_asked() -> None:
     asking = Asking()
     for member in MEMBERS:
-        asking.receive(member, m.Refused(0, 3, "closing"))
+        asking.receive(member, m.Refused.closing(0))
     assert reply(asking.step(e.Request(6, put_request()))).code == m.FailedCode.UNAVAILABLE
 
 
@@ -525,7 +525,7 @@ def test_there_is_no_attempt_at_an_owner_that_is(why):
     owner = asking.client.attempt(put_request()).owners[0]
     events = {
         "down": e.PeerDown(owner),
-        "stopping": e.Received(owner, m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)),
+        "stopping": e.Received(owner, m.Refused.closing(0)),
         "asked by the core": e.Request(1, put_request()),
     }
     asking.step(events[why])

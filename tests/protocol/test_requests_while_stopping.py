@@ -16,7 +16,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages import FailedCode, RefusedReason
+from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored.keys import name_of
 from tests.protocol.repair.tombstone_gc.collecting_members import X
@@ -45,7 +45,7 @@ def test_no_request_is_coordinated_after_the_stop(shutdown_written: bool) -> Non
         lone.durable()
     for request in (put_request(id=9, values=[b"lost"]), get_request(id=9)):
         effects = lone.receive(CLIENT, request)
-        assert only(m.Refused, effects) == m.Refused(9, RefusedReason.NOT_READY, "closing")
+        assert only(m.Refused, effects) == m.Refused.closing(9)
         assert len(effects) == 1
     for effects in (lone.put(b"lost"), lone.get()):
         (reply,) = of(e.Reply, effects)
@@ -67,7 +67,7 @@ def test_other_calls_are_refused_after_the_stop_too(request_) -> None:
     lone = SingleNode()
     lone.step(e.Stop())
     refused = only(m.Refused, lone.receive(CLIENT, request_))
-    assert refused == m.Refused(9, RefusedReason.NOT_READY, "closing")
+    assert refused == m.Refused.closing(9)
 
 
 def test_no_tombstone_is_collected_after_the_stop() -> None:

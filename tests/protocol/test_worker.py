@@ -187,8 +187,8 @@ def test_a_cancelled_request_is_forgotten() -> None:
 def test_what_a_closing_member_refuses_goes_to_the_next_one() -> None:
     worker = Worker()
     asked = sent(worker.ask(put_request()))
-    assert worker.receive(m.Refused(asked.id, m.RefusedReason.NOT_READY, m.CLOSING)) == []
-    assert worker.receive(m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)) == []
+    assert worker.receive(m.Refused.closing(asked.id)) == []
+    assert worker.receive(m.Refused.closing(0)) == []
     assert worker.receive(m.Refused(0, m.RefusedReason.STORAGE, "full")) == []
     assert worker.losses == 2
     assert worker.ask(get_request(A), ticket=8) == []

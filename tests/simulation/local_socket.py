@@ -42,7 +42,7 @@ class LocalSocket:
         """The member is about to stop. Tell the workers, and refuse their further requests."""
         self._closing = True
         for route in self._greeted:
-            self._send(route, m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING))
+            self._send(route, m.Refused.closing(0))
         member, retries = self._member, cast(MemberNode, self._member.core).pending.retries
         member.do(lambda: member.executor.perform(retries.close()))
 
@@ -59,11 +59,11 @@ class LocalSocket:
                 topology = gossip.topology_for(route, level_named_by(message.id))
                 send(m.TopologyReply(message.id, topology))
         elif self._closing:
-            send(m.Refused(message.id, m.RefusedReason.NOT_READY, m.CLOSING))
+            send(m.Refused.closing(message.id))
         else:
             member.calls.submit(message, Answer(send, message.id), has_turn=True)
 
     def _send(self, route: bytes, message: Any) -> None:
         if self._closing and type(message) is m.Failed and message.code in NOT_SERVED:
-            message = m.Refused(message.id, m.RefusedReason.NOT_READY, m.CLOSING)
+            message = m.Refused.closing(message.id)
         self.endpoint.send(route, frames.encode_frame(self._head, [message]))

@@ -36,6 +36,7 @@ from dynamokv.api.held_keys import HeldKeys, is_held
 from dynamokv.protocol.extensions.paxos.holding import TOO_LARGE
 from dynamokv.util import gil
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
+from dynamokv.wire.messages.causes import Cause
 from dynamokv.wire.stored.intents import Release, WriteIntent
 
 T = TypeVar("T")
@@ -247,7 +248,7 @@ class Commit:
 
 def _not_applied(error: errors.DynamoKVError) -> errors.DynamoKVError:
     """The error of a transaction whose first phase has failed. A hold alone changes nothing."""
-    if TOO_LARGE in error.args:  # only its member knows the old value of a key that was not read
+    if error.cause & Cause.TOO_LARGE:  # only its member knows the old value of an unread key
         return errors.ValueTooLarge(TOO_LARGE)
     if isinstance(error, errors.Indeterminate):
         certain = errors.Unavailable(*error.args)

@@ -23,7 +23,7 @@ from dynamokv.limits import TEXT_BYTES_MAX
 from dynamokv.ports import Range, Staged
 from dynamokv.ring.record import RingRecord
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.messages import ManageRequest, Message, Refused, RefusedReason
+from dynamokv.wire.messages import NO_CAUSE, Cause, ManageRequest, Message, Refused, RefusedReason
 from dynamokv.wire.messages.blocks import Block, BlockSummary
 from dynamokv.wire.messages.read_leases import LeaseGranted
 from dynamokv.wire.messages.votes import RingPrepare, VoteAnswer
@@ -606,7 +606,7 @@ def answer(origin: Origin, message: Message) -> Send | Reply:
 
 
 def refuse(
-    peer: bytes, id: int, reason: RefusedReason, detail: str, *, no_room: bool = False
+    peer: bytes, id: int, reason: RefusedReason, detail: str, cause: Cause = NO_CAUSE
 ) -> list[Effect]:
     """Refuse a message, unless its sender expects no answer (id 0)."""
-    return [Send(peer, Refused(id, reason, detail[:TEXT_BYTES_MAX], no_room))] if id else []
+    return [Send(peer, Refused(id, reason, detail[:TEXT_BYTES_MAX], cause))] if id else []

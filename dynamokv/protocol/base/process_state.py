@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
-from enum import Enum
+from enum import StrEnum
 from math import inf
 from typing import Any
 
@@ -95,10 +95,12 @@ class Settings(NamedTuple):
         return bool(self.remove_after) or self.leave_on_exit
 
 
-class NotAsked(Enum):
-    """Why a peer cannot be sent a request now; the value is for error texts."""
+class NotAsked(StrEnum):
+    """Why a peer cannot be sent a request now. Each is also a reason for error texts, which code
+    tells from other reasons by identity."""
 
     DOWN = "down"
+    STOPPED = "the member has stopped before it answered"
     STALLED = "its disk has stalled"
     NO_CREDIT = "not asked: too many requests to it are unanswered"
     IN_DOUBT = "in doubt: it may have lost writes, and has yet to catch up with the other owners"

@@ -52,10 +52,6 @@ MILLISECOND: Final = 0.001
 """The unit of budgets on the wire. By rounding, an owner may see a budget as spent up to this much
 early."""
 
-STOPPED: Final = "the member has stopped before it answered"
-"""The reason given if a coordinator shuts down cleanly without answering. It may have applied the
-put. ``lost_write.py`` recognises this text, and reads the keys to find out."""
-
 _LOST: Final = "the connection to the coordinator was lost before it answered"
 
 _FOR_ANY_MEMBER: Final = having(Trait.FOR_ANY_MEMBER)
@@ -251,9 +247,10 @@ class ForwardOp(PendingOperation[ProcessState]):
         if not untouched and type(self.request) is m.PutRequest:
             # Applied twice, a put could undo a write that was made in between.
             self.failures.append((peer, reason))
-            return self._end(
-                state, FailedCode.INDETERMINATE, STOPPED if reason == STOPPED else _LOST
-            )
+            if reason is NotAsked.STOPPED:
+                self.cause |= m.Cause.STOPPED
+                return self._end(state, FailedCode.INDETERMINATE, reason.value)
+            return self._end(state, FailedCode.INDETERMINATE, _LOST)
         if not untouched and type(self.request) is m.AtomicBatch:
             # Its sender repeats the calls of the batch.
             return self._end(state, FailedCode.REPEAT, _LOST)

@@ -30,7 +30,6 @@ from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import FLOOR, Context, Dot, Version, covers, join_contexts
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.coordinator.forward import STOPPED
 from dynamokv.types import MAJORITIES, SLOPPY, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored import record as records
@@ -44,7 +43,7 @@ def is_lost_put(request: Any, answer: m.Failed) -> bool:
     """Whether this failure says that the put's coordinator shut down cleanly before it answered.
     Such a put is looked up too. One whose coordinator has crashed is not: a look-up needs that
     owner's answer, and it may stay away."""
-    return answer.detail == STOPPED and type(request) is m.PutRequest
+    return m.Cause.STOPPED in answer.cause and type(request) is m.PutRequest
 
 
 class Next(Enum):

@@ -20,7 +20,7 @@ from typing import Any, Generic, TypeVar
 from dynamokv.protocol.base.effects import Coordinated, Effect, Origin
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import Message
+from dynamokv.wire.messages import NO_CAUSE, Message
 
 State = TypeVar("State", bound=ProcessState, contravariant=True)
 
@@ -39,14 +39,14 @@ class PendingOperation(Coordinated, Generic[State]):
         replied: the client has its answer; what is left runs in the background.
         done: nothing is left to do.
         has_failed: its answer is a ``Failed``, which another attempt might avoid.
-        no_room: an owner has refused it because its memory or disk is full.
+        cause: what its ``Failed`` will name, such as an owner that had no room for it.
         sent: what it has sent under its present id, for retransmission.
         stored_bytes: the size of the stored records that it holds after ``start``.
         is_paced: it waits for its turn, or has waited, so a long queue does not refuse it.
     """
 
-    epoch = stored_bytes = 0
-    is_light = is_paced = replied = done = has_failed = no_room = False
+    epoch, stored_bytes, cause = 0, 0, NO_CAUSE
+    is_light = is_paced = replied = done = has_failed = False
 
     @abstractmethod
     def start(self, state: State) -> list[Effect]:

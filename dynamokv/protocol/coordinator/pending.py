@@ -26,9 +26,9 @@ from typing import Any, Final, Generic, TypeVar
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
-from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.process_state import NotAsked, ProcessState
 from dynamokv.protocol.coordinator.flow_control import charge
-from dynamokv.protocol.coordinator.forward import HOLD, STOPPED, ForwardOp
+from dynamokv.protocol.coordinator.forward import HOLD, ForwardOp
 from dynamokv.protocol.coordinator.operation import FastOperation, PendingOperation
 from dynamokv.protocol.coordinator.relay import note_writes, through_relays
 from dynamokv.protocol.coordinator.retries import Retries
@@ -92,9 +92,9 @@ class PendingRequests(Generic[State]):
         local application is forwarded to the other owners."""
         if type(request) is m.AtomicBatch:
             # The sender repeats the calls one by one, so that reads and deletes pass.
-            failed = m.Failed.because(origin.id, m.FailedCode.REGROUP, why.text, no_room=True)
+            failed = m.Failed.because(origin.id, m.FailedCode.REGROUP, why.text, m.NO_ROOM)
             return [answer(origin, failed)]
-        refusal = m.Failed.because(origin.id, *self.state.overloaded(why), no_room=True)
+        refusal = m.Failed.because(origin.id, *self.state.overloaded(why), m.NO_ROOM)
         return [answer(origin, refusal)] if origin.peer else self.forward(origin, request, refusal)
 
     def forward(
@@ -201,13 +201,13 @@ class PendingRequests(Generic[State]):
         return self._account(id, operation, effects, now)
 
     def fail(
-        self, id: int, peer: bytes, reason: str, *, untouched: bool, no_room: bool = False
+        self, id: int, peer: bytes, reason: str, *, untouched: bool, cause: m.Cause = m.NO_CAUSE
     ) -> list[Effect]:
         """Tell a request that this peer will not answer; ``untouched`` if it did nothing."""
         now = self.state.clock.monotonic()
         self.state.load.credit.give_back(peer, id, now)
         self.state.unacknowledged.on_refused(peer, id)
-        if reason == m.CLOSING and self.state.ring.is_member(peer):
+        if m.Cause.CLOSING in cause and self.state.ring.is_member(peer):
             # The peer is shutting down, perhaps to restart. Forwarded requests avoid it meanwhile.
             self.state.peers.stopping[NodeId(peer)] = now + limits.CLOSE_SECONDS_MAX
             self.state.peers.changed_at[NodeId(peer)] = now
@@ -218,7 +218,7 @@ class PendingRequests(Generic[State]):
             # ``on_failure`` may send it to the next owner. Cancel any restart that is planned,
             # which would send it a second time, and so could apply a write twice.
             self.outdated.pop(id, None)
-        operation.no_room |= no_room
+        operation.cause |= cause & m.NO_ROOM  # Other causes concern only that peer.
         turn = operation.turn
         effects = operation.on_failure(self.state, peer, reason, untouched=untouched)
         if operation.turn < turn:
@@ -230,7 +230,8 @@ class PendingRequests(Generic[State]):
         self.state.load.credit.forget(peer)
         self.state.load.answer_times.forget(peer)
         self.state.unacknowledged.on_peer_down(peer)
-        why = STOPPED if self.state.peers.stopping.pop(NodeId(peer), None) else "connection lost"
+        has_stopped = self.state.peers.stopping.pop(NodeId(peer), None)
+        why = NotAsked.STOPPED if has_stopped else "connection lost"
         effects: list[Effect] = []
         for operation in self._all():
             if operation.waits_for(peer):

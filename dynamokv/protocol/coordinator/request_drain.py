@@ -61,7 +61,7 @@ class RequestDrain:
         for handlers in self._handlers:
             handlers.update(dict.fromkeys(HANDED_OVER, self._decline))
         # A refusal with the request id 0 answers no request: it only announces the close.
-        notice = m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)
+        notice = m.Refused.closing(0)
         # ``senders`` are all processes that have lately sent this member a message, which includes
         # its active clients. Idle members need the notice too, to tell this stop from a crash.
         told = dict.fromkeys([*self._state.load.queue_delay.senders, *sorted(others)])

@@ -20,7 +20,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.errors import RECOVER_ADVICE, recover_advice
+from dynamokv.errors import recover_advice
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Reply, Request, Requeue, Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.operation import PendingOperation
@@ -41,11 +41,6 @@ LAST_ATTEMPT_SECONDS: Final = 0.25
 
 BACKGROUND_TICKETS: Final = -(1 << 62)
 """The tickets of the core's own requests are below this. They are not retried."""
-
-MAYBE_APPLIED: Final = (
-    "cannot tell whether the first attempt of this write was applied, because the key has had "
-    "too many writes since: read the key to find out"
-)
 
 NOT_SERVED: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 """Too few owners have answered, and nothing was changed."""
@@ -80,7 +75,7 @@ def next_attempt(state: ProcessState, request: Any, deadline: float, *, has_wait
 
 def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Failed:
     """This failure, with the cure if most owners of the request are down, and not expected back."""
-    is_new = RECOVER_ADVICE not in failure.detail
+    is_new = m.Cause.OWNERS_LOST not in failure.cause
     is_lost = failure.code in NOT_SERVED and any(
         2 * len(state.peers.up.intersection(owners)) <= len(owners)
         for owners in map(state.ring.owners_of, _partitions_of(state, request))
@@ -90,7 +85,8 @@ def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Faile
         cure = f"start the members that are down; {recover_advice(state.contact)}"
         detail = f"{failure.detail}; {cure}".removeprefix("; ")
         fits = len(detail.encode()) <= limits.TEXT_BYTES_MAX
-        return failure._replace(detail=detail) if fits else failure
+        advised = failure._replace(detail=detail, cause=failure.cause | m.Cause.OWNERS_LOST)
+        return advised if fits else failure
     return failure
 
 
@@ -150,7 +146,7 @@ class Retries:
                 passed.append(effect)
                 continue
             failure = with_advice(self._state, operation.request, effect.message)
-            failure = failure._replace(no_room=failure.no_room or operation.no_room)
+            failure = failure._replace(cause=failure.cause | operation.cause)
             if isinstance(effect, Reply):
                 call = FailedCall(operation.id, operation.request, operation.deadline, failure)
                 passed += self.on_failed(effect.ticket, call)
@@ -219,5 +215,5 @@ def _is_repeatable(call: FailedCall) -> bool:
     return (
         type(call.request) is m.AtomicRequest
         and call.failure.code == m.FailedCode.INDETERMINATE
-        and call.failure.detail != MAYBE_APPLIED
+        and m.Cause.MAYBE_APPLIED not in call.failure.cause
     )

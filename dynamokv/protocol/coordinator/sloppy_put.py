@@ -160,10 +160,10 @@ class SloppyPut(PutOp):
         away = [it for it in others if it in quorum.failed]
         rows = self._local_rows(state, away)
         if rows is None:
-            self.no_room, is_sent = True, self.stage is not CREATE
+            self.cause, is_sent = m.NO_ROOM, self.stage is not CREATE
             code = FailedCode.INDETERMINATE if is_sent else FailedCode.UNAVAILABLE
             if state.node_id in state.ring.departing:
-                self.no_room = False
+                self.cause = m.NO_CAUSE
                 return self._end(code, f"{DEPARTING}: call another member")
             return self._end(code, f"{HINTS_FULL}: bring the owners back, or raise hint_bytes")
         self.stage = REPLICATE

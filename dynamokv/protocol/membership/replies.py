@@ -36,9 +36,11 @@ def join_request(state: ProcessState, *, with_region: bool = False) -> m.AnyJoin
     return m.JoinInRegion(*request, settings.region) if with_region else request
 
 
-def no(origin: Origin, reason: m.JoinReason, detail: str) -> list[Effect]:
+def no(
+    origin: Origin, reason: m.JoinReason, detail: str, cause: m.Cause = m.NO_CAUSE
+) -> list[Effect]:
     """Refuse a place; ``reason`` says whether to ask again."""
-    return [answer(origin, m.JoinAnswer(origin.id, reason, detail[: limits.TEXT_BYTES_MAX]))]
+    return [answer(origin, m.JoinAnswer(origin.id, reason, detail[: limits.TEXT_BYTES_MAX], cause))]
 
 
 def alive(address: str, member: bytes) -> str:
@@ -108,9 +110,9 @@ def not_here(origin: Origin, text: str) -> list[Effect]:
     return [answer(origin, m.Refused(origin.id, m.RefusedReason.NOT_READY, text))]
 
 
-def refused(origin: Origin, text: str) -> list[Effect]:
+def refused(origin: Origin, text: str, cause: m.Cause = m.NO_CAUSE) -> list[Effect]:
     """The answer to a call that cannot succeed."""
-    failed = m.Failed.because(origin.id, m.FailedCode.USAGE, text[: limits.TEXT_BYTES_MAX])
+    failed = m.Failed.because(origin.id, m.FailedCode.USAGE, text[: limits.TEXT_BYTES_MAX], cause)
     return [answer(origin, failed)]
 
 

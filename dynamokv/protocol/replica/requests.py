@@ -51,6 +51,7 @@ from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.util.classes import constructor
 from dynamokv.wire.messages import (
+    NO_ROOM,
     REPAIR,
     DigestMatch,
     Fetch,
@@ -104,12 +105,12 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
     """Merge the records into the store, and acknowledge them once they are durable."""
     if (full := state.health.memory_full) and grows(state, message):
         state.counters[full.counter] += 1
-        return refuse(peer, message.id, RefusedReason.STORAGE, full.text, no_room=True)
+        return refuse(peer, message.id, RefusedReason.STORAGE, full.text, NO_ROOM)
     id, _, _, keys, found, purpose = message
     times = direct_times(state, keys, found, purpose)
     if not (id and all(times)) or (purpose is REPAIR and peer in state.ring.abroad):
         return _merge(state, peer, message, times)
-    failed = _new_send(peer, _new_refused(id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
+    failed = _new_send(peer, _new_refused(id, RefusedReason.STORAGE, DISK_REFUSED, NO_ROOM))
     rows = state.reader.stage(zip(keys, found, strict=True))
     return [_new_write(rows, _new_send(peer, _new_replicated(id)), failed)]
 
@@ -218,7 +219,7 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
         return refuse(peer, message.id, RefusedReason.NOT_READY, KeptOut.FENCED.value)
     # The answer waits until the rows, and all earlier writes, are durable.
     done = Send(peer, _answer(state, message, siblings, is_outdated=bool(kept_out)))
-    failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
+    failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, NO_ROOM))
     return [*repairs, Write(state.reader.stage(rows), done, failed)]
 
 
@@ -262,7 +263,7 @@ def on_part_merged(state: NodeState, event: PartMerged) -> list[Effect]:
     state.load.large_records.add_merges(-1)
     if stored:
         return [Requeue(Received(peer, message))]
-    return refuse(peer, message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True)
+    return refuse(peer, message.id, RefusedReason.STORAGE, DISK_REFUSED, NO_ROOM)
 
 
 def _answer(

@@ -174,7 +174,7 @@ class ColdReadGate:
         elif type(event) is e.Stop:
             while self._waiting:
                 self._remove(request := next(reversed(self._waiting.values())))
-                self._refuse(request, _FULL._replace(text=m.CLOSING))
+                self._refuse(request, _FULL._replace(text=m.CLOSING), m.Cause.CLOSING)
         elif type(event) is e.Tick and (now := self._state.clock.monotonic()) >= self._expires_at:
             self._expires_at = now + EXPIRY_SECONDS
             self._rows.expire()
@@ -361,7 +361,7 @@ class ColdReadGate:
         self._deliver_due()
         self._sweep_soon()
 
-    def _refuse(self, request: _ColdRequest, refusal: Refusal) -> None:
+    def _refuse(self, request: _ColdRequest, refusal: Refusal, cause: m.Cause = m.NO_CAUSE) -> None:
         """Tell the sender, if it expects an answer. Any other message counts as lost."""
         message, (code, text) = request.message, self._state.overloaded(refusal)
         catch_up_soon(self._state, message)
@@ -371,7 +371,7 @@ class ColdReadGate:
             self._executor.perform([e.Reply(request.ticket, failed)])
         elif type(message) in _ANSWERED:
             reason = m.RefusedReason.NOT_READY
-            self._executor.perform(e.refuse(request.peer, message.id, reason, text))
+            self._executor.perform(e.refuse(request.peer, message.id, reason, text, cause))
 
 
 def _is_barrier(write: Any, keys: Sequence[bytes]) -> bool:

@@ -147,7 +147,7 @@ class Workers(Watched):
         """Run a direct call, and pass its reply to ``send``."""
         self._heard_at = self.loop.time()
         if self._closing:
-            send(m.Refused(request.id, m.RefusedReason.NOT_READY, m.CLOSING))
+            send(m.Refused.closing(request.id))
         else:
             self.waiting += 1
             answer = partial(self._answer, request, monotonic(), send)
@@ -168,7 +168,7 @@ class Workers(Watched):
         elif type(message) not in _SERVED:
             log.warning("ignored a %s of a worker", type(message).__name__)
         elif self._closing:
-            self._send(route, m.Refused(message.id, m.RefusedReason.NOT_READY, m.CLOSING))
+            self._send(route, m.Refused.closing(message.id))
         elif type(message) is m.StatusRequest:
             self.announce_topology()  # so ring() is never behind an earlier status()
             document = {**codec.decode(runtime.describe()), "settings": self._settings}
@@ -216,7 +216,7 @@ class Workers(Watched):
     def _answer(self, request: Any, began: float, send: Callable[[Any], None], reply: Any) -> None:
         self.waiting -= 1
         if self._closing and type(reply) is m.Failed and reply.code in NOT_SERVED:
-            reply = m.Refused(reply.id, m.RefusedReason.NOT_READY, m.CLOSING)
+            reply = m.Refused.closing(reply.id)
         elif type(reply) is m.GetDone and reply.records[1:]:
             # The core takes this for a call of its own process, and has not cut it to fit a frame.
             first = fitting(reply.records)
@@ -265,7 +265,7 @@ class Workers(Watched):
         """Answer what was begun. The workers keep the rest for the next member."""
         self._closing = True
         for route in self._routes:
-            self._send(route, m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING))
+            self._send(route, m.Refused.closing(0))
         self._runtime.executor.perform(self._runtime.core.pending.retries.close())
         for _ in range(POLLS_MAX):
             await asyncio.sleep(QUIET_SECONDS)

@@ -24,6 +24,7 @@ from dynamokv.wire.messages.atomic import AtomicBatchDone as AtomicBatchDone
 from dynamokv.wire.messages.atomic import AtomicDone as AtomicDone
 from dynamokv.wire.messages.atomic import AtomicRequest as AtomicRequest
 from dynamokv.wire.messages.calls import *  # noqa: F403
+from dynamokv.wire.messages.causes import *  # noqa: F403
 from dynamokv.wire.messages.channels import Publish as Publish
 from dynamokv.wire.messages.channels import Published as Published
 from dynamokv.wire.messages.features import Features as Features

@@ -25,6 +25,7 @@ from dynamokv.wire.fields import (
     Value,
 )
 from dynamokv.wire.messages.atomic import AtomicBatch, AtomicRequest
+from dynamokv.wire.messages.causes import NO_CAUSE, NO_ROOM, Cause
 from dynamokv.wire.messages.channels import Publish
 from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.features import RaiseLevel
@@ -177,8 +178,8 @@ class FailedCode(IntEnum):
 
 @message(12, Trait.CALL_ANSWER)
 class Failed(NamedTuple):
-    """The request did not reach its consistency level, or was refused as a whole. ``no_room``: an
-    owner had no room for it. ``code`` still says whether it may have been applied."""
+    """The request did not reach its consistency level, or was refused as a whole. Whatever its
+    ``cause``, ``code`` says whether it may have been applied."""
 
     id: int
     code: int
@@ -186,12 +187,16 @@ class Failed(NamedTuple):
     got: int
     failed: list[str]
     detail: str
-    no_room: bool = False
+    cause: Cause = NO_CAUSE
 
     @classmethod
-    def because(cls, id: int, code: int, detail: str, *, no_room: bool = False) -> Failed:
+    def because(cls, id: int, code: int, detail: str, cause: Cause = NO_CAUSE) -> Failed:
         """The failure of a request for which no replica was counted."""
-        return cls(id, code, 0, 0, [], detail, no_room)
+        return cls(id, code, 0, 0, [], detail, cause)
+
+    @property
+    def no_room(self) -> bool:
+        return NO_ROOM in self.cause
 
 
 @message(59, Trait.KEY_CALL | Trait.WRITE | Trait.FOR_ANY_MEMBER | Trait.HEDGED)

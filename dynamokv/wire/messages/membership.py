@@ -7,11 +7,8 @@ from typing import Final, TypeAlias
 
 from dynamokv.util.classes import AnyNamedTuple, NamedTuple
 from dynamokv.wire.declaration import Parallel, Trait, message
-from dynamokv.wire.fields import (
-    Duration,
-    EncodedTopology,
-    MemberId,
-)
+from dynamokv.wire.fields import Duration, EncodedTopology, MemberId
+from dynamokv.wire.messages.causes import NO_CAUSE, Cause
 from dynamokv.wire.messages.features import Features
 from dynamokv.wire.messages.introductions import Introduction
 from dynamokv.wire.messages.rivals import Rival
@@ -88,6 +85,7 @@ class JoinAnswer(NamedTuple):
     id: int
     reason: int
     detail: str
+    cause: Cause = NO_CAUSE
 
 
 @message(17)

@@ -7,11 +7,8 @@ from typing import Final
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, Trait, message
-from dynamokv.wire.fields import (
-    Duration,
-    MemberId,
-    RowKeys,
-)
+from dynamokv.wire.fields import Duration, MemberId, RowKeys
+from dynamokv.wire.messages.causes import NO_CAUSE, Cause
 
 
 class Purpose(IntEnum):
@@ -106,18 +103,22 @@ class RefusedReason(IntEnum):
 
 @message(6)
 class Refused(NamedTuple):
-    """The request was refused and not applied. ``OUTDATED`` concerns only the outdated records.
-    ``no_room``: the sender is full, or its disk has refused the write."""
+    """The request was refused and not applied. ``OUTDATED`` concerns only the outdated records."""
 
     id: int
     reason: int
     detail: str
-    no_room: bool = False
+    cause: Cause = NO_CAUSE
+
+    @classmethod
+    def closing(cls, id: int) -> Refused:
+        """The refusal by a member that stops. With the id 0 it concerns no request: the member says
+        so before it is asked."""
+        return cls(id, RefusedReason.NOT_READY, CLOSING, Cause.CLOSING)
 
 
 CLOSING: Final = "closing"
-"""The detail of a refusal by a member that stops. With the id 0 it concerns no request: the member
-says so before it is asked."""
+"""How error texts describe a member that stops."""
 
 
 @message(7)

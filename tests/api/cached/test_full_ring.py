@@ -6,10 +6,10 @@ import dynamokv
 from dynamokv.api.cached.claims import ResultClaim
 from dynamokv.api.replies import error_of, lacks_room
 from dynamokv.testing import Ring
-from dynamokv.wire.messages import Failed, FailedCode
+from dynamokv.wire.messages import NO_ROOM, Failed, FailedCode
 
 REFUSALS = [
-    error_of(Failed.because(0, code, "", no_room=True))
+    error_of(Failed.because(0, code, "", NO_ROOM))
     for code in (FailedCode.OVERLOADED, FailedCode.INDETERMINATE)
 ]
 

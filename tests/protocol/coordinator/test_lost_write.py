@@ -245,7 +245,7 @@ def test_a_repeated_put_is_never_said_to_be_not_applied(code):
 
 def test_a_member_that_closes_during_the_lookup_gets_no_more():
     worker = Takeover()
-    worker.receive(m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING))
+    worker.receive(m.Refused.closing(0))
     assert worker.shows(b"").effects == []
     assert reply(worker.after(6)).code == FailedCode.INDETERMINATE
 

@@ -55,7 +55,7 @@ def test_new_requests_are_refused_until_no_client_asks_any_more(request_of) -> N
     lone.node.request_drain.begin()
     assert not any(looks(lone, QUIET_POLLS - 1))
     refused = only(m.Refused, lone.receive(CLIENT, request_of(id=7)))
-    assert (refused.id, refused.detail) == (7, "closing")
+    assert (refused.id, refused.cause) == (7, m.Cause.CLOSING)
     assert not any(looks(lone))
     assert lone.node.request_drain.poll_done()
 
@@ -74,7 +74,7 @@ def test_active_clients_and_all_members_are_told() -> None:
     lone.state.load.queue_delay.stamped(CLIENT, 1, 0, 0)
     told = sent(m.Refused, lone.node.request_drain.begin())
     assert {peer: (notice.id, notice.detail) for peer, notice in told.items()} == dict.fromkeys(
-        [CLIENT, *lone.peers], (0, "closing")
+        [CLIENT, *lone.peers], (0, m.CLOSING)
     )
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS, MAYBE_APPLIED
+from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency
@@ -194,12 +194,13 @@ def test_a_put_that_a_former_owner_has_refused_before_it_closed_goes_on_once() -
     assert not sent(m.PutRequest, client.learn(later))
 
 
-@pytest.mark.parametrize("detail", ["", MAYBE_APPLIED])
-def test_an_atomic_write_under_way_is_repeated_if_that_can_tell_its_outcome(detail: str) -> None:
+@pytest.mark.parametrize("cause", [m.NO_CAUSE, m.Cause.MAYBE_APPLIED])
+def test_an_atomic_write_under_way_is_repeated_if_that_can_tell_its_outcome(cause: m.Cause) -> None:
     client = Asking(restart_seconds=10.0)
     [(owner, request)] = sent(m.AtomicRequest, client.step(e.Request(1, increment(1)))).items()
-    effects = client.receive(owner, m.Failed.because(request.id, FailedCode.INDETERMINATE, detail))
-    if detail:
+    failure = m.Failed.because(request.id, FailedCode.INDETERMINATE, "", cause)
+    effects = client.receive(owner, failure)
+    if cause:
         assert failed(effects) == FailedCode.INDETERMINATE
     else:
         assert failed(client.after(0.1)) == FailedCode.REPEAT

@@ -378,7 +378,7 @@ def test_a_refusal_after_the_proposal_does_not_mean_that_nothing_was_applied():
     trio = Trio()
     id = trio.propose()
     trio.deliver(trio.coordinator, trio.caller)
-    trio.tell_caller(trio.coordinator, m.Refused(id, m.RefusedReason.NOT_READY, "closing"))
+    trio.tell_caller(trio.coordinator, m.Refused.closing(id))
     assert trio.reply.code == m.FailedCode.REPEAT
 
 

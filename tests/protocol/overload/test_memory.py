@@ -72,7 +72,7 @@ def test_a_write_is_offered_to_every_other_owner_however_many_were_refused(is_at
         while not of(e.Reply, effects):
             [(peer, message)] = sent(type(request), effects).items()
             asked.add(peer)
-            refusal = m.Failed.because(message.id, m.FailedCode.OVERLOADED, FULL.text, no_room=True)
+            refusal = m.Failed.because(message.id, m.FailedCode.OVERLOADED, FULL.text, m.NO_ROOM)
             effects = member.receive(peer, refusal)
         assert (asked, failed(effects)) == ({*member.peers}, m.FailedCode.OVERLOADED)
 
@@ -232,7 +232,8 @@ def test_the_store_may_report_room_in_the_middle_of_a_refusal(monkeypatch):
 def test_a_failure_says_whether_an_owner_had_no_room(no_room):
     member = SingleNode()
     for peer, message in sent(m.Replicate, member.put()).items():
-        effects = member.receive(peer, m.Refused(message.id, m.RefusedReason.STORAGE, "", no_room))
+        cause = m.NO_ROOM if no_room else m.NO_CAUSE
+        effects = member.receive(peer, m.Refused(message.id, m.RefusedReason.STORAGE, "", cause))
     assert (reply(effects).code, reply(effects).no_room) == (m.FailedCode.INDETERMINATE, no_room)
 
 

@@ -51,7 +51,7 @@ def test_later_writes_are_sent_whole_once_and_ahead_of_the_answer(lone):
 
 def test_a_step_that_the_disk_refuses_ends_the_merge(lone):
     replicate(lone, CONCURRENT)
-    assert only(m.Refused, lone.durable(failing="full")).no_room
+    assert only(m.Refused, lone.durable(failing="full")).cause == m.NO_ROOM
     assert not lone.state.load.large_records.is_busy
 
 

@@ -278,7 +278,7 @@ def test_writes_that_a_full_member_refused_are_repeated_alone() -> None:
     calls.batcher.flush()
     text = Bound.of("memory", "memory_bytes_max", 1).text()
     calls.batcher.reply(
-        calls.begun[0][0], m.Failed.because(0, m.FailedCode.OVERLOADED, text, no_room=True)
+        calls.begun[0][0], m.Failed.because(0, m.FailedCode.OVERLOADED, text, m.NO_ROOM)
     )
     assert ([call for call, _ in calls.begun[1:]], calls.answers) == ([1, 2], {})
 

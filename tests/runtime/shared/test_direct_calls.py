@@ -13,7 +13,6 @@ from contextlib import contextmanager
 import pytest
 
 import dynamokv
-from dynamokv.protocol.coordinator.forward import STOPPED
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.runtime.shared import direct_server, pool, unix_stream
 from dynamokv.wire import messages as m
@@ -384,7 +383,7 @@ def test_a_message_is_received_however_it_is_cut():
 def test_a_put_whose_coordinator_has_stopped_is_looked_up(kv, monkeypatch):
     def stopped(put):
         monkeypatch.undo()
-        return m.Failed.because(put.origin.id, m.FailedCode.INDETERMINATE, STOPPED)
+        return m.Failed.because(put.origin.id, m.FailedCode.INDETERMINATE, "", m.Cause.STOPPED)
 
     value = os.urandom(8)
     monkeypatch.setattr(PutOp, "_receipt", stopped)

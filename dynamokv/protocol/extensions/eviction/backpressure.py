@@ -197,7 +197,7 @@ class WaitingWrites:
         is_part = type(message) is atomic.AtomicRequest and parts_beside(message.names[0])
         if is_part and _is_marked(message):
             # No other owner is tried after this code. Its copy would empty this member's cache.
-            veto = m.Failed.because(origin.id, m.FailedCode.USAGE, full.text, no_room=True)
+            veto = m.Failed.because(origin.id, m.FailedCode.USAGE, full.text, m.NO_ROOM)
             return [e.answer(origin, veto)]
         return self._pending.pass_on(origin, message, full)
 

@@ -27,6 +27,7 @@ from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import DISK_REFUSED, direct_times, serve_replicate
 from dynamokv.wire.messages import (
     CALL,
+    NO_ROOM,
     DigestMatch,
     Message,
     Refused,
@@ -88,7 +89,7 @@ def serve_prepare(state: ExtendedState, peer: bytes, message: Prepare) -> list[E
     if not rows:
         return [Send(peer, answer)]
     stored = PromiseStored(peer, {partition: message.ballot}, answer)
-    refusal = Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True)
+    refusal = Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, NO_ROOM)
     return [Write(state.reader.stage(rows), stored, PromiseStored(peer, {}, refusal))]
 
 
@@ -160,7 +161,7 @@ def serve_accept(
         return _store(timers, state, peer, message)
     # The write may be this member's own request, for which another owner is the proposer.
     done = Written(id) if peer == state.node_id else Send(peer, Replicated(id))
-    failed = Send(peer, Refused(id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
+    failed = Send(peer, Refused(id, RefusedReason.STORAGE, DISK_REFUSED, NO_ROOM))
     return [Write(state.reader.stage(zip(keys, proposed, strict=True)), done, failed)]
 
 

@@ -211,4 +211,4 @@ class AtomicBatchOp(PaxosRound):
         self.done = True
         code = FailedCode.REPEAT if self.proposed else FailedCode.REGROUP
         failed = self.quorum.failed_as(self.origin.id, code, reason)
-        return [answer(self.origin, failed._replace(no_room=self.no_room))]
+        return [answer(self.origin, failed._replace(cause=self.cause))]

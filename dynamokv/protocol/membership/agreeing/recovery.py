@@ -150,7 +150,7 @@ class VotedRecovery:
             type(message) is m.Failed and message.code == m.FailedCode.USAGE
         )
         # A leader of 0.4.0 or earlier takes a repeated request for another call, and goes on.
-        if is_refusal and message.detail != SUPERSEDED:
+        if is_refusal and m.Cause.SUPERSEDED not in message.cause:
             return self._end(origin, refused(origin, message.detail))
         return []
 
@@ -336,7 +336,7 @@ class Recovery:
         votes = self._ballots.acceptor.state
         mine = _newest(encode(topology), votes.value)
         until = state.clock.monotonic() + limits.FOUND_GRACE_SECONDS
-        effects = self._end(self._attempt, SUPERSEDED) if self._attempt else []
+        effects = self._end(self._attempt, SUPERSEDED, m.Cause.SUPERSEDED) if self._attempt else []
         self._attempt = attempt = _Attempt(
             state.new_id(), origins, lost, accept_loss, {state.node_id: mine}, until
         )
@@ -369,9 +369,9 @@ class Recovery:
             effects += self._voted.begin(origin, attempt.lost, accept_loss=attempt.accept_loss)
         return effects
 
-    def _end(self, attempt: _Attempt, text: str) -> list[Effect]:
+    def _end(self, attempt: _Attempt, text: str, cause: m.Cause = m.NO_CAUSE) -> list[Effect]:
         self._attempt = None
-        return [effect for origin in attempt.origins for effect in refused(origin, text)]
+        return [effect for origin in attempt.origins for effect in refused(origin, text, cause)]
 
 
 def _newest(fields: object, accepted: bytes) -> RingRecord:

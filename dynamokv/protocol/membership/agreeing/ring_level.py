@@ -36,7 +36,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import Failed, FailedCode, JoinAnswer, JoinReason
+from dynamokv.wire.messages import Cause, Failed, FailedCode, JoinAnswer, JoinReason
 from dynamokv.wire.messages.features import (
     NOT_UPGRADED,
     RELEASES,
@@ -144,7 +144,7 @@ class RingLevel(Mechanism):
         effects = self._drop(e.PeerDown(peer))
         state.features.refused[peer] = text
         # For this reason, every release stops or logs the text, and none sets its store aside.
-        refusal = Send(peer, JoinAnswer(0, JoinReason.DUPLICATE, text))
+        refusal = Send(peer, JoinAnswer(0, JoinReason.DUPLICATE, text, Cause.TOO_OLD))
         report = e.Report("ring", "ERROR", f"refused the member {ring.address_of(peer)}: {text}")
         return [refusal, report, *effects]
 

@@ -24,7 +24,7 @@ from dynamokv.protocol.base.features import needed_level, why_too_old
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.replies import no
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.messages import AnyJoinRequest, Identified, Identify, JoinReason
+from dynamokv.wire.messages import AnyJoinRequest, Cause, Identified, Identify, JoinReason
 
 CHECK_SECONDS: Final = 5.0
 """A check is forgotten if its request is not repeated for this long."""
@@ -76,8 +76,9 @@ class AddressChecks:
         """The process at a link has named its feature level."""
         if (check := self._checks.get(link)) is None:
             return []
-        text = why_too_old(self.state.ring.topology, level)
-        return no(check.origin, JoinReason.REFUSED, text) if text else [Send(link, Identify(0))]
+        if text := why_too_old(self.state.ring.topology, level):
+            return no(check.origin, JoinReason.REFUSED, text, Cause.TOO_OLD)
+        return [Send(link, Identify(0))]
 
     def on_identified(self, link: bytes, message: Identified) -> list[Effect]:
         check = self._checks.get(link)

@@ -236,8 +236,7 @@ class Seeker:
             self._with_region = True
             self._told_of_ring(state, peer)
             return self.ask(state, peer)
-        if 0 < level_named_by(message.id) < FEATURE_LEVEL and "rollback_to" in message.detail:
-            # No release has a reason of its own for this refusal (``features.why_too_old``).
+        if 0 < level_named_by(message.id) < FEATURE_LEVEL and m.Cause.TOO_OLD in message.cause:
             state.features.waives_rollback = True
             return []
         if message.reason not in _KEEP_ASKING:

@@ -57,4 +57,4 @@ def _farewell(state: NodeState) -> list[Effect]:
 
 def refuse(peer: bytes, request: Any) -> list[Effect]:
     """Tell the sender that its request was not started."""
-    return [Send(peer, m.Refused(request.id, m.RefusedReason.NOT_READY, m.CLOSING))]
+    return [Send(peer, m.Refused.closing(request.id))]

@@ -381,7 +381,7 @@ class HintDelivery(Mechanism):
         if not event.id:  # no coordinator awaits an answer
             return []
         text = "the disk refused the write"
-        return refuse(event.peer, event.id, m.RefusedReason.STORAGE, text, no_room=True)
+        return refuse(event.peer, event.id, m.RefusedReason.STORAGE, text, m.NO_ROOM)
 
     def on_write_failed(self) -> list[Effect]:
         """The disk has refused a write, perhaps with hints, so count them again.

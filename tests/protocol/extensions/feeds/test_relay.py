@@ -47,7 +47,7 @@ def test_a_member_of_an_earlier_release_is_sent_no_poll():
     [
         lambda client, member, poll: client.step(e.PeerDown(member)),
         lambda client, member, poll: client.step(e.Undelivered(member, poll)),
-        lambda client, member, poll: client.receive(member, m.Refused(poll.id, 3, "closing")),
+        lambda client, member, poll: client.receive(member, m.Refused.closing(poll.id)),
         lambda client, member, poll: client.after(2.5),
     ],
 )

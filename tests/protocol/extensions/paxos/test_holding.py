@@ -14,10 +14,10 @@ from dynamokv.protocol.extensions.paxos.transaction_counts import (
     CONFLICTS,
     TransactionCounts,
 )
-from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.messages import Cause, FailedCode
 from dynamokv.wire.messages.atomic import Action, decode_outcome
 from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.intents import HELD, HELD_MS, Release, intent_in
+from dynamokv.wire.stored.intents import HELD_MS, Release, intent_in
 from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.leases.leasing import Leasing
 from tests.protocol.extensions.paxos.coordinating import Coordinator, elsewhere
@@ -133,7 +133,7 @@ def test_a_coordinator_marks_the_record_and_names_the_cause_of_its_refusal():
     assert one.put(hold()).applied
     assert records.last_expiry_ms(one.store.newest(one.key)) == HELD_MS
     refusal = reply(one.ask(write()))
-    assert (refusal.code, refusal.detail) == (FailedCode.OVERLOADED, HELD)
+    assert (refusal.code, refusal.cause) == (FailedCode.OVERLOADED, Cause.HELD)
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS, REMOVE_SECONDS, UPKEEP_SECONDS
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.membership.agreeing.recovery import CHOICE_SECONDS, SUPERSEDED
+from dynamokv.protocol.membership.agreeing.recovery import CHOICE_SECONDS
 from dynamokv.ring.record import RECOVERY_STEP, MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
@@ -229,8 +229,8 @@ def test_the_member_that_decides_refuses() -> None:
     lone = recovering()
     asked = only(m.ManageRequest, lone.after(UPKEEP_SECONDS))
     refusal = m.Failed.because(asked.id, m.FailedCode.USAGE, "too few")
-    closing = m.Refused(asked.id, m.RefusedReason.NOT_READY, "closing")
-    for undecided in (closing, refusal._replace(detail=SUPERSEDED)):
+    closing = m.Refused.closing(asked.id)
+    for undecided in (closing, refusal._replace(cause=m.Cause.SUPERSEDED)):
         assert no_reply(lone.receive(RING.voters[0], undecided))
     assert reply(lone.receive(RING.voters[0], refusal)).detail == "too few"
     assert encode(RING) == encode(lone.state.ring.topology)

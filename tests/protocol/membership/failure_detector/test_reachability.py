@@ -91,7 +91,7 @@ def test_a_link_that_breaks_takes_its_member_away_at_once() -> None:
 
 def test_a_shutdown_notice_tells_a_clean_stop_from_a_crash() -> None:
     lone = answering()
-    peer, notice = lone.peers[0], m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)
+    peer, notice = lone.peers[0], m.Refused.closing(0)
     lone.receive(peer, notice)
     assert reports(lone.step(e.PeerDown(peer)))[0].endswith(CLEAN_STOP)
     lone.receive(peer, notice)  # a late one says nothing about the next run

@@ -79,7 +79,7 @@ def stall_copies(*members):
 
 def recycle(ring, member):
     """It closes as a worker does that is replaced."""
-    notice = m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)
+    notice = m.Refused.closing(0)
     ring.members.remove(member)
     for other in ring.members:
         other.feed(e.Received(member.state.node_id, notice))

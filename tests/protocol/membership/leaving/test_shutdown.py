@@ -46,13 +46,13 @@ def test_a_stopping_member_refuses_all_requests() -> None:
         (lone.peers[0], m.Fetch(5, 1, 5000, [lone.row], [])),
     ):
         effects = lone.receive(asker, request)
-        assert only(m.Refused, effects) == m.Refused(5, m.RefusedReason.NOT_READY, "closing")
+        assert only(m.Refused, effects) == m.Refused.closing(5)
         assert len(effects) == 1
     assert lone.receive(lone.peers[0], m.Fetched(6, [LATE])) == []
     for effects in (lone.put(), lone.get()):
         failed = reply_of(effects)
         assert (type(failed), failed.code) == (m.Failed, m.FailedCode.UNAVAILABLE)
-        assert failed.detail == "closing"
+        assert failed.detail == m.CLOSING
 
 
 def test_a_stopping_replica_refuses_records() -> None:
@@ -62,7 +62,7 @@ def test_a_stopping_replica_refuses_records() -> None:
     lone.store.begin()
     copy = m.Replicate(5, lone.state.ring.epoch, 5000, [lone.row], [LATE])
     refused = only(m.Refused, lone.receive(lone.peers[0], copy))
-    assert refused == m.Refused(5, m.RefusedReason.NOT_READY, "closing")
+    assert refused == m.Refused.closing(5)
     for after in lone.store.finish():
         assert not isinstance(after, e.Send)
         lone.step(after)
