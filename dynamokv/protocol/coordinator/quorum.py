@@ -150,11 +150,6 @@ class Quorum:
         """Whether answers of all other owners are enough."""
         return self._is_met([owner for owner in self.owners if owner not in owners])
 
-    def prefer(self, owners: list[NodeId]) -> None:
-        """Sort owners: those that count in several groups come first."""
-        if self.groups:
-            owners.sort(key=lambda owner: -sum(owner in group for group, _ in self.groups))
-
     def _is_met(self, answered: Collection[NodeId]) -> bool:
         if not self.groups:
             return len(answered) >= self.needed

@@ -10,6 +10,8 @@ version that the local copy lacks, that version was deleted, and is dropped.
 
 from __future__ import annotations
 
+from itertools import repeat
+
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.coordinator.quorum import Quorum, is_replica
@@ -17,6 +19,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Fetch, Fetched, Message
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import seal_of
 from dynamokv.wire.stored.keys import partition_of
 
 
@@ -140,6 +143,14 @@ class ReadSet:
         """The records ``found``, without the versions below the horizon that ``local`` lacks."""
         believe, rows = state.horizons.believe, zip(self.keys, found, local, strict=False)
         return [it if it is held else believe(key, it, held) for key, it, held in rows]
+
+
+def seals_of(state: NodeState, keys: list[bytes], found: list[bytes]) -> list[bytes]:
+    """The checksums of the contexts of these records, which may be fewer than the keys. With
+    its checksum, a client can give a context back in a put."""
+    assert state.ring.topology is not None
+    contexts = map(records.context_bytes, found)
+    return [*map(seal_of, contexts, keys, repeat(state.ring.topology.context_key))]
 
 
 def _joined(held: bytes, other: bytes) -> bytes:

@@ -19,9 +19,10 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import LOCAL, Effect, Send, answer
 from dynamokv.protocol.base.process_state import NotAsked
-from dynamokv.protocol.coordinator.get import COLLECT, REPAIR, GetOp, seals_of
+from dynamokv.protocol.coordinator.get import COLLECT, REPAIR, GetOp
+from dynamokv.protocol.coordinator.own_copy import try_read
 from dynamokv.protocol.coordinator.quorum import LOST, WON, why_not_here
-from dynamokv.protocol.coordinator.read_set import ReadSet
+from dynamokv.protocol.coordinator.read_set import ReadSet, seals_of
 from dynamokv.protocol.coordinator.routing import within_region
 from dynamokv.protocol.coordinator.sloppy_quorum import SILENT, first_reachable, silent_at, too_few
 from dynamokv.protocol.node_state import NodeState
@@ -91,7 +92,7 @@ class SloppyGet(GetOp):
         self.waiting = [it for it in quorum.owners if it != state.node_id]
         self.turn = self.impatient_at = silent_at(state, self.deadline, self.waiting)
         if state.node_id in quorum.owners:
-            self._is_cold(state, self._read_here)  # If so, the other members answer.
+            try_read(state, quorum, self._read_here)  # If it cannot, the other members answer.
         head, replicas = self._head(state), replicas_of(owners)
         fetch, fetch_hints = m.Fetch(*head, keys, []), m.FetchHints(*head, keys)
         asks = [Send(it, fetch if it in replicas else fetch_hints) for it in self.waiting]

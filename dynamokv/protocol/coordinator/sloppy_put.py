@@ -24,25 +24,25 @@ from dynamokv.causality.vector_clock import join_contexts
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, Send, answer
 from dynamokv.protocol.base.process_state import NotAsked
-from dynamokv.protocol.coordinator import visibility
 from dynamokv.protocol.coordinator.new_versions import (
     CONTEXT_ENTRIES_MAX,
     count_refusals,
     make_as_fallback,
     unless_too_large,
 )
-from dynamokv.protocol.coordinator.put import CREATE, REPLICATE, REPLY, PutOp
+from dynamokv.protocol.coordinator.put_special_cases import CREATE, REPLICATE, PutOp
 from dynamokv.protocol.coordinator.quorum import LOST, WON, why_not_here
 from dynamokv.protocol.coordinator.routing import within_region
 from dynamokv.protocol.coordinator.sloppy_quorum import (
     NO_FALLBACKS,
     SILENT,
     first_reachable,
+    hint_of,
     silent_at,
     too_few,
 )
 from dynamokv.protocol.coordinator.write_path import replicate
-from dynamokv.protocol.coordinator.write_set import WriteSet
+from dynamokv.protocol.coordinator.write_set import SPLIT_BATCH, WriteSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.hinted_handoff.delivery import DEPARTING, HINTS_FULL
 from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
@@ -116,7 +116,7 @@ class SloppyPut(PutOp):
         """Create the new versions as a fallback replica, and spread them."""
         request = self.request
         if request.repeats_a_name:
-            return self._end(FailedCode.NO_COPY, ONE_BY_ONE)
+            return self._end(SPLIT_BATCH, ONE_BY_ONE)
         tokens = request.contexts or [b""] * len(keys)
         for key, token in zip(keys, tokens, strict=True):
             if why := self._why_owner_needed(state, key, token):
@@ -168,14 +168,13 @@ class SloppyPut(PutOp):
             return self._end(code, f"{HINTS_FULL}: bring the owners back, or raise hint_bytes")
         self.stage = REPLICATE
         self.turn = self.impatient_at = silent_at(state, self.deadline, quorum.owners)
-        head, written = self._head(state), (self.writes.keys, self.writes.records)
-        write = m.Replicate(*head, *written, visibility.purpose_of(state.ring, level, owner_sets))
+        write = self._message(state, self.writes.keys, self.writes.records)
         effects = replicate(state, self.id, rows, write, [it for it in others if it not in away])
         # Each fallback replica keeps its copy for another owner, those of this region first.
         away.sort(key=state.ring.abroad.__contains__)
         fallbacks = [it for it in quorum.owners if it not in (state.node_id, *others)]
         return effects + [
-            self._send_hint(state, fallback, m.Hint(*head, owner, *written))
+            self._send_hint(state, fallback, hint_of(write, owner))
             for fallback, owner in zip(fallbacks, away, strict=False)
         ]
 
@@ -226,16 +225,16 @@ class SloppyPut(PutOp):
         if not self.spreads:
             return super()._advance(state)
         if (result := self.quorum.result) is LOST:
-            return self._pause(state)
+            return self._lose(state)
         return self._reply(state) if result is WON and self.stored else []
 
-    def _pause(self, state: NodeState) -> list[Effect]:
+    def _lose(self, state: NodeState) -> list[Effect]:
         """The round has failed. Go on without its failed members, or else wait for them."""
         # Hints for owners that are merely overloaded would add to their load later.
         is_overload = NotAsked.NO_CREDIT.value in self.quorum.failed.values()
         if not is_overload and state.health.writable and self._pass_over(state, {}):
             return self._spread(state)
-        return super()._pause(state)
+        return super()._lose(state)
 
     def _may_succeed(self, state: NodeState) -> bool:
         quorum = first_reachable(state, self.request.level, self.owner_sets[0], {})
@@ -255,12 +254,12 @@ class SloppyPut(PutOp):
         if not self.spreads:
             return super()._reply(state)
         # No quorum read has to see a sloppy write, so the reply waits for no read lease.
-        self.stage, self.done = REPLY, True
+        self.done = True
         state.counters["sloppy_writes"] += len(self.writes.keys)
-        return [answer(self.origin, self._receipt())]
+        return [answer(self.origin, self._receipt(self.writes))]
 
-    def _receipt(self) -> m.Message:
-        done = super()._receipt()
+    def _receipt(self, writes: WriteSet) -> m.Message:
+        done = super()._receipt(writes)
         assert type(done) is m.PutDone
         is_sloppy = self.spreads or self.hinted
         return done._replace(sloppy=True, hinted=[*self.hinted]) if is_sloppy else done

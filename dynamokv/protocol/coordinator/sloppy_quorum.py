@@ -20,12 +20,13 @@ from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.coordinator.quorum import Quorum
+from dynamokv.protocol.coordinator.visibility import OwnerSets, must_invalidate
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.hinted_handoff.delivery import hint_targets
+from dynamokv.protocol.repair.hinted_handoff.delivery import fallback_replicas, hint_targets
 from dynamokv.ring.record import replicas_of
-from dynamokv.types import LOCAL_MAJORITIES, NodeId, replicas_needed
-from dynamokv.wire.messages import Hint, Replicate
+from dynamokv.types import LOCAL_MAJORITIES, Consistency, NodeId, replicas_needed
+from dynamokv.wire.messages import Hint, PutRequest, Replicate
 
 SILENT_SECONDS: Final = 1.0
 """A call at a sloppy level passes over a member that has not answered for this long. Owners that
@@ -51,6 +52,24 @@ class Fallbacks:
         self.unreachable, self.owner_of, self.count = unreachable, owner_of, count
         self.hinted: list[bytes] = []
         self._deferred: list[Effect] = []
+
+    @classmethod
+    def find(
+        cls,
+        state: NodeState,
+        put: PutRequest,
+        owner_sets: OwnerSets,
+        key: bytes,
+        unreachable: dict[NodeId, NotAsked],
+    ) -> Fallbacks:
+        """The next healthy members in the preference list of ``key``, one of the put's keys."""
+        # Keys with different owners have no common preference list.
+        owner_of = fallback_replicas(state, key, unreachable) if len(owner_sets) == 1 else {}
+        is_sloppy = put.sloppy and put.level != Consistency.ALL
+        # If the key has moved away from this node, those who acknowledge must also invalidate
+        # cached copies of it. Fallback replicas cannot do that.
+        needs_owners = must_invalidate(state.ring, put.level, owner_sets)
+        return cls(unreachable, owner_of, count=is_sloppy and not needs_owners)
 
     def stand_in(self, quorum: Quorum) -> bool:
         """Tell the quorum which unreachable owners have a fallback replica that counts, and that
@@ -78,11 +97,10 @@ class Fallbacks:
         """Send the records of this write to the fallback replicas."""
         sends: list[Effect] = []
         for fallback, owner in self.owner_of.items():
-            hint = Hint(write.id, write.version, write.budget_ms, owner, write.keys, write.records)
             # An owner that was removed from the ring never returns, so its hints would later be
             # sent to all owners again. That is worth it only if the quorum needs them.
             can_wait = not ring.is_member(owner) and quorum.can_spare(self.unreachable)
-            (self._deferred if can_wait else sends).append(Send(fallback, hint))
+            (self._deferred if can_wait else sends).append(Send(fallback, hint_of(write, owner)))
         return sends
 
     def take_deferred(self) -> list[Effect]:
@@ -100,6 +118,11 @@ class Fallbacks:
 
 NO_FALLBACKS: Final = Fallbacks({}, {}, count=False)
 """Shared by all requests whose owners are all reachable. It stays empty."""
+
+
+def hint_of(write: Replicate, owner: NodeId) -> Hint:
+    """The message that asks a fallback replica to keep this write for ``owner``."""
+    return Hint(write.id, write.version, write.budget_ms, owner, write.keys, write.records)
 
 
 def prefer_owners_until(state: NodeState, level: int, asked: list[NodeId]) -> float:

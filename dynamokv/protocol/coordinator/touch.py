@@ -19,7 +19,7 @@ from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Reply, Send, a
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.new_versions import NewVersion
 from dynamokv.protocol.coordinator.operation import PendingOperation
-from dynamokv.protocol.coordinator.put import REPLICATE, PutOp
+from dynamokv.protocol.coordinator.put_special_cases import REPLICATE, PutOp
 from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
 from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.write_set import WriteSet
@@ -60,9 +60,9 @@ class TouchWrite(PutOp):
         self.writes = WriteSet([key], [NewVersion(record, token=b"")], given=None)
         self.read_at = max(time_at(state.clock.wall_ms()), state.hybrid.last)
 
-    def _receipt(self) -> Message:
+    def _receipt(self, writes: WriteSet) -> Message:
         """The reply once W owners have acknowledged: the touched record, without its values."""
-        quorum, shown = self.quorum, [records.without_values(self.writes.records[0])]
+        quorum, shown = self.quorum, [records.without_values(writes.records[0])]
         return GetDone(self.origin.id, self.epoch, quorum.needed, quorum.replicas(), shown, [])
 
 

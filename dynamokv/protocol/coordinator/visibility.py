@@ -28,7 +28,10 @@ def meets_quorum_reads(ring: RingMap, level: int, owner_sets: OwnerSets) -> bool
         # While a key has owners in this region only, ``LOCAL_QUORUM`` is ``QUORUM`` for it.
         return any(ring.abroad.isdisjoint(replicas_of(owners)) for owners in owner_sets)
     # R is more than half of N, so R + W > N holds if W is at least half of N.
-    return any(2 * replicas_needed(level, len(owners)) >= len(owners) for owners in owner_sets)
+    for n in map(len, owner_sets):  # noqa: SIM110 (a generator would add two calls to a put)
+        if 2 * replicas_needed(level, n) >= n:
+            return True
+    return False
 
 
 def purpose_of(ring: RingMap, level: int, owner_sets: OwnerSets) -> Purpose:

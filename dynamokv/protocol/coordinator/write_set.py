@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from copy import copy
+from typing import Final
 
 from dynamokv.causality.vector_clock import Context, join_contexts
 from dynamokv.ports import Row
@@ -28,10 +29,14 @@ from dynamokv.protocol.coordinator.quorum import is_replica
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import PutError, PutRequest
+from dynamokv.wire.messages import FailedCode, PutError, PutRequest
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.counters import INCREMENT
 from dynamokv.wire.stored.keys import partition_of
+
+SPLIT_BATCH: Final = FailedCode.NO_COPY
+"""The failure of a batch that is not applied, but whose keys may succeed one by one. It shares the
+number at which the senders of all releases repeat each name alone."""
 
 
 class WriteSet:
@@ -55,8 +60,10 @@ class WriteSet:
     ) -> None:
         self.keys, self._given = keys, given
         self._positions: Sequence[int] = range(len(keys))  # of the records, in the request
-        self.records = [it.record if type(it) is NewVersion else b"" for it in made]
-        self.contexts = [it.token if type(it) is NewVersion else b"" for it in made]
+        self.records, self.contexts = list[bytes](), list[bytes]()
+        for version in made:
+            self.records.append(version.record if type(version) is NewVersion else b"")
+            self.contexts.append(version.token if type(version) is NewVersion else b"")
         self.errors: list[int] = []
         if PutError in map(type, made):
             self.errors = [it if isinstance(it, PutError) else 0 for it in made]

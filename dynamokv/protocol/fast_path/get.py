@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
-from dynamokv.protocol.coordinator.get import GetOp, seals_of
+from dynamokv.protocol.coordinator.get import GetOp
+from dynamokv.protocol.coordinator.read_set import ReadSet, seals_of
 from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastRead
@@ -103,12 +104,10 @@ class FastGet(FastRead):
     def full(self, state: ExtendedState) -> GetOp:
         """The general operation that takes over."""
         kind = SloppyGet if self.request.level in SLOPPY else GetOp
-        return kind.take_over(
-            state,
-            self,
-            self.quorum(state),
-            self.found,
-            version=self.version,
-            raised=self.collections,
-            hedge_delay=self.hedge_delay,
-        )
+        get = kind(self.id, self.origin, self.request, self.began)
+        get.epoch, get.version, get.quorum = self.epoch, self.version, self.quorum(state)
+        get.reads, get.waiting = ReadSet(self.keys, get.quorum, is_split=False), [*self.asked]
+        get.reads.add_local(state.node_id, self.found, self.collections)
+        get.spare = [it for it in self.owners if it not in (state.node_id, *self.asked)]
+        get.backoff, get.turn = self.hedge_delay, self.turn
+        return get

@@ -21,7 +21,7 @@ from dynamokv.protocol.coordinator.new_versions import (
     make_all,
     make_plain,
 )
-from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.put_special_cases import REPLICATE, PutOp
 from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.sloppy_quorum import silent_at
 from dynamokv.protocol.coordinator.write_path import replicate
@@ -121,4 +121,8 @@ class FastPut(FastWrite):
     def full(self, state: ExtendedState) -> PutOp:
         """The general operation that takes over."""
         kind = SloppyPut if needs_no_owner(self.request) else PutOp
-        return kind.take_over(state, self, self.quorum(state), self.versions)
+        put = kind(self.id, self.origin, self.request, self.began)
+        put.writes = WriteSet(self.keys, self.versions, self.request.contexts)
+        put.epoch, put.owner_sets, put.quorum = self.epoch, (self.owners,), self.quorum(state)
+        put.stage, put.stored, put.turn = REPLICATE, state.node_id in self.yes, self.turn
+        return put

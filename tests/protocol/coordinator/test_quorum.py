@@ -8,6 +8,7 @@ import pytest
 
 from dynamokv.errors import Unavailable
 from dynamokv.protocol.coordinator.quorum import Quorum, QuorumResult, quorum_of
+from dynamokv.protocol.coordinator.read_order import rank
 from dynamokv.ring.record import JointOwners
 from dynamokv.testing import Ring
 from dynamokv.types import Consistency, NodeId, replicas_needed
@@ -155,9 +156,10 @@ def test_of_several_groups_those_are_asked_that_count_in_most() -> None:
     assert (len(quorum.owners), set(quorum.owners)) == (4, set(ids(0, 1, 2, 3)))
     owners = [*ids(0, 3, 2, 1)]
     assert quorum.missing((), owners) == 3
-    quorum.prefer(owners)
-    assert owners == [*ids(2, 1, 0, 3)]
-    assert quorum.missing((), owners) == 2
+    state = SingleNode().state
+    state.peers.slow.clear()
+    ranked, needed = rank(state, quorum, owners, now=0.0)
+    assert ({*ranked[:2]}, needed) == ({*ids(1, 2)}, 2)
     quorum.add(node_id(1))
     assert quorum.missing(ids(2), ids(0, 3)) == 0
     assert quorum.missing((), ids(0, 3)) == 2

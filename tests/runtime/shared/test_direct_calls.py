@@ -13,7 +13,7 @@ from contextlib import contextmanager
 import pytest
 
 import dynamokv
-from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.put_special_cases import PutOp
 from dynamokv.runtime.shared import direct_server, pool, unix_stream
 from dynamokv.wire import messages as m
 from tests.api.shared_workers import sharing, sockets_of
@@ -381,7 +381,7 @@ def test_a_message_is_received_however_it_is_cut():
 
 
 def test_a_put_whose_coordinator_has_stopped_is_looked_up(kv, monkeypatch):
-    def stopped(put):
+    def stopped(put, writes):
         monkeypatch.undo()
         return m.Failed.because(put.origin.id, m.FailedCode.INDETERMINATE, "", m.Cause.STOPPED)
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
-from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.put_special_cases import PutOp
 from dynamokv.protocol.membership.request_gate import version_of
 from dynamokv.ring.record import MovePhase, RingRecord
 from dynamokv.testing.simulation.process import Process

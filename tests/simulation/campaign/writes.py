@@ -20,7 +20,7 @@ from dynamokv.ports import Row
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.coordinator.operation import FastOperation, PendingOperation
-from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.put_special_cases import PutOp
 from dynamokv.protocol.coordinator.relay import RELAYS
 from dynamokv.protocol.extensions.eviction.removal import FreeOp
 from dynamokv.protocol.node import MemberNode

@@ -4,7 +4,7 @@ from tests.simulation.mutants.patch import Edit, Mutant
 
 _SPLIT = "dynamokv.runtime.calls.shared_put:SharedPut.split"
 _COORDINATOR = "dynamokv.protocol.coordinator"
-_REISSUE = f"{_COORDINATOR}.put:PutOp._reissue"
+_REISSUE = f"{_COORDINATOR}.put_special_cases:PutOp._reissue"
 
 _EDITS = {
     "a replaced put gets the context of the later one": Edit(
@@ -15,8 +15,8 @@ _EDITS = {
     ),
     "the finished part of a put waits for no holder": Edit(
         _REISSUE,
-        "finished._reply(state)",
-        "state.acknowledge(finished, finished._receipt(), NO_RECORDS)",
+        "self._acknowledge(state, this_round, writes.take_finished())",
+        "NodeState.acknowledge(state, this_round, self._receipt(writes.take_finished()), None)",
     ),
     "the finished part of a put answers for all keys": Edit(
         f"{_COORDINATOR}.write_set:WriteSet.take_finished", "= PutError.ELSEWHERE, 0", "= 0, 0"

@@ -122,7 +122,11 @@ KEY_KINDS: Final = (
     ),
     Mutant(
         "an increment keeps the expiry of a stale copy",
-        Edit("dynamokv.protocol.coordinator.put:PutOp._advance", "self.writes.counters", "False"),
+        Edit(
+            "dynamokv.protocol.coordinator.put_special_cases:PutOp._reply",
+            "self.writes.counters",
+            "False",
+        ),
         "protocol/coordinator/test_counter_expiry.py",
     ),
     Mutant(

@@ -144,7 +144,7 @@ LOST_WRITES = (
     Mutant(
         "a coordinator ignores what owners show",
         Edit(
-            "dynamokv.protocol.coordinator.put:PutOp._advance",
+            "dynamokv.protocol.coordinator.put_special_cases:PutOp._reply",
             "if self.writes.missed and",
             "if False and",
         ),
@@ -252,9 +252,9 @@ LOST_WRITES = (
     Mutant(
         "a stand-in counts for a strict write",
         Edit(
-            "dynamokv.protocol.coordinator.put:PutOp._find_fallbacks",
-            "request.sloppy and request.level",
-            "request.level",
+            "dynamokv.protocol.coordinator.sloppy_quorum:Fallbacks.find",
+            "put.sloppy and put.level",
+            "put.level",
         ),
         "protocol/coordinator/test_fallback_replicas.py::"
         "test_where_owners_are_asked_for_a_stand_in_is_none",

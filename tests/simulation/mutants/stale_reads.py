@@ -20,7 +20,7 @@ STALE_READS = (
     Mutant(
         "a verdict makes the quorum smaller",
         Edit(
-            "dynamokv.protocol.coordinator.put:PutOp._choose_replicas",
+            "dynamokv.protocol.coordinator.put:QuorumPut._choose_replicas",
             "quorum_of(state, level, *self.owner_sets)",
             "quorum_of(state, level, *[tuple(o for o in owners if o not in state.peers.slow) for "
             "owners in self.owner_sets])",
@@ -102,7 +102,9 @@ STALE_READS = (
     ),
     Mutant(
         "a put waits for no holder",
-        Edit("dynamokv.protocol.coordinator.put:PutOp._reply", "elif is_seen:", "elif False:"),
+        Edit(
+            "dynamokv.protocol.coordinator.put:QuorumPut._acknowledge", "elif ", "elif False and "
+        ),
         "simulation/schedules/test_leases.py::test_a_holder_is_cut_off_from_the_writer",
     ),
     Mutant(

@@ -23,7 +23,7 @@ from dynamokv.causality.vector_clock import KeyState, Version
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.new_versions import NewVersion
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.put_special_cases import PutOp
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.extensions.eviction.candidates import Candidate

@@ -1,0 +1,35 @@
+"""The special cases in which a get's coordinator cannot read its own copy yet.
+
+Both pass within moments. So the get (``get.py``) is postponed, and starts again shortly. Each
+function also notes its reason in ``quorum``, for the error at the get's deadline.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from dynamokv.ports import WouldBlock
+from dynamokv.protocol.coordinator.quorum import Quorum
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.eligibility import JUST_STARTED, READ_ALONE
+
+
+def is_unconfirmed(state: NodeState, quorum: Quorum) -> bool:
+    """Whether this node is an owner that has only just started, and so must not answer alone. It
+    may run on an old copy of its disk, and no peer has had the time to say so."""
+    if state.node_id not in quorum.owners or state.health.why_not(READ_ALONE) is not JUST_STARTED:
+        return False
+    quorum.fail(state.node_id, JUST_STARTED)
+    return True
+
+
+def try_read(state: NodeState, quorum: Quorum, read: Callable[[NodeState], object]) -> bool:
+    """Call ``read``. False if its rows are not in memory, and are being fetched from the disk."""
+    try:
+        state.reader.working_set.attempt(read, state)
+    except WouldBlock:
+        if state.reader.working_set.may_retry:
+            raise  # This is the first step of the get, which the runtime repeats by itself.
+        quorum.fail(state.node_id, "waits for its disk")
+        return False
+    return True

@@ -1,0 +1,215 @@
+"""The special cases of a put: what ``PutOp`` adds to the quorum write of ``put.py``.
+
+That write creates the new records (``writes``), sends them to the key's owners (``_replicate``),
+and counts their acknowledgements in ``quorum``: ``yes`` lists who has stored them. ``stored`` says
+that the local write is durable. At W acknowledgements it calls ``_reply``. If W is out of reach it
+calls ``_lose``, which fails.
+
+==========================================  ==========================================
+what happens                                what the put does
+==========================================  ==========================================
+the coordinator may have lost writes        ``abstain``: it does not count its own copy
+the coordinator's disk stalls               ``on_withdrawn``: W other owners will do
+an owner has a write that the put missed    ``_reissue``: a later version replaces it
+the owners change                           ``_restart``: it writes to the new ones
+the key moves away from the coordinator     ``_invalidate``: owners recall cached copies
+too few owners are up for a moment          ``_lose``: it pauses, and tries again
+==========================================  ==========================================
+
+The last four add a *round* of messages. Each round has a new request id, so that the answers to
+earlier ones do not count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import Enum
+
+from dynamokv.ports import Row
+from dynamokv.protocol.base.effects import Coordinated, Effect, Send
+from dynamokv.protocol.base.process_state import NotAsked
+from dynamokv.protocol.coordinator import visibility
+from dynamokv.protocol.coordinator.put import QuorumPut
+from dynamokv.protocol.coordinator.quorum import LOST, quorum_of
+from dynamokv.protocol.coordinator.retries import is_shared, next_attempt
+from dynamokv.protocol.coordinator.sloppy_quorum import Fallbacks
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import Failed, Message, Siblings
+from dynamokv.wire.messages.read_leases import Invalidate
+from dynamokv.wire.stored.keys import partition_of
+
+
+class PutStage(Enum):
+    """The progress of a put. An ordinary one goes through the first two stages."""
+
+    CREATE = "the new versions do not exist yet"
+    REPLICATE = "it waits for the local write, and for W acknowledgements"
+    PAUSE = "too few owners are up, and it waits for their return to replicate again"
+    INVALIDATE = "the key has moved away, and its owners invalidate cached copies before the reply"
+
+
+CREATE, REPLICATE, PAUSE, INVALIDATE = PutStage
+
+
+class PutOp(QuorumPut):
+    """A put as members run it.
+
+    Attributes:
+        abstains: this node stores the records, but does not count towards W.
+        must_invalidate: the stage ``INVALIDATE`` is still to come.
+        has_waited: the put has paused before, so it keeps trying until its deadline.
+    """
+
+    stage = CREATE
+    abstains = must_invalidate = has_waited = False
+
+    # --- Where the special cases branch off the quorum write --------------------------------------
+
+    def start(self, state: NodeState) -> list[Effect]:
+        """Begin the put. It is called again after a pause, and when the owners have changed."""
+        if self.stage is CREATE:
+            return super().start(state)
+        # Send the same records again. A new version could become a sibling of the first one.
+        return self._restart(state, self.writes.merge_locally(state, abstained=self.abstains))
+
+    def _replicate(self, state: NodeState, rows: list[Row], peers: list[NodeId]) -> list[Effect]:
+        """First decide whether this node stores the records, and whether that counts towards W."""
+        unfit = state.health.why_not(eligibility.COUNT, map(partition_of, self.writes.keys))
+        self.stage, self.abstains = REPLICATE, False
+        self.stored = state.node_id not in self.quorum.owners
+        if unfit is eligibility.UNPREPARED:
+            # This node is a new owner that has not begun to copy the partition, so stores nothing.
+            self.stored = True
+            self.quorum.leave_out(state.node_id, NotAsked.DOWN)
+        elif unfit is eligibility.IN_DOUBT:
+            self.abstain(state)
+        return super()._replicate(state, rows, peers)
+
+    def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
+        """Sort out the answers that are no plain acknowledgement."""
+        if peer == state.node_id and self.abstains:
+            self.stored = True
+            return self._advance(state)
+        if peer in self.fallbacks.unreachable:
+            # This owner was not asked. It has restarted at another member's address, and has
+            # answered a message that was meant for that member.
+            return []
+        if type(message) is Failed:
+            return self.on_failure(state, peer, message.detail, untouched=False)
+        if type(message) is Siblings and peer not in self.fallbacks.owner_of:
+            # The owner has stored the records, beside versions that they do not replace.
+            try:
+                self.writes.note_siblings(NodeId(peer), message.contexts)
+            except ValueError as error:
+                state.counters["poison_records"] += 1
+                return self.on_failure(state, peer, str(error), untouched=False)
+        return super().on_reply(state, peer, message)
+
+    def on_timer(self, state: NodeState, now: float) -> list[Effect]:
+        """At the end of a pause, try again or pause once more."""
+        if self.stage is not PAUSE or now >= self.deadline:
+            return super().on_timer(state, now)
+        self.turn = self.deadline
+        return self.start(state) if self._may_succeed(state) else self._lose(state)
+
+    def _reply(self, state: NodeState) -> list[Effect]:
+        """Reply, unless another round is needed."""
+        quorum = self.quorum
+        if self.writes.counters:  # An increment may have got its expiry from a stale copy.
+            self.writes.note_wrong_expiries(state, self.request)
+        # A put without a context must replace all writes that were acknowledged before it. Strict
+        # quorums overlap, so by now the owners have reported each one that this node had missed.
+        if self.writes.missed and not quorum.sloppy:
+            return self._reissue(state)
+        # If all owners have stored the write, none can serve an older copy.
+        if self.must_invalidate and len(quorum.yes) < len(quorum.owners):
+            return self._invalidate(state)
+        return super()._reply(state)
+
+    # --- The coordinator's own copy does not count ------------------------------------------------
+
+    def abstain(self, state: NodeState) -> None:
+        """Do not count this node, because it is *in doubt*: it may have lost earlier writes."""
+        self.abstains = True
+        self.quorum.leave_out(state.node_id, NotAsked.IN_DOUBT)
+
+    def on_withdrawn(self, state: NodeState, member: NodeId) -> list[Effect]:
+        """If the own disk has stalled, W other owners will do. The local write stays queued, and
+        later ones build on it. Only a crash or a refusal loses it, and after both this node takes a
+        new id in vector clocks."""
+        if member != state.node_id or self.stage is not REPLICATE:
+            return []
+        self.stored = True
+        return self._advance(state)
+
+    # --- Further rounds ---------------------------------------------------------------------------
+
+    def _restart(
+        self, state: NodeState, rows: list[Row], parts: Iterable[tuple[NodeId, list[int]]] = ()
+    ) -> list[Effect]:
+        """Replicate again, to the present owners. Each set of owners has to reach the level.
+        ``parts``: owners that lack only the records at these positions."""
+        writes, level = self.writes, self.request.level
+        self.id, self.owner_sets = state.new_id(), state.ring.owner_sets(writes.keys)
+        self.must_invalidate = visibility.must_invalidate(state.ring, level, self.owner_sets)
+        level = visibility.level_for(state, level, self.owner_sets)
+        peers = self._choose_replicas(state, writes.keys[0], level)
+        writes.split(state.ring, self.quorum.owners if len(self.owner_sets) > 1 else ())
+        writes.parts.update(parts)
+        # Owners that need only some of the keys get a message each. The others share one, which
+        # crosses to another region only once.
+        effects = self._replicate(state, rows, [it for it in peers if it not in writes.parts])
+        for owner in filter(writes.parts.__contains__, peers):
+            effects.append(Send(owner, self._message(state, *writes.part(owner))))
+        return effects + self._advance(state)
+
+    def _reissue(self, state: NodeState) -> list[Effect]:
+        """Replicate later versions of the values that have ``missed`` writes, to replace those too.
+
+        The other keys of the batch have their quorum. If it combines several calls of this process,
+        they are answered now. Otherwise only owners that have yet to confirm get them again.
+        """
+        writes, quorum = self.writes, self.quorum
+        effects, parts = list[Effect](), dict[NodeId, list[int]]()
+        is_unmoved = self.epoch == state.ring.epoch and not self.must_invalidate
+        if is_unmoved and not writes.parts and len(writes.missed) < len(writes.keys):
+            if is_shared(self.origin):
+                # The reply may wait for holders of read leases, who answer to this round's id.
+                this_round = Coordinated(self.id, self.origin, self.request, self.began)
+                effects = self._acknowledge(state, this_round, writes.take_finished())
+            else:
+                parts = {it: [*writes.missed] for it in quorum.yes if it not in quorum.fallbacks}
+        if why_not := writes.why_not_reissue(state):
+            return effects + self._give_up(why_not)
+        return effects + self._restart(state, writes.reissue(state, self.request), parts.items())
+
+    def _invalidate(self, state: NodeState) -> list[Effect]:
+        """Ask the owners that have acknowledged to wait for the holders of read leases, whom a
+        former owner does not know. W of them have to confirm that."""
+        self.id, self.stage, self.must_invalidate = state.new_id(), INVALIDATE, False
+        self.fallbacks.take_deferred()  # Drop the hints that were held back: W is reached.
+        asked, head = self.quorum.count_again(state.node_id), self._head(state)
+        return [Send(owner, Invalidate(*head, *self.writes.part(owner))) for owner in asked]
+
+    def _lose(self, state: NodeState) -> list[Effect]:
+        """W is out of reach. Pause if the missing owners are probably restarting, or else fail."""
+        turn = next_attempt(state, self.request, self.deadline, has_waited=self.has_waited)
+        is_overload = any(NotAsked.NO_CREDIT.value in why for why in self.quorum.failed.values())
+        if not turn or is_overload or not state.health.writable:
+            return super()._lose(state)
+        self.stage, self.turn, self.has_waited = PAUSE, turn, True
+        return []
+
+    def _may_succeed(self, state: NodeState) -> bool:
+        """Whether another attempt could reach W, with owners or with fallback members."""
+        if self.epoch != state.ring.epoch:
+            return True  # The ring has changed, so the owners may be others.
+        request, owner_sets = self.request, self.owner_sets
+        quorum = quorum_of(
+            state, visibility.level_for(state, request.level, owner_sets), *owner_sets
+        )
+        down = {it: NotAsked.DOWN for it in quorum.owners if it not in state.peers.up}
+        Fallbacks.find(state, request, owner_sets, self.writes.keys[0], down).stand_in(quorum)
+        return quorum.result is not LOST

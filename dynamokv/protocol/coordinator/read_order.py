@@ -1,0 +1,38 @@
+"""Replica selection: which owners a get asks first.
+
+A get (``get.py``) asks no more owners than R needs, so one slow owner among them delays its reply.
+It keeps the others as *spare* owners, best first, for hedged requests and after failures.
+"""
+
+from __future__ import annotations
+
+from dynamokv.protocol.coordinator.quorum import Quorum
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+
+
+def rank(
+    state: NodeState, quorum: Quorum, peers: list[NodeId], now: float
+) -> tuple[list[NodeId], int]:
+    """These owners, best first, and how many of them have to answer to complete the quorum."""
+    # Near owners that have lately answered soonest come first. Equal ones take turns.
+    ranked = state.read_order(peers, state.requests.read_turn, now)
+    if quorum.groups:
+        # The request needs several quorums, as among the old and the new owners of a moving
+        # partition. An owner that counts in more of them saves a message.
+        ranked.sort(key=lambda owner: -sum(owner in group for group, _ in quorum.groups))
+    needed, late = quorum.missing((), ranked), now - state.load.hedging.delay
+    is_behind, slow = state.load.credit.is_behind, state.peers.slow
+    # The usual get needs one peer, and is spared the sort if that peer is in order.
+    if slow or needed > 1 or (needed and is_behind(ranked[0], late, now)):
+        # Owners that owe answers from before ``late`` come last, after those known to be slow.
+        ranked.sort(key=lambda it: (is_behind(it, late, now), it in slow))
+        needed = quorum.missing((), ranked)  # With several quorums, it depends on the order.
+    return ranked, needed
+
+
+def promote_returned(state: NodeState, spare: list[NodeId], now: float) -> int:
+    """Move the owners that were down lately to the front, and return how many they are."""
+    returned = state.peers.recently_returned(now)
+    spare.sort(key=lambda owner: owner not in returned)
+    return sum(owner in returned for owner in spare)
