@@ -17,6 +17,9 @@ RECOVER_ADVICE = "if the missing members will not return, run `python -m dynamok
 ANY_ADDRESS = "ADDRESS"
 """Stands for the ring in an advised command, if no running member is known."""
 
+QUOTED_BITS_MAX = 256
+"""A message names only the size of a longer integer. Finding its digits takes quadratic time."""
+
 
 def recover_advice(contact: str = ANY_ADDRESS) -> str:
     """The last resort after a lost majority, to follow the advice to start the missing members.
@@ -36,11 +39,18 @@ def one_line(text: str) -> str:
 
 
 def repr_of(value: object) -> str:
-    """How a message quotes a refused argument, which may be nested too deeply for ``repr``."""
+    """How a message quotes a refused argument, for which ``repr`` may fail: it may be nested too
+    deeply, or have too many digits."""
+    if isinstance(value, int) and value.bit_length() > QUOTED_BITS_MAX:
+        return f"{'a negative' if value < 0 else 'an'} integer of {value.bit_length():,} bits"
     try:
         return repr(value)
     except RecursionError:
         return f"a deeply nested {type(value).__name__}"
+    except ValueError as error:
+        if "int_max_str_digits" not in str(error):
+            raise
+        return f"a {type(value).__name__} with an oversized integer"
 
 
 def key_phrase(key: str | bytes, bucket: str | bytes) -> str:

@@ -459,7 +459,7 @@ def checked(
 ) -> tuple[list[str], float | None]:
     """The normalized names, and the timeout. Raises ``UsageError`` for an invalid argument."""
     if isinstance(names, str):
-        raise UsageError(f"members must be a list of addresses or ids, not {names!r}")
+        raise UsageError(f"members must be a list of addresses or ids, not {repr_of(names)}")
     if type(newcomers) is not int or not 0 <= newcomers <= limits.MEMBERS_MAX:
         raise UsageError(
             f"joining must be a number of members from 0 to {limits.MEMBERS_MAX}, not "

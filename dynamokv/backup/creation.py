@@ -25,7 +25,7 @@ from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.targets import open_target
 from dynamokv.backup.writer import BackupWriter
-from dynamokv.errors import BackupDamaged, UsageError
+from dynamokv.errors import BackupDamaged, UsageError, repr_of
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_name, partition_of
@@ -106,7 +106,9 @@ def create(
             data that was already copied.
     """
     if keep is not None and (type(keep) is not int or keep < 1):
-        raise UsageError(f"keep must be the number of backups to retain, 1 or more, not {keep!r}")
+        raise UsageError(
+            f"keep must be the number of backups to retain, 1 or more, not {repr_of(keep)}"
+        )
     pace = Pacer(store, share)
     with closing(open_target(place, writes=True)) as target:
         catalog, rows = Catalog(target), RingRows(store, pace)

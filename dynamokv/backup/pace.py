@@ -21,7 +21,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call
 from dynamokv.api.internals import Internals
 from dynamokv.backup.background import in_background
-from dynamokv.errors import Overloaded, QuorumError, UsageError
+from dynamokv.errors import Overloaded, QuorumError, UsageError, repr_of
 from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
@@ -48,7 +48,7 @@ class Pacer:
         if isinstance(share, bool) or not isinstance(share, (int, float)) or not 0 < share <= 1:
             raise UsageError(
                 "share (the fraction of time spent on requests) must be above 0 and at most 1, "
-                f"not {share!r}"
+                f"not {repr_of(share)}"
             )
         self._store = Internals(store)
         self._rest = 1 / share - 1

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 from dynamokv.config.parsing import accepts, text, unquoted
+from dynamokv.errors import repr_of
 from dynamokv.ports import StorageEngine
 from dynamokv.util.interrupts import raise_interrupt
 
@@ -49,7 +50,7 @@ def engine(value: Any) -> Any:
         return MEMORY  # that class takes no directory
     if accepts(value, None):
         return value
-    raise ValueError(f"{_FORMS}, not {value!r}")
+    raise ValueError(f"{_FORMS}, not {repr_of(value)}")
 
 
 def imported_engine(value: Any) -> Any:

@@ -15,6 +15,7 @@ import inspect
 import operator
 import os
 import re
+import sys
 import unicodedata
 from collections.abc import Callable, Iterable, Mapping
 from math import inf
@@ -106,10 +107,15 @@ def within(parser: Parser, low: float, high: float) -> Parser:
     def parse(value: Any) -> Any:
         number = parser(value)
         if not low <= number <= high:
-            raise ValueError(f"must be between {low} and {high}, not {value}")
+            raise ValueError(f"must be between {low} and {high}, not {_shown(value)}")
         return number
 
     return parse
+
+
+def _shown(number: object) -> str:
+    """A number as it was written, without quotes."""
+    return repr_of(number) if type(number) is int else str(number)
 
 
 # --- text and numbers -----------------------------------------------------------------------------
@@ -142,14 +148,18 @@ def text(value: Any) -> str:
     try:
         value.encode()
     except UnicodeEncodeError:
-        raise ValueError(f"must be a string that can be encoded as UTF-8, not {value!r}") from None
+        raise ValueError(
+            f"must be a string that can be encoded as UTF-8, not {repr_of(value)}"
+        ) from None
     return stripped(value)
 
 
 def name(value: Any) -> str:
     found = unquoted(text(value))
     if not 0 < len(found.encode()) <= limits.BUCKET_NAME_BYTES_MAX:
-        raise ValueError(f"must be 1 to {limits.BUCKET_NAME_BYTES_MAX} bytes long, not {value!r}")
+        raise ValueError(
+            f"must be 1 to {limits.BUCKET_NAME_BYTES_MAX} bytes long, not {repr_of(value)}"
+        )
     return found
 
 
@@ -157,17 +167,22 @@ def region(value: Any) -> str:
     """The name of a region, in lower case, so that ``EU`` and ``eu`` are one region."""
     found = " ".join(unicodedata.normalize("NFKC", name(value)).lower().split())
     if not found.isprintable():
-        raise ValueError(f"must be a name without invisible characters, not {value!r}")
+        raise ValueError(f"must be a name without invisible characters, not {repr_of(value)}")
     return name(found)
 
 
 def rollback_release(value: Any) -> str:
     """A release to which a ring can go back, with or without its last number."""
     for release in ROLLBACK_RELEASES:
-        if unquoted(str(value)) in (release, release.rpartition(".")[0]):
+        if unquoted(value if isinstance(value, str) else repr_of(value)) in (
+            release,
+            release.rpartition(".")[0],
+        ):
             return release
     releases = " or ".join(map(repr, ROLLBACK_RELEASES))
-    raise ValueError(f"must be the release from which you upgrade, {releases}, not {value!r}")
+    raise ValueError(
+        f"must be the release from which you upgrade, {releases}, not {repr_of(value)}"
+    )
 
 
 def integer(value: Any) -> int:
@@ -176,24 +191,24 @@ def integer(value: Any) -> int:
             return int(unquoted(value))
         if not isinstance(value, bool):
             return operator.index(value)
-    raise ValueError(f"must be a whole number, not {value!r}")
+    raise ValueError(f"must be a whole number, not {repr_of(value)}")
 
 
 def power_of_two(value: Any) -> int:
     number = integer(value)
     if number & (number - 1):
-        raise ValueError(f"must be a power of two, not {value}")
+        raise ValueError(f"must be a power of two, not {_shown(value)}")
     return number
 
 
 def number_of_bytes(value: Any) -> int:
     """A number of bytes, also with a unit: ``64MiB``."""
     found = _with_unit(value, _BYTES)
-    if found is not None:
+    if found is not None and found < inf:
         return round(found)
     with ignoring(ValueError):
         return integer(value)
-    raise ValueError(f"must be a number of bytes, such as 67108864 or 64MiB, not {value!r}")
+    raise ValueError(f"must be a number of bytes, such as 67108864 or 64MiB, not {repr_of(value)}")
 
 
 def seconds(value: Any) -> float:
@@ -212,7 +227,9 @@ def cache_timeout(value: Any) -> float:
     with ignoring(ValueError):
         if abs(found := seconds(value)) < inf:
             return found
-    raise UsageError(f"timeout must be a number of seconds, such as 3600 or '1h', not {value!r}")
+    raise UsageError(
+        f"timeout must be a number of seconds, such as 3600 or '1h', not {repr_of(value)}"
+    )
 
 
 def _with_unit(value: Any, units: dict[str, float] | dict[str, int]) -> float | None:
@@ -234,9 +251,11 @@ def rate_limit(value: Any) -> RateLimit:
     if isinstance(limit, RateLimit):
         rates = [rate for rate in (limit.calls, limit.bytes) if rate is not None]
         with ignoring(TypeError):
-            if rates and all(0 < rate < inf for rate in (*rates, limit.burst)):
+            if rates and all(0 < rate <= sys.float_info.max for rate in (*rates, limit.burst)):
                 return limit
-    raise ValueError(f"must be a rate, such as 100/s or '100/s 5MiB/s burst 0.5s', not {value!r}")
+    raise ValueError(
+        f"must be a rate, such as 100/s or '100/s 5MiB/s burst 0.5s', not {repr_of(value)}"
+    )
 
 
 def _rate_limit_in(text: str) -> RateLimit | None:
@@ -266,7 +285,7 @@ def rate_limits(value: Any) -> tuple[tuple[str, RateLimit], ...]:
         return tuple((name(bucket), rate_limit(limit)) for bucket, limit in pairs)
     except TypeError as error:
         raise_interrupt(error)
-    raise ValueError(f"must be rate limits by bucket, such as carts=100/s, not {value!r}")
+    raise ValueError(f"must be rate limits by bucket, such as carts=100/s, not {repr_of(value)}")
 
 
 def flag(value: Any) -> bool:
@@ -275,7 +294,7 @@ def flag(value: Any) -> bool:
         return True
     if value is False or word in _FALSE:
         return False
-    raise ValueError(f"must be true or false, not {value!r}")
+    raise ValueError(f"must be true or false, not {repr_of(value)}")
 
 
 def sharing(value: Any) -> bool | str:
@@ -283,13 +302,13 @@ def sharing(value: Any) -> bool | str:
         return "attach"
     with ignoring(ValueError):
         return flag(value)
-    raise ValueError(f"must be true, false or 'attach', not {value!r}")
+    raise ValueError(f"must be true, false or 'attach', not {repr_of(value)}")
 
 
 def server(value: Any) -> str:
     known = "celery, granian, gunicorn, hypercorn, uvicorn, uwsgi, other, manual, command"
     if (found := unquoted(text(value)).lower()) not in known.split(", "):
-        raise ValueError(f"must be one of {known}, not {value!r}")
+        raise ValueError(f"must be one of {known}, not {repr_of(value)}")
     return found
 
 
@@ -298,13 +317,13 @@ def durability(value: Any) -> Durability:
         return value
     with ignoring(ValueError):
         return Durability(unquoted(text(value)).lower())
-    raise ValueError(f"must be 'fsync', 'interval' or 'os', not {value!r}")
+    raise ValueError(f"must be 'fsync', 'interval' or 'os', not {repr_of(value)}")
 
 
 def consistency(value: Any) -> int:
     """A consistency level, its name, or a number of replicas."""
     level = unquoted(value) if isinstance(value, str) else value
-    if isinstance(level, str) and re.fullmatch(r"\d+", level, re.ASCII):
+    if isinstance(level, str) and re.fullmatch(r"\d{1,20}", level, re.ASCII):
         level = int(level)
     if level == Consistency.QUORUM or level == Consistency.ALL:
         return Consistency(int(level))
@@ -326,7 +345,7 @@ def address(value: Any) -> str:
 def reachable(value: Any) -> str:
     found = spelled(with_port(unquoted(text(value))))
     if is_only_for_binding(split_address(found)[0]):
-        raise ValueError(f"must be an address that peers can reach, not {value!r}")
+        raise ValueError(f"must be an address that peers can reach, not {repr_of(value)}")
     return found
 
 
@@ -365,7 +384,7 @@ def _words(value: Any) -> list[str]:
         listed = r"(?is)^\[(?![\da-f]*:[\da-f]*:[\w:.%]*\])(.*)\]$"
         value = [re.sub(listed, r"\1", stripped(value))]
     if not isinstance(value, Iterable) or isinstance(value, bytes):
-        raise ValueError(f"must be a list of addresses, not {value!r}")
+        raise ValueError(f"must be a list of addresses, not {repr_of(value)}")
     words = [word for item in value for word in re.split(r"[\s,;\"']+", text(item))]
     return [word for word in words if word]
 
@@ -376,7 +395,7 @@ def _words(value: Any) -> list[str]:
 def path(value: Any) -> Path:
     """A path. ``~`` is the home directory."""
     if not isinstance(value, (str, Path)):
-        raise ValueError(f"must be a path, not {value!r}")
+        raise ValueError(f"must be a path, not {repr_of(value)}")
     typed, word = Path(value), unquoted(str(value))
     if SECRET_PREFIX in word.lower():
         raise ValueError("must be a file path, but the value is a secret: pass it as secret=...")
@@ -386,11 +405,13 @@ def path(value: Any) -> Path:
             "the setting out (without data_dir, data is kept in memory only)"
         )
     if "\0" in word or not _encodable(word):
-        raise ValueError(f"must be a path, not {value!r}")
+        raise ValueError(f"must be a path, not {repr_of(value)}")
     try:
         meant = Path(word).expanduser()
     except RuntimeError:
-        raise ValueError(f"must be a valid path, but no such user exists in {value!r}") from None
+        raise ValueError(
+            f"must be a valid path, but no such user exists in {repr_of(value)}"
+        ) from None
     is_template = re.search(r"://|\$[\w({]", word) is not None
     if typed != meant or is_template:
         # Earlier versions took the path literally, and then the data is there.
@@ -398,7 +419,9 @@ def path(value: Any) -> Path:
             if typed.exists():
                 return typed
     if is_template:
-        raise ValueError(f"must be a plain path, without a $variable or URL scheme, not {value!r}")
+        raise ValueError(
+            f"must be a plain path, without a $variable or URL scheme, not {repr_of(value)}"
+        )
     if _has_slip(word):
         raise ValueError(
             f"must be a path without a remark, or stray quotes or punctuation, not {value!r} (if "
@@ -470,7 +493,8 @@ def serializer(value: Any) -> Any:
     if not all(accepts(getattr(value, method, None), None) for method in ("dumps", "loads")):
         cure = f": pass an instance, {value.__name__}()" if isinstance(value, type) else ""
         raise ValueError(
-            f"must be an object with the methods dumps(value) and loads(data), not {value!r}{cure}"
+            "must be an object with the methods dumps(value) and loads(data), "
+            f"not {repr_of(value)}{cure}"
         )
     if isinstance(value, ModuleType):
         made: Any = b""

@@ -21,7 +21,7 @@ from urllib.parse import unquote
 from dynamokv.config import ClientConfig, NodeConfig, parsing
 from dynamokv.config.parsing import NO_DATABASES, QUOTES
 from dynamokv.config.sources import holds_ring, refuse_unknown
-from dynamokv.errors import ConfigError
+from dynamokv.errors import ConfigError, repr_of
 from dynamokv.security.secret import SECRET_PREFIX
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.interrupts import raise_interrupt
@@ -237,5 +237,5 @@ def timeout_of(timeout: object) -> float | None:
         raise_interrupt(error)
         raise ConfigError(f"timeout {error}") from None
     if math.isnan(seconds) or seconds <= 0:
-        raise ConfigError(f"timeout must be a positive number of seconds, not {timeout!r}")
+        raise ConfigError(f"timeout must be a positive number of seconds, not {repr_of(timeout)}")
     return seconds

@@ -30,6 +30,7 @@ from dynamokv.config.parsing import cache_timeout
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
 from dynamokv.contrib.sharing import Adapters
+from dynamokv.errors import repr_of
 
 with extra("cachelib"):
     from cachelib import BaseCache
@@ -88,7 +89,9 @@ class DynamoKVCache(BaseCache):
         super().__init__(_seconds(default_timeout))
         self.ignore_delete_many_errors = ignore_delete_many_errors
         if type(evict) is not bool:
-            raise dynamokv.ConfigError(f"evict of a cache must be True or False, not {evict!r}")
+            raise dynamokv.ConfigError(
+                f"evict of a cache must be True or False, not {repr_of(evict)}"
+            )
         self._evicts = evict
         if isinstance(store, str):
             store = store_of(store, **settings)

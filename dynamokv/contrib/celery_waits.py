@@ -26,6 +26,7 @@ from celery.result import AsyncResult, ResultSet
 
 import dynamokv
 from dynamokv.contrib.celery_chords import tasks_of
+from dynamokv.util.durations import saturated
 from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import MaskedThread
 
@@ -50,7 +51,7 @@ class ResultWait:
     """One wait for results. Its methods raise Celery's ``TimeoutError`` once its time is up."""
 
     def __init__(self, timeout: float | None) -> None:
-        self._deadline = math.inf if timeout is None else monotonic() + timeout
+        self._deadline = math.inf if timeout is None else monotonic() + saturated(timeout)
         self._has_begun = False
 
     @contextmanager

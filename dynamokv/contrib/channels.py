@@ -30,7 +30,7 @@ from dynamokv.contrib.local_channels import (
     LocalChannels,
     is_named,
 )
-from dynamokv.errors import ConfigError, DynamoKVError, HandleError
+from dynamokv.errors import ConfigError, DynamoKVError, HandleError, repr_of
 from dynamokv.util.forks import PerProcess
 from dynamokv.util.interrupts import ignoring
 
@@ -242,7 +242,7 @@ def _check_positive(**settings: object) -> None:
     for name, value in settings.items():
         if isinstance(value, bool) or not isinstance(value, (int, float)) or not value > 0:
             raise ConfigError(
-                f"CONFIG of a channel layer: {name} must be a positive number, not {value!r}"
+                f"CONFIG of a channel layer: {name} must be a positive number, not {repr_of(value)}"
             )
 
 

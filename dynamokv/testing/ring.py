@@ -24,7 +24,7 @@ from dynamokv.api import calls
 from dynamokv.api.handles import Closing
 from dynamokv.api.internals import Internals
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.errors import ConfigError, JoinTimeout, UsageError
+from dynamokv.errors import ConfigError, JoinTimeout, UsageError, repr_of
 from dynamokv.ring.record_plan import due_regions
 from dynamokv.ring.regions import Stage, stage_of
 from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS
@@ -385,7 +385,9 @@ class Ring(Closing):
         elif kind in ("ordinary", "counter"):
             name = (scope.counters() if kind == "counter" else scope).name(key)
         else:
-            raise UsageError(f"kind must be 'ordinary', 'ordered' or 'counter', not {kind!r}")
+            raise UsageError(
+                f"kind must be 'ordinary', 'ordered' or 'counter', not {repr_of(kind)}"
+            )
         by_id = {node.session.process.state.node_id: node for node in self._participants.started}
         newest = max((it.session.process.state.ring for it in self.nodes), key=attrgetter("epoch"))
         row, _ = newest.locate(name)
@@ -527,7 +529,7 @@ class Participants:
                     return node
         elif isinstance(which, int) and -len(nodes) <= which < len(nodes):
             return nodes[which]
-        raise UsageError(f"there is no member {which!r} in this ring: {self}")
+        raise UsageError(f"there is no member {repr_of(which)} in this ring: {self}")
 
     def find(self, which: Which) -> SimulatedNode | SimulatedClient:
         """A member or a client."""
@@ -535,7 +537,7 @@ class Participants:
             if participant is which or participant.name == which:
                 return participant
         if isinstance(which, Participant):
-            raise UsageError(f"{which!r} belongs to another ring")
+            raise UsageError(f"{repr_of(which)} belongs to another ring")
         return self.node(which)
 
     def member(self, which: Which) -> SimulatedSession:
@@ -583,7 +585,8 @@ class Participants:
     def _names(self, group: Iterable[Which]) -> list[str]:
         if isinstance(group, (str, bytes, Participant)) or not isinstance(group, Iterable):
             raise UsageError(
-                f"each group of partition() must be a list: ring.partition([{group!r}], [...])"
+                "each group of partition() must be a list: "
+                f"ring.partition([{repr_of(group)}], [...])"
             )
         return [self.find(which).name for which in group]
 
@@ -612,23 +615,27 @@ _OURS: Final = frozenset(
 
 def _checked_count(members: object) -> int:
     if isinstance(members, bool) or not isinstance(members, int):
-        raise UsageError(f"members must be an integer, the number of members, not {members!r}")
+        raise UsageError(
+            f"members must be an integer, the number of members, not {repr_of(members)}"
+        )
     if not 1 <= members <= limits.MEMBERS_MAX:
-        raise UsageError(f"members must be from 1 to {limits.MEMBERS_MAX:,}, not {members}")
+        raise UsageError(
+            f"members must be from 1 to {limits.MEMBERS_MAX:,}, not {repr_of(members)}"
+        )
     return members
 
 
 def _checked_seed(seed: object) -> int:
-    if isinstance(seed, bool) or not isinstance(seed, int):
-        raise UsageError(f"seed must be an integer, not {seed!r}")
+    if isinstance(seed, bool) or not isinstance(seed, int) or abs(seed) >= 10**4300:  # as ``str``
+        raise UsageError(f"seed must be an integer of up to 4,300 digits, not {repr_of(seed)}")
     return seed
 
 
 def _checked_seconds(seconds: object) -> float:
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
-        raise UsageError(f"advance() needs a positive number of seconds, not {seconds!r}")
+        raise UsageError(f"advance() needs a positive number of seconds, not {repr_of(seconds)}")
     if not 0 < seconds < limits.DURATION_MS_MAX / 1000:
-        raise UsageError(f"advance() needs a positive number of seconds, not {seconds!r}")
+        raise UsageError(f"advance() needs a positive number of seconds, not {repr_of(seconds)}")
     return seconds
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from math import inf
+from sys import float_info
 from typing import TypeAlias
 
 Duration: TypeAlias = float | timedelta
@@ -12,3 +14,8 @@ Duration: TypeAlias = float | timedelta
 def in_seconds(duration: Duration) -> float:
     """The seconds of a ``timedelta``. Any other value is returned for the caller to check."""
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def saturated(seconds: float) -> float:
+    """Seconds that can be added to a time: an integer beyond all floats becomes infinite."""
+    return inf if seconds > float_info.max else -inf if seconds < -float_info.max else seconds

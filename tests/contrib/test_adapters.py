@@ -22,6 +22,8 @@ PARTS = ("celery_chords", "celery_waits")
 """Further modules of the adapters."""
 
 SHARED = {
+    "dynamokv.errors",
+    "dynamokv.util.durations",
     "dynamokv.util.interrupts",
     "dynamokv.util.logs",
     "dynamokv.util.real_time",

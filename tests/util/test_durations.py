@@ -2,11 +2,13 @@
 
 import inspect
 from datetime import timedelta
+from math import inf
 
 import pytest
 
 import dynamokv
 from dynamokv.testing import Ring
+from dynamokv.util.durations import saturated
 
 MINUTE = timedelta(minutes=1)
 MOMENT = timedelta(milliseconds=100)
@@ -83,3 +85,8 @@ def test_settings():
 def test_a_ttl_is_positive(ring, ttl):
     with pytest.raises(dynamokv.UsageError, match="ttl must be a positive"):
         ring[0].put("k", 1, ttl=ttl)
+
+
+def test_an_integer_beyond_all_floats_can_be_added_to_a_time():
+    """The ``blocking_timeout`` of a Django lock raised ``OverflowError``."""
+    assert [0.5 + saturated(it) for it in (10**400, -(10**400), 2)] == [inf, -inf, 2.5]

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from contextlib import closing
 from datetime import timedelta
-from math import inf
+from sys import float_info
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from dynamokv.api import calls
@@ -46,7 +46,7 @@ def checked(max_stale: Duration) -> float:
     if isinstance(max_stale, timedelta):
         max_stale = max_stale.total_seconds()
     is_number = isinstance(max_stale, (int, float)) and not isinstance(max_stale, bool)
-    if not is_number or not MAX_STALE_SECONDS_MIN <= max_stale < inf:
+    if not is_number or not MAX_STALE_SECONDS_MIN <= max_stale <= float_info.max:
         raise UsageError(
             f"max_stale must be a finite number of seconds, at least {MAX_STALE_SECONDS_MIN}, not "
             f"{repr_of(max_stale)}: leave it out for a bucket without local copies"

@@ -196,6 +196,8 @@ def timeout_of(blocking: bool | Duration | None, timeout: Duration | None) -> fl
     """The seconds that ``acquire`` may wait; None for no limit. Raises ``UsageError``."""
     if blocking is not True and blocking is not None:
         if timeout is not None:
-            raise UsageError(f"acquire({blocking!r}) takes no timeout: pass blocking or timeout")
+            raise UsageError(
+                f"acquire({repr_of(blocking)}) takes no timeout: pass blocking or timeout"
+            )
         timeout = blocking or 0
     return seconds_to_wait(timeout)

@@ -13,7 +13,7 @@ from decimal import Decimal
 from numbers import Integral
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from dynamokv.errors import InvalidKey
+from dynamokv.errors import InvalidKey, repr_of
 from dynamokv.util.interrupts import raise_interrupt
 
 if TYPE_CHECKING:
@@ -27,6 +27,8 @@ else:
 
 EXPONENT_MAX: Final = 499
 """Of a number, in both directions, so that it has three digits. Floats need 324."""
+
+_TOO_LARGE: Final = 10 ** (EXPONENT_MAX + 1)
 
 _ESCAPES: Final = {code: f"${code:02x}" for code in range(ord("$") + 1)}
 _COMPLEMENTS: Final = str.maketrans("0123456789", "9876543210")
@@ -137,6 +139,11 @@ def _encoded(part: object) -> str:
         case bytes():
             return "b" + part.hex()
         case Integral():
+            if abs(int(part)) >= _TOO_LARGE:  # before the conversion, which takes quadratic time
+                raise InvalidKey(
+                    f"sort_key() takes exponents within ±{EXPONENT_MAX}, not "
+                    f"{repr_of(int(part))}: scale the number"
+                )
             return _number(Decimal(int(part)))
         case float():
             return _number(Decimal(float.__repr__(part)))

@@ -23,6 +23,7 @@ from dynamokv.api.atomic.calls import AtomicEntry
 from dynamokv.api.locks.releases import Releases
 from dynamokv.api.tracing import traced
 from dynamokv.errors import DynamoKVError
+from dynamokv.util.durations import saturated
 from dynamokv.util.real_time import monotonic
 
 
@@ -70,10 +71,10 @@ class CacheLock:
     ) -> bool:
         """Take the lock, and return whether that succeeded. The arguments override those given to
         ``cache.lock``; ``token`` is used instead of a random token."""
-        sleep = self.sleep if sleep is None else sleep
+        sleep = saturated(self.sleep if sleep is None else sleep)
         blocking = self.blocking if blocking is None else blocking
         seconds = self.blocking_timeout if blocking_timeout is None else blocking_timeout
-        deadline = math.inf if seconds is None else monotonic() + seconds
+        deadline = math.inf if seconds is None else monotonic() + saturated(seconds)
         data = _encoded(uuid4().hex if token is None else token)
         if self._take(data):
             return True

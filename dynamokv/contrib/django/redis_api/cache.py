@@ -5,10 +5,10 @@ It is a class of its own, because some of these results differ from those of ``D
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 from functools import cached_property
+from sys import float_info
 from typing import Any, Final
 
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, default_key_func, get_key_func
@@ -33,7 +33,7 @@ from dynamokv.contrib.django.redis_api.locks import RedisLock
 from dynamokv.contrib.django.redis_api.sets import SetMethods
 from dynamokv.contrib.django.redis_api.sorted_sets import SortedSetMethods
 from dynamokv.contrib.django.redis_api.stored import whole_number
-from dynamokv.errors import DynamoKVError, UsageError, one_line
+from dynamokv.errors import DynamoKVError, UsageError, one_line, repr_of
 
 
 @traced(
@@ -438,6 +438,10 @@ _OWN_METHODS: Final = plain._read_methods_of(DjangoRedisCache)
 def _unix_seconds(when: Any, per_second: int) -> float:
     if isinstance(when, datetime):
         return int(when.timestamp() * per_second) / per_second
-    if isinstance(when, (int, float)) and not isinstance(when, bool) and math.isfinite(when):
+    if (
+        isinstance(when, (int, float))
+        and not isinstance(when, bool)
+        and abs(when) <= float_info.max
+    ):
         return when / per_second
-    raise UsageError(f"when must be a datetime or a Unix time, not {when!r}")
+    raise UsageError(f"when must be a datetime or a Unix time, not {repr_of(when)}")

@@ -15,7 +15,7 @@ from dynamokv.contrib.django.redis_api.stored import (
     at_least_one,
     whole_number,
 )
-from dynamokv.errors import UsageError
+from dynamokv.errors import UsageError, repr_of
 from dynamokv.util.interrupts import ignoring
 
 Scored: TypeAlias = list[tuple[Any, float]]
@@ -229,7 +229,7 @@ def _score(given: Any) -> float:
     with ignoring(TypeError, ValueError, OverflowError):
         if not isinstance(given, bool) and not math.isnan(score := float(given)):
             return score
-    raise UsageError(f"a score must be a number, not {given!r}")
+    raise UsageError(f"a score must be a number, not {repr_of(given)}")
 
 
 def _between(members: Members, least: Bound, most: Bound) -> Scored:

@@ -28,7 +28,8 @@ from dynamokv.contrib.django.cache import DynamoCache
 from dynamokv.contrib.django.redis_api.errors import wrong_type
 from dynamokv.contrib.django.redis_api.members import HASH, SET, as_stored, merged
 from dynamokv.contrib.django.redis_api.options import RedisEncoding
-from dynamokv.errors import DynamoKVError, UsageError, ValueTooLarge
+from dynamokv.errors import DynamoKVError, UsageError, ValueTooLarge, repr_of
+from dynamokv.util.interrupts import ignoring
 
 T = TypeVar("T")
 
@@ -50,11 +51,12 @@ def at_least_one(given: Any, method: str, what: str = "member") -> None:
 
 def whole_number(name: str, given: Any, *, may_be_negative: bool = True) -> int:
     """An argument that is an integer, or the text of one."""
-    text = given.decode(errors="replace") if isinstance(given, bytes) else str(given)
-    if not (text.removeprefix("-") if may_be_negative else text).isdecimal():
-        least = "" if may_be_negative else " of at least 0"
-        raise UsageError(f"{name} must be an integer{least}, not {given!r}")
-    return int(text)
+    with ignoring(ValueError):  # too many digits
+        text = given.decode(errors="replace") if isinstance(given, bytes) else str(given)
+        if (text.removeprefix("-") if may_be_negative else text).isdecimal():
+            return int(text)
+    least = "" if may_be_negative else " of at least 0"
+    raise UsageError(f"{name} must be an integer{least}, not {repr_of(given)}")
 
 
 class CollectionCache(DynamoCache):
