@@ -24,11 +24,11 @@ from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Actor, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
-from dynamokv.wire.messages.features import ASKS_FEATURES, NAMES_LEVEL
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, NAMES_LEVEL
 from dynamokv.wire.messages.probes import PROBES
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import seal_of, token_of
-from dynamokv.wire.stored.keys import name_of
+from dynamokv.wire.stored.keys import RELEASES_ROW, name_of
 from tests.protocol.fakes import Store
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters
@@ -120,6 +120,15 @@ class Bench:
     def receive(self, peer: bytes, message: Message) -> list[Effect]:
         return self.step(e.Received(peer, message))
 
+    def peer_up(self, peer: bytes, level: int | None = FEATURE_LEVEL) -> list[Effect]:
+        """The link to a member works, and the member names this feature level. With ``None``, its
+        answer is still to come."""
+        effects = self.step(e.PeerUp(peer))
+        if level is None:
+            return effects
+        self.node._pings.on_peer_down(peer)  # Otherwise the answer measures a round trip of 0.
+        return effects + self.receive(peer, m.Features(level))
+
     def learn(self, record: RingRecord, peer: bytes = CLIENT) -> list[Effect]:
         """A peer tells this ring record."""
         return self.receive(peer, m.TopologyReply(0, encode(record)))
@@ -160,6 +169,9 @@ class Bench:
 class SingleNode(Bench):
     """Member ``number`` of a ring of ``count``, ready; the others are up unless ``up`` says less.
 
+    They run the present release. For an earlier one, pass its level from ``RELEASES`` as
+    ``peer_level``. With ``None``, they have not named a level yet.
+
     Attributes:
         row: the row key of ``NAME``.
         peers: the other members' ids, in the order of the record.
@@ -173,6 +185,7 @@ class SingleNode(Bench):
         n: int = 3,
         up: Iterable[int] | None = None,
         topology: RingRecord | None = None,
+        peer_level: int | None = FEATURE_LEVEL,
         **settings: Any,
     ) -> None:
         self.topology = topology or with_all_voters(ring_record(count, n=n, partitions=8))
@@ -182,7 +195,7 @@ class SingleNode(Bench):
         super().__init__(me.node_id, self.topology, **given)
         self.durable()
         for peer in range(len(self.peers)) if up is None else up:
-            self.step(e.PeerUp(self.peers[peer]))
+            self.peer_up(self.peers[peer], peer_level)
         self.step(e.Tick())
         self.row = self.state.ring.locate(NAME)[0]
 
@@ -296,9 +309,10 @@ def reply(effects: Iterable[Effect]) -> Any:
 
 def beside_comparing(effects: Iterable[Effect]) -> list[Effect]:
     """Without what a tick may always do: ask the questions of anti-entropy, ask for feature levels
-    that no peer has named, and connect again to members without a link."""
+    that no peer has named, store new ones, and connect again to members without a link."""
     asked = [x for x in of(e.Send, effects) if isinstance(x.message, get_args(Question))]
     asked += [x for x in of(e.Send, effects) if getattr(x.message, "id", 0) == ASKS_FEATURES]
+    asked += [x for x in of(e.Write, effects) if [*dict(x.rows)] == [RELEASES_ROW]]
     return [x for x in effects if x not in asked and type(x) is not e.Connect]
 
 

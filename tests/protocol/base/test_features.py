@@ -32,7 +32,7 @@ def test_a_member_asks_at_each_connection_until_it_is_answered():
 
 
 def test_a_level_that_nobody_asked_for_is_not_kept():
-    lone = SingleNode()
+    lone = SingleNode(peer_level=None)
     lone.receive(CLIENT, m.Features(FEATURE_LEVEL))
     assert not lone.state.features.last_levels
 

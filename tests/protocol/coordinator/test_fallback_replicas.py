@@ -49,7 +49,7 @@ class Away(SingleNode):
         self.others = [owner for owner in owners if owner != self.me]
         self.strangers = [peer for peer in self.peers if peer not in owners]
         for peer in self.others[unreachable:] + self.strangers[:strangers]:
-            self.step(e.PeerUp(peer))
+            self.peer_up(peer)
 
     def acknowledge(self, peer: bytes) -> list[e.Effect]:
         return self.receive(peer, m.Replicated(self.id))

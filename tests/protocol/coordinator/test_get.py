@@ -320,7 +320,7 @@ def test_a_read_is_not_hedged_if_no_other_owner_is_up() -> None:
 
 def back_again(lone: SingleNode, peer: int) -> None:
     lone.step(e.PeerDown(lone.peers[peer]))
-    lone.step(e.PeerUp(lone.peers[peer]))
+    lone.peer_up(lone.peers[peer])
 
 
 def test_who_came_back_is_asked_beyond_the_quorum_and_repaired() -> None:

@@ -231,7 +231,7 @@ def test_a_record_that_comes_twice_is_not_confirmed_by_a_disk_that_fails():
 
 
 def fetched(lone, level):
-    lone.receive(lone.peers[0], m.Features(level))
+    lone.peer_up(lone.peers[0], level)
     fetch = m.Fetch(9, 1, 5000, lone.rows, records.digests([OLD] * 3))
     return only(m.Fetched, lone.receive(lone.peers[0], fetch)).records
 

@@ -254,7 +254,7 @@ def test_a_read_that_is_answered_repairs_nothing_after_a_round() -> None:
     lone = SingleNode(5)
     name = lone.name(mine=False)
     lone.step(e.PeerDown(lone.state.ring.locate(name)[1][0]))
-    lone.step(e.PeerUp(lone.state.ring.locate(name)[1][0]))
+    lone.peer_up(lone.state.ring.locate(name)[1][0])
     asked = sent(m.Fetch, lone.get(name, level=Consistency.ONE))
     (first, *_, last), id = asked, request_id(lone.last)
     old = record((ELSE, NOW, b"deleted since"))

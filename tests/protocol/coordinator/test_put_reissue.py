@@ -123,7 +123,7 @@ def test_with_a_stand_in_it_is_sloppy_and_not_made_again() -> None:
     name = lone.name(mine=True)
     unreachable, near, *failing = (one for one in lone.state.ring.locate(name)[1] if one != lone.me)
     for peer in set(lone.peers) - {unreachable}:
-        lone.step(e.PeerUp(peer))
+        lone.peer_up(peer)
     first = lone.put(names=[name])
     (fallback,) = sent(m.Hint, first)
     id = request_id(first)

@@ -12,7 +12,7 @@ from dynamokv.protocol.coordinator.retries import PAUSE_SECONDS
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
 from dynamokv.wire.messages.read_leases import Invalidate
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import HINTS, name_of, partition_of, split_hint_row
@@ -32,6 +32,7 @@ from tests.protocol.single_node import (
 from tests.ring.records import ids, joint_with, owned_by, renewed
 from tests.ring.rings import node_id
 
+WITHOUT_INVALIDATION = RELEASES["0.2.0"]
 ELSEWHERE = record((ELSE, NOW + time_at(2_000), b"acknowledged before"))
 NAMES = [name_of(b"", b"%d" % number) for number in range(20)]
 
@@ -130,10 +131,17 @@ def test_a_write_follows_any_number_of_topologies_until_its_deadline() -> None:
     assert failed(lone.after(5)) == FailedCode.INDETERMINATE
 
 
-def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
-    """Its record is minted, so the new owners get it; this node waits for all of them, because it
-    does not know which ones hold read leases."""
-    lone = SingleNode(5)
+def invalidated(lone: SingleNode, effects: list[e.Effect]) -> list[e.Effect]:
+    """Each owner that these effects ask to invalidate copies confirms that."""
+    asked = sent(Invalidate, effects)
+    return [it for owner, request in asked.items() for it in acknowledge(lone, owner, request.id)]
+
+
+@pytest.mark.parametrize("level", [FEATURE_LEVEL, WITHOUT_INVALIDATION])
+def test_a_write_that_moved_away_from_its_coordinator_goes_on(level: int) -> None:
+    """Its record is minted, so the new owners get it. This node does not know which ones hold read
+    leases. So a quorum of them has to invalidate copies, or else all have to store the write."""
+    lone = SingleNode(5, peer_level=level)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     lone.durable()
@@ -143,16 +151,19 @@ def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
     assert set(sent(m.Replicate, effects)) == set(owners)
     assert rows_of(lone, effects) == []
     id = request_id(effects)
-    assert no_reply(acknowledge(lone, owners[0], id) + acknowledge(lone, owners[1], id))
-    assert reply(acknowledge(lone, owners[2], id)).replicas == [*owners]
+    effects = acknowledge(lone, owners[0], id) + acknowledge(lone, owners[1], id)
+    assert no_reply(effects)
+    if level == WITHOUT_INVALIDATION:
+        assert reply(acknowledge(lone, owners[2], id)).replicas == [*owners]
+    else:
+        assert reply(invalidated(lone, effects)).replicas == [*owners[:2]]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("returns", [False, True], ids=["it has left", "it has no copy yet"])
 def test_a_write_that_moved_away_from_its_coordinator_is_not_made_again(returns: bool) -> None:
     """The first of two puts of a key got a dot after that of the second, and erased it."""
-    lone = SingleNode(5)
-    lone.state.features.levels.update(dict.fromkeys(lone.peers, Feature.INVALIDATION - 1))
+    lone = SingleNode(5, peer_level=WITHOUT_INVALIDATION)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     lone.durable()
@@ -213,8 +224,7 @@ def test_a_next_owner_takes_writes_and_coordinates_none() -> None:
 
 def test_a_next_owner_without_a_copy_takes_no_write() -> None:
     """It still has to delete what an earlier copy has left, and the write would go with that."""
-    lone = SingleNode(5)
-    lone.state.features.levels.update(dict.fromkeys(lone.peers, Feature.INVALIDATION - 1))
+    lone = SingleNode(5, peer_level=WITHOUT_INVALIDATION)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     assert lone.state.ring.topology is not None
@@ -239,8 +249,8 @@ class Parted:
         parts: what each owner got.
     """
 
-    def __init__(self, *, durable: bool = True) -> None:
-        self.lone = lone = SingleNode(5)
+    def __init__(self, *, durable: bool = True, level: int = FEATURE_LEVEL) -> None:
+        self.lone = lone = SingleNode(5, peer_level=level)
         lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
         topology = lone.state.ring.topology
         assert topology is not None
@@ -273,6 +283,16 @@ def test_names_that_a_new_topology_parts_go_to_the_owners_of_each() -> None:
 
 def test_all_groups_of_owners_have_to_reach_the_level() -> None:
     parted = Parted()
+    lone, (one, two, four) = parted.lone, ids(1, 2, 4)
+    effects = lone.durable() + acknowledge(lone, one, parted.id) + acknowledge(lone, two, parted.id)
+    assert no_reply(effects)
+    assert not sent(Invalidate, effects)
+    done = reply(invalidated(lone, acknowledge(lone, four, parted.id)))
+    assert (len(done.contexts), done.errors) == (len(NAMES), [])
+
+
+def test_all_groups_need_all_their_owners_of_an_earlier_release() -> None:
+    parted = Parted(level=WITHOUT_INVALIDATION)
     lone, (one, two, three, four) = parted.lone, ids(1, 2, 3, 4)
     assert no_reply(lone.durable() + acknowledge(lone, four, parted.id))
     assert no_reply(acknowledge(lone, one, parted.id) + acknowledge(lone, two, parted.id))
@@ -280,17 +300,17 @@ def test_all_groups_of_owners_have_to_reach_the_level() -> None:
     assert (len(done.contexts), done.errors) == (len(NAMES), [])
 
 
-def test_siblings_are_those_of_the_part_that_an_owner_got() -> None:
+@pytest.mark.parametrize("level", [FEATURE_LEVEL, WITHOUT_INVALIDATION])
+def test_siblings_are_those_of_the_part_that_an_owner_got(level: int) -> None:
     """They were taken for those of the first names."""
-    parted = Parted()
+    parted = Parted(level=level)
     lone, (one, two, three, four) = parted.lone, ids(1, 2, 3, 4)
     lone.durable()
     acknowledge(lone, four, parted.id)
     keys = parted.parts[two].keys
     contexts = [b""] * (len(keys) - 1) + [records.context_bytes(ELSEWHERE)]
     lone.receive(two, m.Siblings(parted.id, contexts))
-    acknowledge(lone, three, parted.id)
-    again = acknowledge(lone, one, parted.id)
+    again = acknowledge(lone, three, parted.id) + acknowledge(lone, one, parted.id)
     assert no_reply(again)
     assert lone.state.counters["puts_made_again"] == 1
     shown = {
@@ -338,11 +358,10 @@ def test_a_put_is_forwarded_to_an_owner_that_stays() -> None:
 
 
 def former_owner(
-    level: int = Feature.INVALIDATION, **settings: float
+    level: int = FEATURE_LEVEL, **settings: float
 ) -> tuple[SingleNode, list[e.Effect]]:
     """It loses the key during a put. Members 1 and 2 acknowledge that, and 3 is down."""
-    lone = SingleNode(4, up=[0, 1], **settings)
-    lone.state.features.levels.update(dict.fromkeys(lone.peers[:2], level))
+    lone = SingleNode(4, up=[0, 1], peer_level=level, **settings)
     lone.learn(before := owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     effects = lone.refresh(node_id(1), id, owned_by(before, *ids(1, 2, 3)))
@@ -372,7 +391,7 @@ def test_a_former_owner_finishes_its_put_once_it_knows_the_releases_of_new_owner
     id = request_id(lone.put())
     lone.state.features.levels.clear()
     assert no_reply(lone.refresh(node_id(1), id, owned_by(before, *ids(1, 2, 3))))
-    lone.state.features.levels.update(dict.fromkeys(lone.peers[:2], Feature.INVALIDATION))
+    lone.state.features.levels.update(dict.fromkeys(lone.peers[:2], FEATURE_LEVEL))
     effects = lone.after(PAUSE_SECONDS)
     for kind in (m.Replicate, Invalidate):
         id = sent(kind, effects)[node_id(1)].id
@@ -394,6 +413,6 @@ def test_a_put_that_pauses_during_its_invalidation_repeats_both_rounds() -> None
 
 
 def test_a_former_owner_needs_all_owners_of_an_earlier_release() -> None:
-    _, effects = former_owner(Feature.INVALIDATION - 1)
+    _, effects = former_owner(WITHOUT_INVALIDATION)
     assert not sent(Invalidate, effects)
     assert failed(effects) == FailedCode.INDETERMINATE

@@ -114,7 +114,7 @@ def test_a_read_under_way_is_retried() -> None:
     lone = member(up=[0])
     lone.get()
     assert no_reply(lone.step(e.PeerDown(lone.peers[0])))
-    lone.step(e.PeerUp(lone.peers[1]))
+    lone.peer_up(lone.peers[1])
     assert only(m.Fetch, lone.after(0.1)).budget_ms == 4900
 
 
@@ -122,7 +122,7 @@ def test_a_put_under_way_sends_the_same_version_to_the_owner_that_returns() -> N
     lone = member(up=[0])
     first = only(m.Replicate, lone.put())
     assert no_reply(lone.durable() + lone.step(e.PeerDown(lone.peers[0])) + lone.after(0.1))
-    lone.step(e.PeerUp(lone.peers[1]))
+    lone.peer_up(lone.peers[1])
     second = only(m.Replicate, lone.after(0.1))
     assert second.records == first.records
     lone.durable()
@@ -139,7 +139,7 @@ def test_a_put_that_goes_on_over_an_unreadable_row_erases_no_later_write() -> No
     lone.step(e.PeerDown(lone.peers[0]))
     lone.store.disk.damaged.add(lone.row)
     for peer in lone.peers:
-        lone.step(e.PeerUp(peer))
+        lone.peer_up(peer)
     again = sent(m.Replicate, lone.after(0.1))[lone.peers[1]]
     assert again.records == first.records
     # Its copy lacks the later write. So it does not count, and its next dot does not cover that.
@@ -212,7 +212,7 @@ def test_a_waiting_call_holds_its_place_until_it_is_cancelled() -> None:
     assert no_reply(lone.put())
     assert failed(lone.put(ticket=2)) == FailedCode.OVERLOADED
     lone.step(e.Forget(1))
-    lone.step(e.PeerUp(lone.peers[0]))
+    lone.peer_up(lone.peers[0])
     assert not sent(m.Replicate, lone.after(0.1))
     assert sent(m.Replicate, lone.put(ticket=3))
 

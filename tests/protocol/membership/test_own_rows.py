@@ -61,7 +61,8 @@ def test_rows_that_are_lost_in_a_run_come_back_from_memory():
     store.disk.damaged = set(before)
     repair(member)
     assert not store.quarantined()
-    assert store.rows.keys() == before.keys()
+    # The releases of its peers may be forgotten, which only keeps the ring's level down.
+    assert store.rows.keys() == before.keys() - {row_keys.RELEASES_ROW}
     assert store.rows.pop(row_keys.IDENTITY_ROW) != b"an older version"
     assert store.rows.items() < before.items()
 

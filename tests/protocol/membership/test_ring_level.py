@@ -239,7 +239,7 @@ RAISE = RaiseLevel(7, 1, 1000, int(Feature.KEY_KINDS))
 
 def beside(*levels):
     """A member whose peers have named these levels."""
-    lone = SingleNode(number=2)
+    lone = SingleNode(number=2, peer_level=None)
     for peer, level in zip(lone.peers, levels, strict=False):
         connect(lone, peer, level)
     return lone

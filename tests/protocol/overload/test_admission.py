@@ -115,7 +115,7 @@ def trailing(lone: SingleNode, count: int) -> list[int]:
     """Reads that are answered, and wait for a peer that came back: their ids."""
     lone.hold(MINE)
     lone.step(e.PeerDown(lone.peers[0]))
-    lone.step(e.PeerUp(lone.peers[0]))
+    lone.peer_up(lone.peers[0])
     left: list[int] = []
     ticket = 100
     while len(left) < count:

@@ -262,7 +262,7 @@ def test_a_read_asks_another_or_is_refused() -> None:
     lone.hold(MINE)
     silent(lone, 5)
     lone.step(e.PeerDown(lone.peers[1]))
-    lone.step(e.PeerUp(lone.peers[1]))
+    lone.peer_up(lone.peers[1])
     assert list(sent(m.Fetch, lone.get(ticket=1))) == [lone.peers[1]]
     assert failed(lone.get(level=ALL, ticket=2)) == FailedCode.OVERLOADED
     silent(lone, 5)

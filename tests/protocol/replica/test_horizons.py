@@ -487,7 +487,7 @@ def deleted_beside_a_write(store: Store) -> list[tuple[bytes, bytes | None]]:
     """What a member that lost data writes beside one row, before any of its writes is applied."""
     lone = SingleNode()
     bench = Bench(lone.me, lone.topology, store=store, forgot=True)
-    bench.step(e.PeerUp(lone.peers[0]))
+    bench.peer_up(lone.peers[0])
     effects = bench.receive(lone.peers[0], m.Replicate(7, 1, 500, [lone.row], [NEW]))
     rows = rows_of(effects)
     assert rows.pop() == (lone.row, NEW)

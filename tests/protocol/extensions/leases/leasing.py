@@ -5,7 +5,6 @@ from itertools import count
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.grantor.summaries import summary_of
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.messages.loans import LoanGranted, LoanRequest, Recall, Recalled
 from dynamokv.wire.messages.read_leases import (
     AskSummary,
@@ -43,7 +42,7 @@ class Leasing(Coordinator):
         self.holder = self.node.read_leases.holder
         self._numbers = count(1)
         for peer in self.peers:
-            self.state.round_trips.measure(peer, 0.0)  # however late they name their releases
+            self.state.round_trips.measure(peer, 0.0)
 
     # --- as a grantor
 
@@ -66,12 +65,10 @@ class Leasing(Coordinator):
 
     # --- as a holder
 
-    def ask_for_leases(self, level=FEATURE_LEVEL):
-        """This member is read, learns of its peers' releases, and asks them."""
+    def ask_for_leases(self):
+        """This member is read, and asks its peers."""
         self.holder.on_miss(100)
         self.after(TERM / 4)
-        for peer in self.peers:
-            self.receive(peer, m.Features(level))
         return sent(LeaseRequest, self.after(TERM / 4))
 
     def grant(self, requests, generation=1, run=RUN):

@@ -9,7 +9,7 @@ from dynamokv.protocol.extensions.leases.holder import comparison, settled
 from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES
 from dynamokv.protocol.replica.doubt import Cause
 from dynamokv.wire.messages.atomic import ballot_of
-from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.features import RELEASES
 from dynamokv.wire.messages.read_leases import (
     AskSummary,
     DropCopies,
@@ -228,8 +228,8 @@ def test_a_holder_whose_keys_are_settled_asks_nothing(lone):
 
 
 def test_a_grantor_of_an_earlier_release_is_not_asked():
-    lone = Leasing()
-    lone.grant(lone.ask_for_leases(Feature.SUMMARIES - 1))
+    lone = Leasing(peer_level=RELEASES["0.2.0"])
+    lone.grant(lone.ask_for_leases())
     assert not lone.questions(4)
 
 

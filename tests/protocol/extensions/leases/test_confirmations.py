@@ -122,7 +122,7 @@ def test_an_earlier_grant_that_leaves_the_log_does_not_speak_for_a_later_one():
 
 
 def test_after_a_start_each_holder_may_go_without_each_other_owner():
-    lone = Leasing(has_witnesses=True)
+    lone = Leasing(has_witnesses=True, peer_level=None)
     lone.receive(lone.peers[0], m.Features(0))
     lone.after(TERM)
     assert not sent(m.Replicated, lone.replicate(NEW) + lone.durable())

@@ -3,11 +3,11 @@
 import pytest
 
 from dynamokv.merkle.messages import CompareRoots
-from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.grantor.grants import PAUSE_SECONDS, STRIKES_MAX
 from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.messages.marks import Marked
 from dynamokv.wire.messages.read_leases import (
     DropCopies,
@@ -128,7 +128,7 @@ def test_a_holder_that_often_stalls_for_less_than_its_lease_is_refused(rest, is_
 
 def started():
     """A member that has heard from one of its two witnesses."""
-    lone = Leasing(has_witnesses=True)
+    lone = Leasing(has_witnesses=True, peer_level=None)
     lone.receive(lone.peers[0], m.Features(0))
     lone.after(0.5)
     return lone
@@ -153,7 +153,7 @@ def test_a_write_that_gives_up_on_an_assumed_lease_pauses_nobody():
 def test_a_member_that_has_heard_of_the_new_run_holds_no_earlier_lease():
     lone = started()
     lone.write(lone.peers[0])
-    assert not replies(lone.receive(lone.peers[1], m.Features(3)))
+    assert not replies(lone.receive(lone.peers[1], m.Features(FEATURE_LEVEL)))
     run = lone.state.load.queue_delay.life
     assert replies(lone.receive(lone.peers[1], Marked(run, 0, lone.state.ring.epoch)))
 
@@ -218,6 +218,6 @@ def test_a_holder_that_is_given_up_by_force_counts_for_every_key():
             lone.topology.with_voters([lone.me]).marked(holder, MemberState.LOST), lone.me, other
         )
     )
-    lone.step(e.PeerUp(other))
+    lone.peer_up(other)
     assert not replies(lone.write(other)[1])
     assert replies(lone.after(TERM * MARGIN))

@@ -8,7 +8,7 @@ from dynamokv.protocol.extensions.leases.holder.holder import NOT_READ
 from dynamokv.protocol.replica.doubt import Cause
 from dynamokv.ring.record import MemberState
 from dynamokv.types import Consistency
-from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.features import RELEASES
 from dynamokv.wire.messages.marks import Mark
 from dynamokv.wire.messages.read_leases import (
     LeaseGranted,
@@ -154,8 +154,8 @@ def test_a_holder_goes_without_an_owner_that_is_down():
 
 
 def test_beside_a_release_that_needs_all_owners_the_other_lease_is_returned():
-    lone = Leasing()
-    lone.grant(lone.ask_for_leases(Feature.PARTIAL_LEASES - 1))
+    lone = Leasing(peer_level=RELEASES["0.2.0"])
+    lone.grant(lone.ask_for_leases())
     lone.step(e.PeerDown(lone.peers[0]))
     effects = lone.after(TERM / 4)
     assert (set(sent(LeaseReturned, effects)), sent(LeaseRequest, effects)) == (set(lone.peers), {})
@@ -164,8 +164,8 @@ def test_beside_a_release_that_needs_all_owners_the_other_lease_is_returned():
 
 
 def test_with_a_member_down_other_partitions_keep_their_leases():
-    lone = Leasing(count=5)
-    lone.grant(lone.ask_for_leases(Feature.PARTIAL_LEASES - 1))
+    lone = Leasing(count=5, peer_level=RELEASES["0.2.0"])
+    lone.grant(lone.ask_for_leases())
     down = lone.state.ring.other_owners(min(lone.state.leases.copies.partitions))[0]
     lone.step(e.PeerDown(down))
     assert down not in lone.renew()
@@ -175,12 +175,12 @@ def test_with_a_member_down_other_partitions_keep_their_leases():
 
 
 def test_no_lease_is_asked_for_while_any_member_runs_an_earlier_release():
-    lone = Leasing()
-    assert lone.ask_for_leases(level=Feature.READ_LEASES - 1) == {}
+    lone = Leasing(peer_level=0)
+    assert lone.ask_for_leases() == {}
     assert "earlier release" in lone.holder.why_not
     for peer in lone.peers:
         lone.step(e.PeerDown(peer))
-        lone.step(e.PeerUp(peer))
+        lone.peer_up(peer)
     assert set(lone.ask_for_leases()) == set(lone.peers)
 
 

@@ -106,6 +106,6 @@ def test_it_waits_for_all_owners_though_the_first_has_made_all_readable() -> Non
     compare_for_some_seconds()
     assert one.state.trees.tree(partition_of(one.key)) is not None
     assert awaits_repair(one.state, one.key)
-    one.step(e.PeerUp(one.peers[1]))
+    one.peer_up(one.peers[1])
     compare_for_some_seconds()
     assert not awaits_repair(one.state, one.key)

@@ -67,7 +67,7 @@ class Pair:
     def meet(self) -> None:
         """The link between them works."""
         for side, peer in ((self.one, self.other), (self.other, self.one)):
-            self.take(side, side.step(e.PeerUp(peer.me)))
+            self.take(side, side.peer_up(peer.me))
 
     def take(self, side: Side, effects: list[Effect]) -> None:
         peer = self.other if side is self.one else self.one

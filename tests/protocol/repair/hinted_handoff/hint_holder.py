@@ -46,7 +46,7 @@ class Holder(SingleNode):
 
     def comes_up(self, peer: bytes = b"") -> m.Replicate | None:
         """The target is there; the page that it is sent, if it is sent one."""
-        return self.page(self.step(e.PeerUp(peer or self.target)), peer)
+        return self.page(self.peer_up(peer or self.target), peer)
 
     def page(self, effects: list[e.Effect], peer: bytes = b"") -> m.Replicate | None:
         found = sent(m.Replicate, effects)

@@ -289,7 +289,7 @@ def test_what_is_owed_is_sent_as_it_is_by_then() -> None:
     lone.put()
     lone.durable()
     lone.hold(NEW)
-    page = sent(m.Replicate, lone.step(e.PeerUp(lone.peers[1])))[lone.peers[1]]
+    page = sent(m.Replicate, lone.peer_up(lone.peers[1]))[lone.peers[1]]
     assert page.records == [NEW]
 
 
@@ -310,7 +310,7 @@ def test_what_is_owed_and_cannot_be_read_is_left_to_comparison() -> None:
     lone.put()
     lone.durable()
     lone.store.disk.damaged.add(lone.row)
-    assert sent(m.Replicate, lone.step(e.PeerUp(lone.peers[1]))) == {}
+    assert sent(m.Replicate, lone.peer_up(lone.peers[1])) == {}
     lone.durable()
     assert list(lone.store.scan(row_keys.HINTS, row_keys.END_OF_HINTS)) == []
     assert lone.state.hints.unhinted == {row_keys.partition_of(lone.row)}
@@ -452,7 +452,7 @@ def test_a_former_owner_is_sent_only_what_it_still_owns() -> None:
     owners = list(lone.topology.owners)
     owners[moved] = (lone.me, lone.peers[0])
     lone.learn(renewed(lone.topology, owners=tuple(owners)))
-    lone.step(e.PeerUp(target))
+    lone.peer_up(target)
     effects = [*lone.after(LATER), *lone.after(0.02)]
     (page,) = [it for it in sent(m.Replicate, effects).values() if it.id]
     assert page.keys == [lone.state.ring.locate(stays)[0]]

@@ -35,7 +35,7 @@ def test_a_page_that_one_member_calls_outdated_goes_to_the_next():
         it for it in holder.state.ring.member_ids if it not in (holder.me, holder.target)
     ]
     for peer in (first, second):
-        holder.step(e.PeerUp(peer))
+        holder.peer_up(peer)
     page = sent(m.Hint, holder.after(LATER))[first]
     holder.receive(first, m.Refused(page.id, m.RefusedReason.OUTDATED, "too old"))
     page = sent(m.Hint, holder.after(LATER))[second]
@@ -60,7 +60,7 @@ def test_unreadable_hints_do_not_count_as_handed_on():
 
 def test_it_coordinates_no_write_in_place_of_the_owners():
     holder = departing(0)
-    holder.step(e.PeerUp(holder.asker))
+    holder.peer_up(holder.asker)
     request = put_of("key", "value", Consistency.ANY)
     failed = only(m.Failed, holder.step(e.StandIn(e.Origin(holder.asker, 9), request)))
     assert "leaving" in failed.detail

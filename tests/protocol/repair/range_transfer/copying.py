@@ -47,7 +47,7 @@ class Copying(Bench):
         self.owners = [owner for owner in ring.owners[PARTITION] if owner != node_id]
         for member in ring.members:
             if member.node_id != node_id:
-                self.step(e.PeerUp(member.node_id))
+                self.peer_up(member.node_id)
                 self.state.horizons.heard.add(member.node_id)
 
     def step(self, event: e.Event) -> list[e.Effect]:

@@ -13,7 +13,7 @@ from dynamokv.protocol.repair.recovery.stale_disk import GRACE_SECONDS
 from dynamokv.protocol.replica.doubt import Cause
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import ASKS_FEATURES, Feature
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.messages.marks import Mark, Marked
 from dynamokv.wire.stored.keys import marks_row
 from tests.protocol.repair.recovery.forgetful_ring import GOLDEN_MARKS, NAME, ForgetfulRing
@@ -99,12 +99,12 @@ class Restarted(SingleNode):
     """It has asked its two witnesses for their releases."""
 
     def __init__(self, **settings):
-        super().__init__(has_witnesses=True, **settings)
+        super().__init__(has_witnesses=True, peer_level=None, **settings)
         self.run = self.state.load.queue_delay.life
         self.ids = count(1)
 
     def answer(self, peer, mark=0, **fields):
-        self.receive(peer, m.Features(Feature.MARKS))
+        self.receive(peer, m.Features(FEATURE_LEVEL))
         return self.receive(peer, Marked(self.run, mark, self.state.ring.epoch)._replace(**fields))
 
     def fetch(self, peer):
@@ -223,7 +223,7 @@ def test_an_answer_to_another_run_or_under_a_later_topology_does_not_count(field
 
 def test_a_mark_is_sent_only_when_it_is_stored():
     lone = Restarted()
-    lone.receive(lone.peers[0], m.Features(Feature.MARKS))
+    lone.receive(lone.peers[0], m.Features(FEATURE_LEVEL))
     assert not sent(Mark, lone.receive(lone.peers[0], Marked(lone.run, 0, lone.state.ring.epoch)))
     assert not sent(Mark, lone.durable(failing="full"))
     lone.after(1.0)

@@ -5,7 +5,7 @@ from dynamokv.protocol.extensions.feeds.channels.publisher import owners_in_orde
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.channels import encode_message
-from dynamokv.wire.messages.features import ASKS_FEATURES
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 from tests.protocol.single_node import NAME, SingleNode, of
 from tests.ring.records import ids, owned_by, ring_record, with_all_voters
 
@@ -31,7 +31,8 @@ class Member(SingleNode):
 
     def __init__(self, *owners):
         self.levels, self.out = {}, []
-        super().__init__(topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *owners))
+        topology = owned_by(with_all_voters(ring_record(5, partitions=8)), *owners)
+        super().__init__(topology=topology, peer_level=None)
         assert owners_in_order(self.state.ring, NAME) == list(owners)
 
     def step(self, event):
@@ -39,7 +40,7 @@ class Member(SingleNode):
         self.out += [(e.LOCAL, it.message) for it in of(e.Reply, effects)] + of(e.Send, effects)
         for peer, asked in of(e.Send, effects):
             if type(asked) is m.TopologyRequest and asked.id == ASKS_FEATURES:
-                level = self.levels.get(peer, 1)
+                level = self.levels.get(peer, FEATURE_LEVEL)
                 old = m.TopologyReply(ASKS_FEATURES, encode(self.topology))
                 if level is not None:
                     self.receive(peer, m.Features(level) if level else old)

@@ -7,7 +7,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.feeds.watch import keys
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import ASKS_FEATURES
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.messages.polls import Feed
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import token_of
@@ -29,7 +29,7 @@ class Watching(SingleNode):
 
     def __init__(self, count=5, old=()):
         self.polls, self.news, self.handles, self.number, self.old = {}, [], {}, 0, old
-        super().__init__(count)
+        super().__init__(count, peer_level=None)
         self.key = self.name(mine=count == 3)
         self.a, self.b, *self.rest = [
             it for it in self.state.ring.locate(self.key)[1] if it != self.me
@@ -45,7 +45,8 @@ class Watching(SingleNode):
         for peer, message in of(e.Send, effects):
             if type(message) is m.TopologyRequest and message.id == ASKS_FEATURES:
                 old = m.TopologyReply(ASKS_FEATURES, encode(self.topology))
-                self.receive(peer, old if self.peers.index(peer) in self.old else m.Features(1))
+                is_old = self.peers.index(peer) in self.old
+                self.receive(peer, old if is_old else m.Features(FEATURE_LEVEL))
         return effects
 
     def poll(self, added=None, dropped=()):
