@@ -31,4 +31,5 @@ The files, in the order in which to read them::
     partition_prepare         one Prepare for all keys of a partition; lookahead runs it early
     late_attempts             requests that arrive after their own retry
     lock_timers               when a lock expires
+    holding                   the steps of transactions; transaction_counts has their metrics
 """

@@ -106,7 +106,8 @@ class AtomicCoordinator:
     def _in_turn(
         self, operation: PendingOperation[ExtendedState]
     ) -> PendingOperation[ExtendedState]:
-        """A request that waits is routed again at its turn, and is no duplicate then."""
+        """Queue an operation until there is memory for its records. At its turn, the request is
+        routed again, and must not count as a duplicate then."""
         request = *operation.origin, operation.request.version
         return in_turn(self._state, operation, partial(self._forget, request))
 

@@ -90,7 +90,9 @@ class Lookahead:
         # is dropped. The acceptor answers at once with a ``Send``, or returns a ``Write``, after
         # which its answer arrives through that call.
         to_self = self._calls.send((prepare.id, state.node_id), state.node_id, prepare)
-        is_warm = state.reader.working_set.has([key])  # Only a message can wait for a cold row.
+        # If reading the key would wait for the disk, the message is sent after all: only the
+        # handler of a message can be repeated once the row has been fetched.
+        is_warm = state.reader.working_set.has([key])
         for effect in serve_prepare(state, state.node_id, prepare) if is_warm else ():
             effects += self._count(prepare, *effect) if type(effect) is Send else [effect]
         return effects if is_warm else effects + to_self

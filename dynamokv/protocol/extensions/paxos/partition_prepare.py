@@ -156,6 +156,7 @@ class PartitionPrepares:
         return self._state.read_budget.paced("prepares", sends)
 
     def _require(self, _: Rpc[int], answer: RpcResult) -> None:
+        """Before a page is handled, have this member's rows of its keys fetched from the disk."""
         if type(answer) is Scanned:
             self._state.reader.working_set.require(answer.keys, heads=True)
 

@@ -1,5 +1,10 @@
 """Counts how the attempts of transactions end, for operators.
 
+A transaction first *holds* each of its keys, by storing an *intent* there. Then it *commits* the
+intent of one key, the *primary*, and *releases* all keys: it applies their intents, or undoes them.
+Each step is a Paxos round, whose proposer calls ``TransactionCounts.decide``. An attempt ends as a
+commit, as a conflict (a key has changed, or is held by another), or as any other abort.
+
 The coordinator of an attempt's primary counts it, so the sum over all members includes the
 transactions of clients and workers. It counts when it decides a step, so an attempt whose
 coordinator fails may count at the next one too. An attempt that holds no key is not seen.
@@ -32,8 +37,10 @@ class TransactionCounts:
     def decide(
         self, found: Register | None, request: AtomicRequest, version: int, wall_ms: int
     ) -> Decision:
-        """``decision.decide`` for a step of a transaction."""
+        """Apply a step to the register ``found`` by ``decision.decide``, and count the attempt if
+        the step ends it. ``request.content`` is the intent in a hold, and else the attempt's id."""
         try:
+            # ``after`` is the new register; None if the step changes nothing.
             outcome, after = decision = decide(found, request, version, wall_ms)
         except KeyHeld:
             self._count_if_primary(CONFLICTS, request, request.content)
@@ -44,12 +51,13 @@ class TransactionCounts:
         elif request.action == COMMIT:
             if outcome.applied and after:
                 self._count(COMMITS, request.content)
-        elif found and after and request.expected != Release.APPLY:
+        elif found and after and request.expected != Release.APPLY:  # an intent is undone
             has_lost = request.expected == Release.UNDO_AFTER_CONFLICT
             self._count_if_primary(CONFLICTS if has_lost else ABORTS, request, found.content)
         return decision
 
     def _count_if_primary(self, counter: str, request: AtomicRequest, content: bytes) -> None:
+        """Count the attempt of the intent in ``content``, if this request is for its primary."""
         if (intent := intent_in(content)) and intent.primary == request.names[0]:
             self._count(counter, intent.id)
 
