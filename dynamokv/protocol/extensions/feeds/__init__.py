@@ -1,5 +1,16 @@
-"""Long polling: sessions in which a subscriber waits for news (``wire/messages/polls.py``).
+"""Watches of keys and publish/subscribe channels, both by long polling.
 
-``poller`` is the subscriber's side of a session, and ``sessions`` the member's. A client or a
-worker passes its polls to one member (``relay``), which polls the owners in turn (``owner_polls``).
+A *feed* is a kind of thing to subscribe to. A subscriber keeps one ``Poll`` waiting at a member,
+which answers with ``News`` when it has some, or when the poll has waited long enough. Then the next
+poll follows. This series of polls is a *session*. There are two hops, each with its own sessions::
+
+    application --Poll--> any member --Poll--> each owner of the key or channel
+
+The files::
+
+    poller, sessions    the subscriber's side and the member's side of any session
+    client, relay       the first hop, from a client or a worker
+    owner_polls         the second hop
+    server              passes a member's polls to the four feeds in ``watch/`` and ``channels/``
+    page_forward        no feed: how a client forwards the pages of a listing
 """

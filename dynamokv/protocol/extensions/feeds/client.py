@@ -1,6 +1,11 @@
-"""The polls and the published messages of a client or a worker, behind one check for each event.
+"""Watches and publish/subscribe in a client or a worker: one facade for its core to call.
 
-Rule: a process without watches and channels does nothing here.
+The application learns of changed keys and of published messages by long polling: its ``Poll`` waits
+at a member until there is news. ``PollRelay`` takes those polls to a member. ``ChannelPublisher``
+takes each ``Publish`` to an owner of its channel. This class passes each event to the right one.
+
+The core offers it incoming messages only while it is ``active``, so a process without watches and
+channels pays one check for each.
 """
 
 from __future__ import annotations
@@ -17,6 +22,7 @@ from dynamokv.wire import messages as m
 FEED_REQUESTS: Final = frozenset({m.Poll, m.Publish})
 
 _ANSWERS: Final = frozenset({m.Published, m.Failed, m.Refused, m.Refresh})
+"""The possible answers to a ``Publish``."""
 
 
 class FeedClient:
@@ -37,37 +43,38 @@ class FeedClient:
     def begin(self, ticket: int, request: m.Poll | m.Publish) -> list[Effect]:
         """Send a request of the application."""
         if isinstance(request, m.Poll):
-            return self._then(self._relay.begin(ticket, request))
-        return self._then(self._publisher.begin(Origin(LOCAL, ticket), request))
+            return self._finish(self._relay.begin(ticket, request))
+        return self._finish(self._publisher.begin(Origin(LOCAL, ticket), request))
 
     def receive(self, member: bytes, message: Any) -> list[Effect] | None:
         """Handle a message that concerns these requests. None for any other."""
         if type(message) in _ANSWERS and message.id in self._publisher.calls:
-            return self._then(self._publisher.receive(member, message))
+            return self._finish(self._publisher.receive(member, message))
         effects = self._relay.receive(member, message)
-        return None if effects is None else self._then(effects)
+        return None if effects is None else self._finish(effects)
 
     def on_undelivered(self, member: bytes, request: m.Poll | m.Publish) -> list[Effect]:
         """A request could not be sent."""
         if isinstance(request, m.Poll):
-            return self._then(self._relay.on_peer_down(member))
+            return self._finish(self._relay.on_peer_down(member))
         refused = m.Refused(request.id, m.RefusedReason.NOT_READY, "unreachable")
         return self.receive(member, refused) or []
 
     def on_peer_down(self, member: bytes) -> list[Effect]:
         """The connection to a member broke, or the member closes."""
         self._publisher.on_peer_down(member)
-        return self._then(self._relay.on_peer_down(member))
+        return self._finish(self._relay.on_peer_down(member))
 
     def forget(self, ticket: int) -> list[Effect]:
         """Drop a call that the application no longer waits for."""
-        return self._then(self._publisher.forget(ticket))
+        return self._finish(self._publisher.forget(ticket))
 
     def flush(self) -> list[Effect]:
         """Fail the requests whose time is over, and send those that have waited."""
-        return self._then(self._relay.expire(self._clock.monotonic()))
+        return self._finish(self._relay.expire(self._clock.monotonic()))
 
-    def _then(self, effects: list[Effect]) -> list[Effect]:
+    def _finish(self, effects: list[Effect]) -> list[Effect]:
+        """End an event: send the messages that wait, and update ``active`` and ``due``."""
         effects += self._publisher.flush(self._clock.monotonic())
         self.active = bool(self._relay.polls or self._publisher.calls)
         self.due = min(self._relay.due, self._publisher.due)

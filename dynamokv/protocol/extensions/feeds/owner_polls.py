@@ -3,8 +3,12 @@
 A *session* is the series of polls at one owner. It carries this member's subscriptions there, each
 a name with a number, its *handle*. The owner answers when it has news, and the next poll follows.
 
-When any partition has new owners, all sessions begin again (``clear``), because an owner ends those
-that began under an earlier version of the topology.
+The member's watches of keys have one ``OwnerPolls``, and its channels another. Each adds and drops
+subscriptions, calls ``flush`` after events, and gets the answers as a ``PollListener``. A
+``Poller`` numbers the polls of one session, and the member's RPC table matches their answers.
+
+When any partition has new owners, the watches begin all sessions again (``clear``), because an
+owner ends those that began under an earlier version of the topology.
 """
 
 from __future__ import annotations
@@ -38,7 +42,13 @@ class PollListener(Protocol):
 
 @dataclass(slots=True)
 class _Link:
-    """The session at one owner. ``calls`` has its unanswered polls, by their ids."""
+    """The session at one owner.
+
+    Attributes:
+        calls: its unanswered polls, by their ids.
+        retry_at: after a failure, no poll is sent before this time.
+        was_answered: the owner has answered in the present session.
+    """
 
     poller: Poller
     calls: RpcCaller[int]
@@ -94,14 +104,16 @@ class OwnerPolls:
         for owner, link in list(self._links.items()):
             is_able = owner in state.peers.up and state.features.supports(owner, Feature.POLLS)
             may_begin = is_able or owner == state.node_id
+            # A session that works goes on, even if the failure detector distrusts its owner.
             may_poll = (may_begin or link.was_answered) and now >= link.retry_at
             if may_poll and (poll := link.poller.next_poll(now, hold)):
                 poll = poll._replace(id=state.new_id(), version=state.ring.version)
                 effects += link.calls.send(poll.id, owner, poll, poll.budget_ms / 1000)
             if link.calls.open:
-                # Only a feed with a deadline is flushed, and one must follow the poll's outcome.
+                # The RPC table times the poll out. But the member calls ``flush`` only while there
+                # is a deadline here, and has to do so after the poll's outcome.
                 self.due = min(self.due, *map(DEADLINE, link.calls.open.values()))
-            elif link.poller.names:
+            elif link.poller.names:  # there are subscriptions, but no poll could be sent
                 self.due = min(self.due, now + RETRY_SECONDS)
             else:
                 del self._links[owner]
@@ -109,6 +121,7 @@ class OwnerPolls:
         return effects
 
     def _on_outcome(self, call: Rpc[int], message: RpcResult) -> list[Effect]:
+        """A poll has ended. Anything but ``News`` in the order of the polls ends its session."""
         owner, poll = call.peer, call.request
         link, self._all_wait = self._links[owner], False
         if type(message) is not News or (confirmed := link.poller.answered(poll, message)) is None:

@@ -1,9 +1,13 @@
 """Forwarding of the pages of listings and backups, by a client.
 
-Rules:
-    - A page goes to an owner of its first partition, because only an owner can answer it from its
-      own copy (``coordinator/scan.py``).
-    - A member that does not know ``ReadPage`` gets a ``Scan`` instead.
+A listing walks through the partitions in order, one request for each page. ``Scan`` asks for the
+keys from the row ``start`` on, and ``ReadPage`` for their values too. The base class sends a
+request to the members in ``untried``, one after the other until one answers. This class changes two
+things:
+
+- The owners of the page's first partition are tried first, because only an owner can answer from
+  its own copy.
+- A member whose release does not know ``ReadPage`` gets a ``Scan`` instead.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ class PageForward(ForwardOp):
     request: Scan | ReadPage
 
     def _next(self, state: ProcessState, now: float) -> list[Effect]:
+        """Send the request to the next member."""
         owners = state.ring.owners_of(partition_of(self.request.start))
         self.untried.sort(key=lambda member: member not in owners)
         return [

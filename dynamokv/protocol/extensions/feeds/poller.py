@@ -1,4 +1,12 @@
-"""The subscriber's side of a session: which poll to send next, and what an answer proves.
+"""Long polling, the subscriber's side: which poll to send next, and what an answer proves.
+
+A subscriber keeps a ``Poll`` waiting at a member, which answers with ``News`` when it has some, or
+at the end of the poll's *hold time*. A *session* is the numbered series of these polls. Each poll
+names only the subscriptions that were added or dropped since the last one. A subscription is a name
+(of a key or a channel) under a number, its *handle*. The *feed* says what the names stand for.
+
+An application uses a ``Poller`` for its member, and a member one for each owner. They send what
+``next_poll`` returns, and report the outcome by ``answered``, ``refused`` or ``restart``.
 
 Rules:
     - Answers count only in the order of their polls. After a gap or a failure the subscriber
@@ -45,7 +53,8 @@ class Poller:
     def restart(self) -> None:
         """Begin a new session. Answers to earlier polls no longer count."""
         self._session = int.from_bytes(self._rng.randbytes(8))
-        self._number = 0
+        self._number = 0  # of the last poll
+        # The changes that no poll has carried yet.
         self._added = dict(self.names)
         self._dropped: list[int] = []
         # By number: the poll, and when it was sent.
@@ -65,6 +74,7 @@ class Poller:
     def next_poll(self, now: float, hold: float) -> Poll | None:
         """The poll to send now, if any. The member may keep it waiting for ``hold`` seconds."""
         waiting = self._unanswered.values()
+        # A second poll is sent only to add names, and only if the one that waits adds none.
         if waiting and (not self._added or len(waiting) > 1 or next(iter(waiting))[0].names):
             return None
         if not (self.names or self._dropped):
@@ -77,7 +87,7 @@ class Poller:
         self._number += 1
         hold_ms, budget_ms = round(hold * 1000), round((hold + ANSWER_SECONDS) * 1000)
         fields = (self._feed, self._session, self._number, hold_ms, handles, names, dropped)
-        poll = Poll(0, 0, budget_ms, *fields)
+        poll = Poll(0, 0, budget_ms, *fields)  # its sender sets the id and the topology version
         self._unanswered[poll.number] = poll, now
         return poll
 
@@ -86,11 +96,13 @@ class Poller:
         return poll.session == self._session
 
     def answered(self, poll: Poll, news: News) -> float | None:
-        """The time up to which this answer confirms the subscriptions. None if an earlier answer is
-        missing: the caller has to ``restart``."""
+        """The time up to which the subscriber has all news, given this answer. None if an earlier
+        answer is missing: the caller has to ``restart``."""
         if poll.number != next(iter(self._unanswered)):
             return None
         _, sent = self._unanswered.pop(poll.number)
+        # The member held the poll for ``held_ms``, and its news were ``age_ms`` old by then. Both
+        # are scaled so that the result is too early rather than too late.
         held_ms = news.held_ms * (1 - CLOCK_RATE_ERROR)
         return sent + (held_ms - news.age_ms * (1 + CLOCK_RATE_ERROR)) / 1000
 

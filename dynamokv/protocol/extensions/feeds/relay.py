@@ -1,4 +1,13 @@
-"""The polls of a client or a worker, which one member serves for it.
+"""Long polling from a client or a worker: chooses the member that serves its polls, and fails over.
+
+To watch keys or listen to channels, the application keeps a ``Poll`` waiting, which a member
+answers with ``News``. A *session* is the series of these polls, numbered from 1. There is one for
+each *feed*: one for keys, and one for channels. In it, a number, the *handle*, stands for each
+subscribed name. ``News`` lists as ``behind`` the handles that the member could not *confirm* as up
+to date.
+
+The core passes each poll to ``begin``, and each answer to ``receive``. After a failure, the
+application begins a new session, by a poll with the number 1 that subscribes again.
 
 Rules:
     - A session stays with its member. After a failure, the next session goes to another one.
@@ -27,9 +36,12 @@ PATIENCE_SECONDS: Final = (1.0, 30.0)
 most. The time doubles with each attempt, because a key may have no majority at all."""
 
 _KEEP_THE_SESSION: Final = (FailedCode.RATE_LIMITED, FailedCode.OVERLOADED)
+"""Failures after which the session goes on at the same member."""
 
 
 class _Relayed(NamedTuple):
+    """A poll of the application that was sent to ``member``, and is unanswered."""
+
     ticket: int
     poll: Poll
     member: bytes
@@ -40,6 +52,9 @@ class _Route:
     """The member that serves the session of one feed, and how well it does.
 
     Attributes:
+        member: the link to that member; empty if there is none.
+        failed: the member at which the last session failed.
+        patience: seconds for which handles may stay behind, before another member is tried.
         behind: the handles that no answer has confirmed since ``behind_since``.
     """
 
@@ -76,13 +91,14 @@ class PollRelay:
         self._members = members
         self._why_absent = why_absent
         self._on_change = on_change
-        self._watched: dict[int, bytes] = {}
-        self._routes: dict[int, _Route] = {}
+        self._watched: dict[int, bytes] = {}  # for ``on_change``: the name of each key, by handle
+        self._routes: dict[int, _Route] = {}  # by feed
 
     def begin(self, ticket: int, poll: Poll) -> list[Effect]:
         """Send a poll to the member of its session, if that understands it."""
         route, now = self._routes.setdefault(poll.feed, _Route()), self._state.clock.monotonic()
         if poll.number == 1:
+            # A new session goes to the best member, or to the next after one that has failed.
             members = list(self._members(poll.names[0]))
             after = members.index(route.failed) + 1 if route.failed in members else 0
             route.member = members[after % len(members)] if members else b""
@@ -101,6 +117,7 @@ class PollRelay:
         return [Send(route.member, poll._replace(id=id))]
 
     def _note_names(self, poll: Poll) -> None:
+        """Keep track of the watched names, because ``News`` has only their handles."""
         if poll.number == 1:
             self._watched.clear()
         self._watched.update(zip(poll.handles, poll.names, strict=True))
@@ -138,6 +155,7 @@ class PollRelay:
         return self._reply(id, Failed.because(0, FailedCode.UNAVAILABLE, why))
 
     def _should_move(self, route: _Route, news: News) -> bool:
+        """Whether some handle has been behind for too long, and another member can be reached."""
         now = self._state.clock.monotonic()
         route.behind.intersection_update(news.behind)
         if not route.behind:
@@ -150,6 +168,7 @@ class PollRelay:
         return True
 
     def _reply(self, id: int, message: News | Failed) -> list[Effect]:
+        """End a poll, and pass its answer to the application."""
         ticket, poll, member, _ = self.polls.pop(id)
         if type(message) is Failed and message.code not in _KEEP_THE_SESSION:
             self._routes[poll.feed].failed = member

@@ -1,5 +1,17 @@
-"""All feeds of a member: it passes each poll to the sessions of its feed, and lets them work after
-each event.
+"""The mechanism that serves watches of keys and publish/subscribe channels, by long polling.
+
+A subscriber keeps a ``Poll`` waiting until there is ``News``. Its series of polls is a *session*.
+An application polls any member, and that member polls the owners. So a member serves four *feeds*,
+or kinds of subscription, and has an object for the sessions of each::
+
+    feed              polled by       its news
+    KEYS              applications    the state of a key on which a majority of its owners agrees
+    REPLICAS          members         this member's own copy of a key
+    CHANNELS          applications    the messages from all owners of a channel
+    OWNED_CHANNELS    members         the messages that this member has taken as an owner
+
+The router passes polls to ``on_poll``, and published messages to ``on_publish``. Polls are answered
+by ``flush``, which the node calls after an event while this mechanism is ``active``.
 
 Rules:
     - A member without sessions does nothing here.
@@ -40,6 +52,7 @@ class FeedServer(Mechanism):
     """The feeds of one member.
 
     Args:
+        reach: the failure detector.
         why_not: returns why this member serves no applications; empty if it does.
 
     Attributes:
@@ -70,7 +83,9 @@ class FeedServer(Mechanism):
         self._feeds = self._for_members | self._for_applications
         # The feeds that have sessions or deadlines. Only a poll gives a feed its first.
         self._in_use: list[FeedSessions[Any]] = []
+        # Polls and answers from this member to itself, which ``flush`` delivers.
         self._own_messages: deque[Any] = deque()
+        # Handlers of peers' requests, called once the sender's topology has been checked.
         self.gated = {
             Poll: lambda _, peer, it: self.on_poll(Origin(peer, it.id), it),
             m.Publish: lambda _, peer, it: self.on_publish(Origin(peer, it.id), it),
@@ -86,9 +101,11 @@ class FeedServer(Mechanism):
             return [answer(origin, m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text))]
         self.active = True
         if sessions not in self._in_use:
+            # Keep the order of ``_feeds``: the owners' feeds come before those that poll them.
             self._in_use = [it for it in self._feeds.values() if it in (sessions, *self._in_use)]
         effects = sessions.on_poll(origin, poll)
         if is_member and poll.version < state.ring.version and origin.peer != state.node_id:
+            # The polling member has an outdated topology. This makes it fetch the new one.
             effects.append(Send(origin.peer, m.KnownEpoch(state.ring.epoch)))
         return effects
 
@@ -107,7 +124,8 @@ class FeedServer(Mechanism):
     def flush(self, effects: list[Effect]) -> list[Effect]:
         """Add to the effects of an event what follows from it for the sessions."""
         now = self._state.clock.monotonic()
-        effects = self._for_others(effects + self._check_ring() + self.publisher.flush(now))
+        effects = self._for_others(effects + self._end_unserved() + self.publisher.flush(now))
+        # Flush the feeds, deliver one of their messages to this member itself, and repeat.
         left = OWN_MESSAGES_PER_STEP
         while True:
             for sessions in self._in_use:
@@ -124,7 +142,7 @@ class FeedServer(Mechanism):
         self.active = self.due < inf
         return effects
 
-    def _check_ring(self) -> list[Effect]:
+    def _end_unserved(self) -> list[Effect]:
         """End the sessions that cannot be served."""
         if why_not := self._why_not():
             failed = m.Failed.because(0, m.FailedCode.UNAVAILABLE, why_not)
@@ -153,6 +171,7 @@ class FeedServer(Mechanism):
         return kept
 
     def _deliver(self, message: Any) -> list[Effect]:
+        """Handle a message of this member to itself: a poll, or the answer to one."""
         state = self._state
         if type(message) is Poll:
             return self.on_poll(Origin(state.node_id, message.id), message)

@@ -1,4 +1,13 @@
-"""The member's side of sessions: it keeps polls waiting, and answers them when there is news.
+"""Long polling, the member's side: keeps polls waiting, and answers them when there is news.
+
+A subscriber sends a ``Poll``. The member answers with ``News`` as soon as it has some, or at the
+end of the poll's *hold time*. Then the next poll follows. A *session* is this series of polls,
+numbered from 1. A poll adds and drops subscriptions: names of keys or channels, each under a number
+that the subscriber chooses, its *handle*.
+
+Each *feed*, or kind of subscription, is a subclass of ``FeedSessions``. It calls ``mark`` when a
+subscription has news, and supplies them in ``contents``. The member calls ``on_poll`` for each
+poll, and ``flush`` after events and at ``next_deadline``.
 
 Rules:
     - A poll that does not continue its session ends it. The subscriber then begins a new one.
@@ -22,6 +31,7 @@ from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.messages.polls import News, Poll
 
 T = TypeVar("T")
+"""The *subject* of a subscription: what its feed keeps for it, such as a row key."""
 
 SESSIONS_MAX: Final = 10_000
 """Sessions of one feed at one member. A process has one, for all its subscriptions."""
@@ -45,6 +55,8 @@ class FeedSession(Generic[T]):
     """The subscriptions of one subscriber.
 
     Attributes:
+        key: the subscriber's link, and its id for the session.
+        number: that of the last poll.
         version: the latest version of a partition that the subscriber knew when it began.
         subjects: what each handle is subscribed to.
         changed: the handles that have news, oldest first.
@@ -70,7 +82,14 @@ class FeedSession(Generic[T]):
 
 
 class Contents(NamedTuple):
-    """What goes into ``News``. ``confirmed`` is a time of the member's monotonic clock."""
+    """What goes into ``News``.
+
+    Attributes:
+        confirmed: with this answer, the subscriber has all news up to this monotonic time.
+        handles, records: parallel lists of the subscriptions with news, and those news.
+        seals: for watched keys, the checksum that makes each record's vector clock usable in a put.
+        behind: the handles for which ``confirmed`` does not hold.
+    """
 
     confirmed: float
     handles: list[int]
@@ -94,6 +113,7 @@ class FeedSessions(abc.ABC, Generic[T]):
         self.hold = HOLD_SECONDS[1]
         self.subscriptions = 0
         self.sessions: dict[tuple[bytes, int], FeedSession[T]] = {}
+        # The sessions with news since the last ``flush``, as an ordered set.
         self._woken: dict[FeedSession[T], None] = {}
 
     @abc.abstractmethod
@@ -138,6 +158,7 @@ class FeedSessions(abc.ABC, Generic[T]):
             return [*(self.end(session, lost) if session else ()), answer(origin, lost)]
         if poll.names and (text := self.lacks_room(poll)):
             return [answer(origin, Failed.because(origin.id, FailedCode.OVERLOADED, text))]
+        # A poll that still waits is answered first. An ``objection`` may end the session there.
         effects = self._answer(session, now) if session is not None else []
         if session is None:
             session = self.sessions[key] = FeedSession(key, poll.version, now)
@@ -192,6 +213,7 @@ class FeedSessions(abc.ABC, Generic[T]):
         return [it for session in list(self.sessions.values()) for it in self.end(session, failed)]
 
     def _answer(self, session: FeedSession[T], now: float) -> list[Effect]:
+        """Answer the session's waiting poll, if it has one."""
         origin = session.waiting
         if origin is None:
             return []

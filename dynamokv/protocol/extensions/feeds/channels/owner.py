@@ -1,11 +1,24 @@
-"""The owner's side of channels: it fans each message out to the members that have subscribed.
+"""The broker of publish/subscribe: a channel's owner fans each message out to subscribed members.
+
+A *channel* has owners like a key. A publisher sends a ``Publish`` to one of them, where ``fan_out``
+is called. The subscribers here are members, which pass the messages on to applications::
+
+    publisher --Publish--> owner --News--> member --News--> application
+
+Each member long-polls this owner in a *session*, in which a number, the *handle*, stands for each
+subscription. The base class keeps the sessions, and a bounded queue for each: ``put`` adds to a
+queue, and ``take`` removes the entries for the answer to a poll.
+
+A message carries its publisher's id, its own ``number``, and the number of that publisher's
+``previous`` message on the channel. By this chain, subscribers detect lost messages.
 
 Rules:
     - An owner takes messages only while it reaches a majority of the channel's owners. So the
-      subscribers on the larger side of a cut miss nothing that was acknowledged on the smaller
-      side, once the cut is noticed.
-    - It says if the publisher's previous message has not passed through it. A subscriber that has
-      had none of that publisher could not tell a lost one from one before its time otherwise.
+      subscribers on the larger side of a network partition miss nothing that was acknowledged on
+      the smaller side, once the partition is noticed.
+    - If the previous message has not passed through this owner, ``previous`` gets the flag
+      ``ELSEWHERE``. Otherwise a subscriber that has had nothing of that publisher could not tell
+      whether the previous message was lost, or was published before it subscribed.
 """
 
 from __future__ import annotations
@@ -26,22 +39,23 @@ NO_MAJORITY: Final = "no majority of the channel's owners can be reached"
 
 REMEMBERED_MAX: Final = 50_000
 """Pairs of publisher and channel whose last message an owner remembers, in about 10 MB. It also
-forgets silent publishers. That costs a needless mark, if a subscription began right after it."""
+forgets silent publishers. That costs at most a needless ``ELSEWHERE``."""
 
 
 class OwnedChannels(QueuedSessions[bytes]):
-    """The sessions of ``Feed.OWNED_CHANNELS``. The subject of a subscription is its name."""
+    """The sessions of ``Feed.OWNED_CHANNELS``. A subscription's *subject* is the channel's name."""
 
     def __init__(self, state: ProcessState) -> None:
         super().__init__(state)
         self._ring, self._peers = state.ring, state.peers
+        # By channel, its subscriptions as (session, handle). The inner dict is an ordered set.
         self._subscribers: dict[bytes, dict[tuple[FeedSession[bytes], int], None]] = {}
-        # By publisher and number, also without subscribers: the first may be on its way. The values
-        # are the times at which the messages came.
+        # When the last message of each chain came, by (publisher, number). It is kept even for a
+        # channel without subscribers, because the first subscription may be on its way.
         self._taken: OrderedDict[tuple[int, int], float] = OrderedDict()
 
     def fan_out(self, publish: wire.Publish) -> wire.Published | Failed:
-        """Queue a message for all subscribers of its channel."""
+        """Queue a message for all subscribers of its channel. The caller sets the answer's id."""
         ring, name = self._ring, publish.names[0]
         if not is_majority(self._peers.up, ring.groups(partition_of(ring.locate(name)[0]))):
             return Failed.because(0, FailedCode.UNAVAILABLE, NO_MAJORITY)
@@ -60,6 +74,7 @@ class OwnedChannels(QueuedSessions[bytes]):
 
     def subscribe(self, session: FeedSession[bytes], handle: int, name: bytes) -> bytes:
         self._subscribers.setdefault(name, {})[session, handle] = None
+        # This marker tells the subscriber that it gets all messages from here on.
         self.put(session, handle, wire.SUBSCRIBED)
         return name
 
@@ -70,4 +85,5 @@ class OwnedChannels(QueuedSessions[bytes]):
             del self._subscribers[subject]
 
     def contents(self, session: FeedSession[bytes], now: float) -> Contents:
+        # The two empty lists, of checksums and of outdated subscriptions, concern only watches.
         return Contents(now, *self.take(session), [], [])

@@ -1,4 +1,13 @@
-"""The publishing side of a process: it numbers its messages, and takes each to an owner.
+"""The publisher of publish/subscribe: takes each message of a process to an owner of its channel.
+
+A *channel* has owners like a key. Any one of them can take a ``Publish``: it queues the message for
+the subscribers, and answers ``Published``. Nothing is stored. Each message carries a number, and
+that of the publisher's previous one on the channel. By this *chain*, subscribers detect duplicates
+and losses.
+
+The core calls ``begin`` for a new message, ``receive`` for an answer, and ``flush`` after events
+and at the time ``due``. A client uses ``ChannelPublisher``. The subclasses for workers and members
+change where a message is sent.
 
 Rules:
     - Messages of one channel are sent in the order of their calls, to the first owner that can be
@@ -35,7 +44,7 @@ LATE_SECONDS: Final = 1.0
 """An owner answers without asking anyone. After this time the next owner is tried as well."""
 
 LOOK_SECONDS: Final = 0.05
-"""Time between two looks at the calls, while there are any."""
+"""Time between two checks for timeouts and ended pauses, while any message is unanswered."""
 
 
 def owners_in_order(ring: RingMap, name: bytes) -> list[NodeId]:
@@ -44,21 +53,23 @@ def owners_in_order(ring: RingMap, name: bytes) -> list[NodeId]:
     partition = partition_of(ring.locate(name)[0])
     groups = ring.groups(partition)
     owners = list(dict.fromkeys(chain(ring.owners[partition], *groups)))
+    # The partition moves: ``groups`` is (old owners, next owners).
     if len(groups) > 1:
         owners.sort(key=lambda owner: (owner not in groups[1], owner not in groups[0]))
     return owners
 
 
 class PendingPublish:
-    """One unanswered ``Publish``.
+    """One unanswered ``Publish``: a *call*. Its times are monotonic seconds.
 
     Attributes:
-        member: who has it; empty while it waits to be sent.
+        origin: who gets the answer: this process (``LOCAL``) or a peer, and its id for the request.
+        member: the member whose answer is awaited; empty while the call waits to be sent.
         late: when the next owner is tried.
-        pause: until when it waits after a failure.
-        epoch: that of the topology which it waits for.
+        pause: until when it waits after all owners have failed; ``-inf`` if it has never waited.
+        epoch: it is not sent before this process has the topology of this epoch.
         tried: why each member has not taken it.
-        is_uncertain: an attempt has had no answer.
+        is_uncertain: an attempt has had no answer, so the message may have been published.
     """
 
     def __init__(self, id: int, origin: Origin, request: m.Publish, now: float) -> None:
@@ -87,10 +98,11 @@ class ChannelPublisher:
         self.due = inf
         self._state = state
         self._bytes = 0
+        # The ids of the calls that wait to be sent. Ids rise in the order of the calls.
         self._unsent: set[int] = set()
 
     def begin(self, origin: Origin, request: m.Publish) -> list[Effect]:
-        """Number a message, unless its publisher has, and send it as soon as possible."""
+        """Number a message, unless it comes numbered from another process, and send it soon."""
         bytes_max = CALLS_BYTES_MAX * self._state.settings.queue_scale
         if len(self.calls) >= CALLS_MAX or self._bytes >= bytes_max:
             text = f"{len(self.calls):,} messages wait to be published, in {self._bytes:,} bytes"
@@ -98,6 +110,7 @@ class ChannelPublisher:
         id, now = self._state.new_id(), self._state.clock.monotonic()
         if not request.publisher:
             numbers = self._state.requests.message_numbers
+            # The publisher's id is random, and never 0, which means that a message has no number.
             numbers.identity = numbers.identity or int.from_bytes(self._state.rng.randbytes(8)) | 1
             request = numbers.give(request, now)
         self.calls[id] = PendingPublish(id, origin, request, now)
@@ -112,8 +125,8 @@ class ChannelPublisher:
         if kind is m.Published:
             return self._end(call, message)
         if member != call.member:
-            return []
-        if kind is m.Refresh:
+            return []  # the failure of an attempt that was given up
+        if kind is m.Refresh:  # the member has a newer topology: fetch it, and start over
             call.tried.clear()
             call.epoch = message.epoch
             self._again(call)
@@ -139,6 +152,7 @@ class ChannelPublisher:
     def flush(self, now: float) -> list[Effect]:
         """Fail the calls whose time is over, and send those that can be sent."""
         effects = self._expire(now) if now >= self.due else []
+        # The channels with an earlier call that is still unsent, which later ones must not pass.
         waiting: set[bytes] = set()
         for call in map(self.calls.__getitem__, sorted(self._unsent)):
             if call.request.names[0] not in waiting:
@@ -155,10 +169,12 @@ class ChannelPublisher:
         for owner in owners_in_order(state.ring, call.request.names[0]):
             if owner in call.tried:
                 continue
+            # ``levels`` has the members that have said which messages they understand.
             if owner in peers.up and (owner in state.features.levels or owner == state.node_id):
                 return self._send(call, owner, now)
             if peers.connecting.get(owner, 0) > now:
-                return []
+                return []  # wait for the first connection to this owner, to keep the order
+        # No owner is left. ``next_attempt`` returns when to try them all again, or 0 to give up.
         if turn := next_attempt(state, call.request, call.deadline, has_waited=call.pause > -inf):
             call.tried.clear()
             call.pause = turn
@@ -172,6 +188,7 @@ class ChannelPublisher:
         call.member, call.late = member, now + self._state.patience(LATE_SECONDS, (member,))
         budget_ms = max(1, round((call.deadline - now) * 1000))
         version = self._state.ring.version
+        # A copy of the request, with its first three fields replaced.
         return [Send(member, m.Publish(call.id, version, budget_ms, *call.request[3:]))]
 
     def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
@@ -181,6 +198,7 @@ class ChannelPublisher:
         return bool(owners.difference(call.tried, [member]))
 
     def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:
+        """Whether this failure goes to the caller, without a further attempt."""
         return failed.code != m.FailedCode.UNAVAILABLE
 
     def _again(self, call: PendingPublish, why: str = "") -> None:
@@ -191,6 +209,7 @@ class ChannelPublisher:
         self._unsent.add(call.id)
 
     def _expire(self, now: float) -> list[Effect]:
+        """Fail the calls that are past their deadlines, and give late ones to the next owner."""
         effects: list[Effect] = []
         for call in list(self.calls.values()):
             if call.deadline <= now:
@@ -208,6 +227,7 @@ class ChannelPublisher:
     def _fail(self, call: PendingPublish, why: str) -> list[Effect]:
         address_of = self._state.ring.address_of
         failures = [f"{address_of(member)} ({text})" for member, text in call.tried.items()]
+        # The fields: id (set by ``_end``), code, answers needed and got, who failed, detail.
         failure = m.Failed(0, m.FailedCode.UNAVAILABLE, 1, 0, failures, why)
         return self._end(call, with_advice(self._state, call.request, failure))
 
@@ -223,6 +243,7 @@ class ChannelPublisher:
         self._unsent.discard(call.id)
         self._bytes -= len(call.request.value)
         if not may_be_published:
+            # The next message then names this one's predecessor, so the chain has no gap.
             self._state.requests.message_numbers.take_back(call.request)
 
 
@@ -243,6 +264,7 @@ class WorkerPublisher(ChannelPublisher):
         self._why_absent = why_absent
 
     def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
+        # There is only one member to try, so after its failure it is asked again, after a pause.
         if call.tried or not self._member():
             call.tried.clear()
             call.pause = now + LOOK_SECONDS
@@ -252,7 +274,8 @@ class WorkerPublisher(ChannelPublisher):
         return False
 
     def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:
-        # A member that has just taken over may not reach the others yet.
+        # A call that has paused may have waited for a new member. That member may not reach the
+        # others yet, so its ``UNAVAILABLE`` is retried.
         return call.pause == -inf or super()._is_final(call, failed)
 
     def _why_late(self) -> str:
@@ -280,6 +303,7 @@ class MemberPublisher(ChannelPublisher):
     def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
         if failed := self._outdated():
             return self._end(call, failed)
+        # A peer has chosen this member as the channel's owner, so the message goes no further.
         if call.origin.peer != LOCAL:
             return self._end(call, self._fan_out(call.request))
         return super()._attempt(call, now)

@@ -1,4 +1,12 @@
-"""Sessions whose news are queued records, and not states: none is skipped without a mark.
+"""Bounded queues for publish/subscribe: messages wait here for their subscriber's next long poll.
+
+A *session* is the series of polls of one subscribing process. In it, a number, the *handle*, stands
+for each subscription. The base class keeps the polls waiting, and answers one once ``mark`` has
+been called for its session. The subclasses, for channel owners and for the members that serve
+applications, call ``put`` for each message and ``take`` for each answer.
+
+A queued *record* is a published message, or one of two *marks*: ``SUBSCRIBED`` says that the
+subscription gets all messages from here on, and ``GAP`` that some may be missing here.
 
 Rules:
     - A queue that is full drops its oldest message. So nobody waits for a slow subscriber, and the
@@ -33,15 +41,15 @@ ENTRY_BYTES: Final = 100
 """What an entry of a queue costs beside its record, so that small messages count too."""
 
 _QUEUED: Final = -1
-"""Stands in ``FeedSession.changed`` while its queue has records. No subscription has this
-handle."""
+"""``FeedSession.changed`` holds the handles that have news. This one, which no subscription has, is
+in it while the session's queue has records."""
 
 
 class _SessionQueue:
     """What one session has not been sent yet, as handles with their records.
 
     Attributes:
-        marks: what is left of the entries that were dropped, in their order.
+        marks: what is left of the dropped entries, as an ordered set. They are sent first.
     """
 
     def __init__(self) -> None:
@@ -51,7 +59,7 @@ class _SessionQueue:
 
 
 class QueuedSessions(FeedSessions[T]):
-    """The sessions of one feed, each with a queue."""
+    """Sessions that each have a queue. ``T`` is what a subclass keeps for a subscription."""
 
     def __init__(self, state: ProcessState) -> None:
         super().__init__(state.clock)
@@ -74,7 +82,7 @@ class QueuedSessions(FeedSessions[T]):
             self._drop_oldest(max(self._queues.values(), key=lambda it: it.bytes))
 
     def take(self, session: FeedSession[T]) -> tuple[list[int], list[bytes]]:
-        """The handles and records of a session's next answer."""
+        """The handles and records of a session's next answer: as many as fill one frame."""
         queue = self._queues.get(session)
         if queue is None:
             return [], []
@@ -85,6 +93,7 @@ class QueuedSessions(FeedSessions[T]):
             size += len(taken[-1][1])
         if not queue.entries:
             del self._queues[session], session.changed[_QUEUED]
+        # ``subjects`` has the present subscriptions. Those that have ended get nothing.
         wanted = [entry for entry in taken if entry[0] in session.subjects]
         return [handle for handle, _ in wanted], [record for _, record in wanted]
 
@@ -100,7 +109,8 @@ class QueuedSessions(FeedSessions[T]):
             self._counters["messages_dropped"] += 1
             record = GAP
         if record == GAP:
-            queue.marks.pop((handle, GAP), None)  # it has to follow a ``SUBSCRIBED`` before it
+            # Move an earlier gap to the end, so that it follows any ``SUBSCRIBED`` dropped since.
+            queue.marks.pop((handle, GAP), None)
         queue.marks[handle, record] = None
 
     def _forget(self, session: FeedSession[T]) -> None:

@@ -1,5 +1,18 @@
-"""The member that serves subscribers: it subscribes at all owners of their channels, passes the
-messages on, and marks where some may be missing.
+"""Publish/subscribe at the member that serves applications: it subscribes at all owners of their
+channels, passes the messages on, and marks where some may be missing.
+
+A *channel* has owners like a key. A publisher sends each message to the first owner that it
+reaches. Both hops from there are long polls, and each series of polls is a *session*::
+
+    publisher --Publish--> owner --News--> this member --News--> application
+
+The base class keeps the applications' sessions, and calls ``subscribe``, ``unsubscribe`` and
+``contents``. Its ``put`` queues a *record* for a subscription: a message, ``SUBSCRIBED`` (the
+subscription *stands* from here on) or ``GAP`` (messages may be missing here). ``self.polls`` keeps
+this member's sessions at the owners, and calls ``on_news`` and ``on_session_lost``. This member
+*hears* an owner once that has answered ``SUBSCRIBED``, until the session there ends.
+
+In each session, a number, the *handle*, stands for a subscription.
 
 Rules:
     - A new subscription stands when the owners have answered a poll that was sent after it
@@ -42,10 +55,13 @@ class SubscribedChannel:
     """One channel that this member is subscribed to.
 
     Attributes:
+        handle: its number in this member's sessions at the owners.
         owners: in the order in which publishers try them.
-        heard: the owners whose present session has it, and when each was last asked for it.
+        groups: the owners as one group; while the partition moves, the old and the next ones.
+        heard: the owners that this member hears, each with the time of its last ``SUBSCRIBED``.
         source: the owner that its next message is expected from.
-        newcomers: the subscriptions that do not stand yet, and since when they wait.
+        subscribers: the applications' subscriptions that stand, as (session, handle).
+        newcomers: those that do not stand yet, and since when they wait.
     """
 
     def __init__(self, handle: int, name: bytes) -> None:
@@ -60,7 +76,7 @@ class SubscribedChannel:
 
 
 class SubscribedChannels(QueuedSessions[SubscribedChannel]):
-    """The sessions of ``Feed.CHANNELS``."""
+    """The sessions of ``Feed.CHANNELS``. ``reach`` is the failure detector."""
 
     def __init__(self, state: NodeState, reach: Reachability) -> None:
         super().__init__(state)
@@ -80,6 +96,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         return min(self.due, self.polls.due, self._review_due)
 
     def flush(self, now: float) -> list[Effect]:
+        """Follow the topology, poll the owners, and answer the applications' polls."""
         if self._epoch != self.state.ring.epoch:
             self._epoch = self.state.ring.epoch
             for channel in self._by_name.values():
@@ -104,6 +121,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
             self._place(channel)
         channel.newcomers[session, handle] = self.state.clock.monotonic()
         self._starting[channel] = None
+        # Even an owner that is heard is asked again: its new ``SUBSCRIBED`` admits the newcomer.
         for owner in channel.owners:
             self.polls.add(owner, channel.handle, name)
         return channel
@@ -124,6 +142,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
                 self.polls.drop(owner, channel.handle)
 
     def contents(self, session: FeedSession[SubscribedChannel], now: float) -> Contents:
+        """The answer to a session's poll: its queued records, and its handles that are behind."""
         handles, records = self.take(session)
         self.state.counters["messages_delivered"] += sum(map(is_message, records))
         behind = [
@@ -135,11 +154,12 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         return Contents(now, handles, records, [], behind)
 
     def _tell(self, channel: SubscribedChannel, record: bytes) -> None:
+        """Queue a record for all subscriptions that stand."""
         for session, handle in channel.subscribers:
             self.put(session, handle, record)
 
     def _welcome(self, channel: SubscribedChannel, now: float) -> None:
-        """Let the newcomers in for which the owners have answered."""
+        """Let those newcomers stand for which the owners have answered since they arrived."""
         awaited = [owner for owner in channel.owners if not self._is_gone(owner)]
         for newcomer, since in list(channel.newcomers.items()):
             heard = [owner for owner, asked in channel.heard.items() if asked >= since]
@@ -154,7 +174,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     # --- owners -----------------------------------------------------------------------------------
 
     def on_news(self, owner: NodeId, news: News, confirmed: float) -> None:
-        """``PollListener``."""
+        """An owner has answered a poll, with what it had at the time ``confirmed`` or later."""
         for handle, record in zip(news.handles, news.records, strict=True):
             channel = self._by_handle.get(handle)
             if channel is None or owner not in channel.owners:
@@ -172,7 +192,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
                 raise ValueError("malformed record of a channel")
 
     def on_session_lost(self, owner: NodeId) -> None:
-        """``PollListener``."""
+        """The session at an owner has ended, and with it the messages that were queued there."""
         for channel in map(self._by_handle.__getitem__, self.polls.handles_at(owner)):
             channel.heard.pop(owner, None)
             self._incomplete[channel] = None
@@ -189,6 +209,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         self._welcome(channel, self.state.clock.monotonic())
 
     def _review(self, now: float) -> None:
+        """Find the channels that are behind, and the newcomers that have waited long enough."""
         self._review_due = inf
         self._behind = {it: None for it in self._incomplete if not self._confirms(it, [*it.heard])}
         for channel in list(self._starting):
@@ -213,6 +234,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
             self._tell(channel, GAP)
 
     def _confirms(self, channel: SubscribedChannel, heard: list[NodeId]) -> bool:
+        """Whether these owners are a majority, and include the one that publishers use."""
         return self._serving(channel) in heard and is_majority(heard, channel.groups)
 
     def _serving(self, channel: SubscribedChannel) -> NodeId | None:
@@ -220,6 +242,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         return next((owner for owner in channel.owners if not self._is_gone(owner)), None)
 
     def _is_in_doubt(self, channel: SubscribedChannel) -> bool:
+        """Whether an owner that this member does not hear may be taking messages."""
         return channel in self._incomplete and not all(
             owner in channel.heard or self._is_gone(owner) for owner in channel.owners
         )

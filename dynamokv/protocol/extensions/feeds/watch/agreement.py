@@ -1,5 +1,9 @@
 """Which state of a key a watch shows, given the copies that its owners have reported.
 
+A *watch* tells an application of each change of a key. The member that serves it hears from each
+owner separately, and calls these pure functions whenever one reports its copy. One record is
+*later* than another if merging the two, by their vector clocks, gives the first.
+
 A record is *agreed* if a majority has it or a later one, and a majority has it or an earlier one.
 Of three owners, that is the median.
 
@@ -84,7 +88,7 @@ def not_ahead(copies: Mapping[NodeId, bytes], record: bytes) -> list[NodeId]:
 
 
 def majority_time(times: Mapping[NodeId, float], groups: Groups) -> float:
-    """The latest time that a majority of each group has reached."""
+    """The latest time that a majority of each group has reached; ``-inf`` if there is none."""
     return min(
         sorted([times.get(owner, -inf) for owner in group])[(len(group) - 1) // 2]
         for group in groups
@@ -94,8 +98,9 @@ def majority_time(times: Mapping[NodeId, float], groups: Groups) -> float:
 def sample_of(
     copies: Mapping[NodeId, bytes], times: Mapping[NodeId, float], groups: Groups
 ) -> TimedRecord | None:
-    """The sample of the majority that has answered last; None without a majority. An older copy may
-    have a value whose tombstone was collected since."""
+    """The sample of the majority that has answered last; None without a majority. ``times``: when
+    each owner had its copy. An older copy is left out, because it may have a value whose tombstone
+    was collected since."""
     time = majority_time(times, groups)
     recent = [copy for owner, copy in copies.items() if times[owner] >= time]
     return TimedRecord(merged(recent), time) if time > -inf else None

@@ -15,6 +15,14 @@ of them, and their answers arrive at ``on_news``:
 4. B reports version 2 as well. Now every quorum has it, and the client gets it (``_show``). If no
    second owner had reported it within 50 ms, ``_repair`` would have sent them A's record.
 
+A *session* is the series of long polls of one subscriber, in which a number, the *handle*, stands
+for each key. The base class keeps the applications' sessions: it calls ``subscribe`` and
+``unsubscribe``, and after a ``mark`` it answers a poll with ``contents``.
+
+The state that is shown is the *agreed* one: a majority has it or a later one, and a majority has it
+or an earlier one. The copies of a busy key may never agree. Then a *sample*, the merged copies of a
+majority, is shown once a majority has all of it.
+
 Rules:
     - A new subscriber gets a state that is confirmed up to its arrival, even if the key is watched
       already. So it sees the writes that it has made, or has heard of.
@@ -61,6 +69,8 @@ class KeyWatch:
     """One key that this member watches.
 
     Attributes:
+        handle: its number in this member's sessions at the owners.
+        groups: its owners as one group; while its partition moves, the old and the next ones.
         copies: what each owner has reported last.
         reported: a time at or before each of these reports.
         record: the state that is shown; None before the owners have agreed on one.
@@ -104,6 +114,7 @@ class KeySessions(FeedSessions[KeyWatch]):
         self._bytes = 0
         self._by_name: dict[bytes, KeyWatch] = {}
         self._by_handle: dict[int, KeyWatch] = {}
+        # The keys by their owners, so that one majority of answers confirms many keys at once.
         self._by_groups: dict[agreement.Groups, dict[KeyWatch, None]] = {}
         # Up to when each owner has reported all changes of its keys.
         self._confirmed: dict[NodeId, float] = {}
@@ -111,7 +122,7 @@ class KeySessions(FeedSessions[KeyWatch]):
         self._asked: defaultdict[NodeId, dict[int, float]] = defaultdict(dict)
         # The keys that the owners' times do not speak for: when to repair each, and the next pause.
         self._unsettled: dict[KeyWatch, tuple[float, float]] = {}
-        self._starting: dict[KeyWatch, None] = {}
+        self._starting: dict[KeyWatch, None] = {}  # the keys with newcomers
         self._repair_due = inf
 
     @property
@@ -167,6 +178,7 @@ class KeySessions(FeedSessions[KeyWatch]):
             record = watch.record or records.ABSENT
             handles.append(handle)
             found.append(record)
+            # With this checksum, the application can use the record's vector clock in a put.
             seals.append(seal_of(records.context_bytes(record), watch.key, secret))
             size += len(record)
         confirmed, behind = self._confirmation(session, now)
@@ -177,13 +189,15 @@ class KeySessions(FeedSessions[KeyWatch]):
         times = {
             groups: agreement.majority_time(self._confirmed, groups) for groups in self._by_groups
         }
+        # Owners answer at least once in each hold time, the longest that a poll waits. Groups that
+        # have been silent for two do not lower the time: their keys are behind instead.
         oldest = now - 2 * session.hold
         confirmed = min((time for time in times.values() if time >= oldest), default=oldest)
         stalled = [self._by_groups[groups] for groups, time in times.items() if time < confirmed]
         behind: list[int] = []
         for watch in dict.fromkeys(chain(self._unsettled, *stalled)):
             if session in watch.subscribers and (time := self._time_of(watch)) < confirmed:
-                if time > now - session.hold / 2:
+                if time > now - session.hold / 2:  # a busy key, which is only a little behind
                     confirmed = time
                 else:
                     behind += sorted(watch.subscribers[session])
@@ -193,7 +207,7 @@ class KeySessions(FeedSessions[KeyWatch]):
     # --- owners -----------------------------------------------------------------------------------
 
     def on_news(self, owner: NodeId, news: News, confirmed: float) -> None:
-        """``PollListener``."""
+        """An owner has answered a poll with the copies that have changed, as of ``confirmed``."""
         asked, reported = self._asked[owner], []
         for handle, record in zip(news.handles, news.records, strict=True):
             watch = self._by_handle.get(handle)
@@ -207,7 +221,7 @@ class KeySessions(FeedSessions[KeyWatch]):
                 watch.reported[owner] = confirmed
                 asked.pop(handle, None)
                 reported.append(watch)
-        if not news.behind:
+        if not news.behind:  # the owner has reported all its changes
             self._confirmed[owner] = min(confirmed, next(iter(asked.values()), inf))
         for watch in reported:
             self._judge(watch)
@@ -216,7 +230,7 @@ class KeySessions(FeedSessions[KeyWatch]):
             self._welcome(watch)
 
     def on_session_lost(self, owner: NodeId) -> None:
-        """``PollListener``."""
+        """The session at an owner has ended. Its copies count no more, until it reports again."""
         handles = self.polls.handles_at(owner)
         self._confirmed.pop(owner, None)
         self._asked[owner] = dict.fromkeys(handles, -inf)
@@ -237,6 +251,7 @@ class KeySessions(FeedSessions[KeyWatch]):
         watch.witnesses = (
             [] if watch.record is None else agreement.not_ahead(watch.copies, watch.record)
         )
+        # The key is settled if a majority has reported, and no owner is ahead of what is shown.
         is_complete = len(watch.witnesses) == len(watch.copies) and record in (None, watch.record)
         if is_complete and agreement.is_majority(watch.copies, watch.groups):
             self._unsettled.pop(watch, None)
@@ -259,6 +274,7 @@ class KeySessions(FeedSessions[KeyWatch]):
             self._show(watch, *sample)
 
     def _show(self, watch: KeyWatch, record: bytes, confirmed: float) -> None:
+        """Make this the key's state, unless the present one is confirmed up to a later time."""
         if confirmed < watch.confirmed:
             return
         self._bytes += len(record) - len(watch.record or b"")
@@ -272,6 +288,7 @@ class KeySessions(FeedSessions[KeyWatch]):
                 self.mark(session, handle)
 
     def _welcome(self, watch: KeyWatch) -> None:
+        """Give their first state to the newcomers up to whose arrival the key is confirmed."""
         confirmed = self._time_of(watch)
         for (session, handle), since in list(watch.newcomers.items()):
             if since <= confirmed:
@@ -297,6 +314,7 @@ class KeySessions(FeedSessions[KeyWatch]):
             self._repair_due = min(self._repair_due, due)
 
     def _repair(self, now: float) -> list[Effect]:
+        """Send the merged copies of long unsettled keys to their owners, with backoff."""
         effects: list[Effect] = []
         for watch, (due, pause) in list(self._unsettled.items()):
             if due <= now:
@@ -320,6 +338,7 @@ class KeySessions(FeedSessions[KeyWatch]):
         self._unsettle(watch)
 
     def _ask(self, watch: KeyWatch, since: float) -> None:
+        """Have all owners report a key. Until one has, it confirms nothing past ``since``."""
         for owner in watch.owners:
             self.polls.add(owner, watch.handle, watch.name)
             self._asked[owner].setdefault(watch.handle, since)

@@ -1,5 +1,13 @@
 """The owner's side of watches: it reports its own copy of a key, and then each change of it.
 
+A *watch* tells an application of each change of a key. The member that serves it long-polls every
+owner, and compares their copies. This file answers those polls. A *session* is one member's series
+of polls, in which a number, the *handle*, stands for each key.
+
+The base class keeps the sessions. ``session.subjects`` maps handles to row keys, and ``mark`` adds
+a handle to ``session.changed``. A poll is then answered with ``contents``. A row is *cold* if
+reading it would wait for the disk: it is fetched in the background, and reported later.
+
 Rules:
     - Subscribing and reading are one step, so no write falls between them.
     - Only durable records are reported. Every applied batch counts, so writes that arrive by
@@ -35,7 +43,9 @@ class WatchedReplicas(FeedSessions[bytes]):
 
     def __init__(self, state: NodeState) -> None:
         super().__init__(state.clock)
+        # By row key, its subscriptions as (session, handle). The store reports writes of these.
         self.state, self._watchers = state, state.store.watched
+        # By session, the handles that its last answer could not read, and the cold ones of those.
         self._unread: dict[FeedSession[bytes], list[int]] = {}
         self._cold: dict[FeedSession[bytes], list[int]] = {}
 
@@ -74,11 +84,13 @@ class WatchedReplicas(FeedSessions[bytes]):
             self._unread.pop(session, None)
 
     def objection(self, session: FeedSession[bytes]) -> Failed | None:
+        """Why a session has to end; None if it can continue."""
         if session.version == self.state.ring.version:
             return None
         return Failed.because(0, FailedCode.REGROUP, MOVED)
 
     def contents(self, session: FeedSession[bytes], now: float) -> Contents:
+        """The changed records of a session, as many as fill a frame, and the handles left out."""
         again = [it for it in self._unread.pop(session, ()) if it in session.subjects]
         handles, found, unread, size = list[int](), list[bytes](), list[int](), 0
         attempt, cold = self.state.reader.working_set.attempt, list[int]()
@@ -106,13 +118,13 @@ class WatchedReplicas(FeedSessions[bytes]):
         return Contents(now, handles, found, [], [*unread, *session.changed])
 
     def _read(self, key: bytes, only_cached: bool) -> bytes | None:
+        """The durable record of a key; None if it is unreadable, or may not count in a quorum."""
         state, partition = self.state, partition_of(key)
         if state.health.why_not(eligibility.COUNT, (partition,)):
             return None
+        read = state.reader.cached if only_cached else state.reader.visible
         try:
-            return (state.reader.cached if only_cached else state.reader.visible)(
-                key
-            ) or records.ABSENT
+            return read(key) or records.ABSENT
         except StorageError:
             state.health.on_failed_read([partition])
             return None
