@@ -61,6 +61,7 @@ FOLLOW_SECONDS: Final = 5.0
 """How long the members of the old ring may be silent before the client follows a new one."""
 
 _ATTEMPTED: Final = frozenset({m.GetRequest, m.ListRange, m.PutRequest, m.AtomicRequest})
+"""Requests that a calling thread may send itself, as an ``Attempt``."""
 
 _ATTEMPT_IDS: Final = 1 << 60
 """The ids of attempts begin this far above the core's, so that the two never collide."""
@@ -120,24 +121,26 @@ class ClientNode:
             a lease, and recalls it before a write. Callers read them without a message.
         feeds: watches of keys, and publish/subscribe channels.
         ready: it has a topology.
+        topologies_heard: how many topologies members have sent, new or not.
     """
 
     def __init__(self, state: ProcessState, table: CopyTable | None = None) -> None:
         self.state = state
         self.pending = PendingRequests(state)
         self.borrower = None if table is None else Borrower(state, TableGate(table))
+        # When a watch reports a change, the borrowed copy of that key must not be read any more.
         distrust = self.borrower.distrust if self.borrower else None
         relay = PollRelay(state, self._members_for, self.why_not_ready, distrust)
         self.feeds = FeedClient(state, relay, ChannelPublisher(state))
         self.ready = False
         self._seeds = seeds.addresses(state)
-        self._refusals: dict[bytes, str] = {}
+        self._refusals: dict[bytes, str] = {}  # by seed, why it has turned this client away
         self._next_upkeep = 0.0
-        self._asked_epoch = 0
+        self._asked_epoch = 0  # the newest epoch asked for since the last upkeep
         self.topologies_heard = 0
-        self._adopted: list[Any] = []
-        self._pings, self._attempts = Pings(state), 0
-        self._former = FormerMembers(state)
+        self._adopted: list[Any] = []  # the present topology, as it came in its message
+        self._pings, self._last_attempt_id = Pings(state), 0
+        self._former = FormerMembers(state)  # disconnects members that have left the topology
         # Since when the ring may be gone. Any topology of this ring ends the suspicion.
         self._suspects_since = inf
         self._has_met_other_ring = False
@@ -213,6 +216,8 @@ class ClientNode:
         return self.pending.forward(Origin(e.LOCAL, ticket), message)
 
     def _special_request(self, ticket: int, message: Any) -> list[Effect]:
+        """Send a request of a feed, an inspection, a page of a listing, or a request that only
+        members of later releases understand."""
         if type(message) in FEED_REQUESTS:
             return self.feeds.begin(ticket, message)
         origin = Origin(e.LOCAL, ticket)
@@ -237,7 +242,7 @@ class ClientNode:
             # A member of an earlier release may not know a regional consistency level.
             return None
         if state.features.strict and is_sloppy(request):
-            return None
+            return None  # some member's release has no sloppy quorums
         owner = attempt.owners[0]
         is_stopping = state.peers.stopping.get(owner, 0) > attempt.began
         if owner not in state.peers.up or is_stopping or state.load.credit.outstanding(owner)[0]:
@@ -247,10 +252,11 @@ class ClientNode:
             return None  # An earlier put of the key may be at any of its owners.
         if self.borrower and type(request) in READS and may_be_local(state, request):
             self.borrower.demand.note(request.names)
-        self._attempts = attempt.id
+        self._last_attempt_id = attempt.id
         return attempt
 
     def _awaits_any(self, owners: list[NodeId]) -> bool:
+        """Whether one of these owners has yet to answer a message of the core."""
         return any(self.state.load.credit.outstanding(owner)[0] for owner in owners)
 
     def take_over(self, ticket: int, attempt: Attempt) -> None:
@@ -329,6 +335,7 @@ class ClientNode:
         return [e.Connect(it, ring.address_of(it)) for it in ring.member_ids if it in gone]
 
     def _on_topology(self, peer: bytes, fields: list[Any]) -> list[Effect]:
+        """A member has sent a topology, encoded as ``fields``. Adopt it if it is newer."""
         state, known, epoch = self.state, self.state.ring.topology, self.state.ring.epoch
         self.topologies_heard += 1
         if fields == self._adopted:
@@ -380,6 +387,7 @@ class ClientNode:
         return [e.NewRing(), e.Report("ring", "WARNING", text), *self._adopt(other, fields)]
 
     def _adopt(self, topology: RingRecord, fields: list[Any]) -> list[Effect]:
+        """Use this topology, and connect to its new addresses. ``fields`` is its encoded form."""
         state = self.state
         old, new = addresses_of(state.ring.topology), addresses_of(topology)
         state.set_topology(topology)
@@ -504,7 +512,7 @@ class ClientNode:
         pause = limits.SEEK_SECONDS if is_seeking else limits.UPKEEP_SECONDS
         self._next_upkeep = now + pause
         if not is_seeking:
-            effects += self._pings.upkeep(state.requests.last_id + self._attempts)
+            effects += self._pings.upkeep(state.requests.last_id + self._last_attempt_id)
         request = state.features.topology_request
         if self._has_met_other_ring:
             effects += [e.AskAnyRing(peer, request) for peer in (*self._seeds, *members)]

@@ -88,6 +88,10 @@ class MemberNode:
     Attributes:
         request, receive: ``step`` for a ``Request`` and for ``Received``, without the event object.
         pending: the requests that this member coordinates or has forwarded.
+        mechanisms: all mechanisms, in the order in which they get each event.
+        collector: collects tombstones.
+        builder: builds the Merkle trees for ``anti_entropy``.
+        stream_source, streams: send and receive the partitions that move.
         atomic: runs Paxos for atomic keys.
         gate: holds back or refuses requests whose senders have another topology.
         life: founds, joins and leaves the ring, and agrees on its topology.

@@ -98,8 +98,11 @@ _NEED_AN_ANSWER: Final = having(Trait.ANSWERED_AT_CLOSE)
 
 
 def _refuse_write(origin: Origin, request: Any, why: str) -> list[Effect]:
-    """A client then tries the next owner, whose clock may be right. A caller on this host gets an
-    error that nothing retries, or a lock would wait for ever in frozen time."""
+    """Refuse a write because this member's clock shows an impossible time.
+
+    A client then tries the next owner, whose clock may be right. A caller on this host gets an
+    error that nothing retries, or a lock would wait for ever in frozen time.
+    """
     code = m.FailedCode.UNAVAILABLE
     if origin.peer == LOCAL:
         code = code_if_applied(request, code) if is_repeated_write(request) else m.FailedCode.USAGE
@@ -163,6 +166,7 @@ class RequestRouter:
             **dict.fromkeys(_KEY_REQUESTS, gated(self._coordinate_for)),
             # ``Submit`` wraps an atomic write for the fast path. Here it is an ordinary request.
             Submit: lambda peer, submit: self._dispatch(peer, request_of(submit)),
+            # A *barrier*, a write that probes for lost ones, must not pass writes that wait.
             m.Replicate: gated(lambda *write: refuse_barrier(*write) or serve_replicate(*write)),
             m.Fetch: gated(serve_fetch),
             m.FetchRange: gated(serve_range),
@@ -172,9 +176,11 @@ class RequestRouter:
         }
         # A guarded handler acknowledges a write only when no leased copy can be older.
         self.messages = confirmations.guarded(node.state, handlers)
+        # The fast path's handlers of messages. ``choose_paths`` puts one of the two in ``_fast``.
         self._fast = self._unguarded = node.fast_path.messages | node.read_leases.fast_handlers
         self._guarded = confirmations.guarded(node.state, self._unguarded)
         self.tables = self.messages, self._unguarded, self._guarded
+        # The fast path's handlers of requests, and the types of read that a lease can serve.
         self._fast_requests, self._leased = node.fast_path.requests, node.read_leases.local.requests
         self._make_room, self._read_leased = node.eviction.see, node.read_leases.local.read
         self.is_steady = self.uses_fast_path = False
@@ -187,7 +193,9 @@ class RequestRouter:
         node, state, kind = self._node, self._state, type(message)
         origin = tuple.__new__(Origin, (LOCAL, ticket))  # saves a call in a local hit of the store
         if state.features.strict and is_sloppy(message):
+            # Some member runs a release without sloppy quorums.
             return [e.answer(origin, state.upgrade_needed(ticket))]
+        # ``why_no_time`` is ``None``, or a function that says why the system's time is impossible.
         no_time = kind in _WRITES and state.health.why_no_time
         if no_time and (why := no_time()) and is_write(message):
             return _refuse_write(origin, message, why)
@@ -232,7 +240,8 @@ class RequestRouter:
         return self.after_feed(effects) if kind in _OF_FEEDS else node.review(effects)
 
     def _end_turn(self, origin: Origin, effects: list[Effect]) -> list[Effect]:
-        """A copy has answered a read, so it needs no room that was reserved for it."""
+        """A leased copy has answered a read. If the read had waited for memory for large records,
+        free what was reserved for it (its *turn*)."""
         self._state.load.large_records.release(origin, self._state.clock.monotonic())
         return effects
 

@@ -129,6 +129,7 @@ class WorkerNode:
         self.state = state
         self.why_not_ready = why_absent
         self._on_lost = on_member_lost
+        # ``_topology_from`` is the member that has sent the last topology.
         self.member = self._topology_from = NodeId(b"")
         self.ready = False
         self._address = address
@@ -139,6 +140,7 @@ class WorkerNode:
         self._unread_id = 0
         self._calls: dict[int, _Call] = {}
         self._next_deadline = inf
+        # When each of the last puts was acknowledged, and its context. See ``note_receipt``.
         self._receipts: deque[tuple[float, bytes]] = deque(maxlen=RECEIPTS_MAX)
         # Watches of keys, and publish/subscribe channels. ``* self.linked`` gives them an empty
         # destination while no member is linked.
@@ -265,6 +267,7 @@ class WorkerNode:
             # The member's release may not know the consistency levels of multi-region rings.
             request = self.state.for_any_release(request)
         if type(request) is m.PutRequest and is_too_new(self.state, request, MEMBER):
+            # The put writes a key twice. The member's release cannot, so the caller splits it.
             return self._reply(id, call, m.Failed.because(0, m.FailedCode.REGROUP, ONE_BY_ONE))
         needed, text = LATER_REQUESTS.get(type(request), (None, ""))
         if needed is None or self.state.features.supports(MEMBER, needed):
@@ -275,6 +278,7 @@ class WorkerNode:
         return self._reply(id, call, m.Failed.because(0, m.FailedCode.UNSUPPORTED, text))
 
     def _look_up(self, call: _Call, put: m.PutRequest) -> LostPutLookup:
+        """Begin to find out whether a lost put was applied, by reading its keys."""
         # A copy, because other threads append.
         earlier = [context for at, context in self._receipts.copy() if at <= call.began]
         return LostPutLookup(self.state, put, call.began, call.began_ms, self.member, earlier)
@@ -362,6 +366,7 @@ class WorkerNode:
             self.linked, self._unlinked_at = False, self.state.clock.monotonic()
 
     def _on_member_lost(self) -> list[Effect]:
+        """The link has broken. All calls wait for the next member, and those sent count as lost."""
         self.state.features.on_peer_down(MEMBER)
         self._unlink()
         for call in self._calls.values():

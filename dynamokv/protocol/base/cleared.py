@@ -8,8 +8,9 @@ were applied to it. A ballot begins with the epoch under which it was taken, and
 id that identifies its proposer. So a mark of epoch 7 hides a value that was written under a ballot
 of epoch 6, but not one of epoch 7. No clock takes part.
 
-A mark clears the values in a transaction's intent, and never the intent itself. That may be the
-only record of a commit, without which the transaction's other keys would be undone.
+A key that a transaction holds has an *intent* as its value: the old and the new value, and whether
+the transaction has committed. A mark clears these values, and never the intent itself. That may be
+the only record of a commit, without which the transaction's other keys would be undone.
 """
 
 from __future__ import annotations

@@ -85,15 +85,16 @@ class Coordinated:
 
 
 class Request(NamedTuple):
-    """The application makes a request: ``PutRequest``, ``GetRequest`` or ``StatusRequest``. The
-    answer is a ``Reply`` with this ticket."""
+    """The application makes a request, such as ``PutRequest`` or ``GetRequest``. The answer is a
+    ``Reply`` with this ticket."""
 
     ticket: int
     message: Any
 
 
 class StandIn(NamedTuple):
-    """No owner has taken a request at a sloppy level, so this member has to coordinate it."""
+    """This member has forwarded a request that allows a sloppy quorum, and no owner has taken it.
+    So the member coordinates the request itself."""
 
     origin: Origin
     message: Any
@@ -148,7 +149,7 @@ class Written(NamedTuple):
 
 class WriteFailed(NamedTuple):
     """The local write of the request with this id failed. ``reason`` is the class and the text of
-    the engine's error."""
+    the engine's error. ``no_room``: the store is full."""
 
     id: int
     reason: str
@@ -254,7 +255,8 @@ class HintsRefused(NamedTuple):
 
 
 class PartMerged(NamedTuple):
-    """The first records of a peer's ``Replicate`` are durable, or the disk has refused them."""
+    """A peer's ``Replicate`` is too large to merge in one step. Its first records are durable, or
+    the disk has refused them (``stored`` is False). ``message`` notes where the merge goes on."""
 
     peer: bytes
     message: Any
@@ -435,7 +437,8 @@ class Write(NamedTuple):
 
 
 class Reply(NamedTuple):
-    """The answer to the application: ``PutDone``, ``GetDone``, ``StatusReply`` or ``Failed``."""
+    """The answer to a request of the application, such as ``PutDone``, ``GetDone`` or
+    ``Failed``."""
 
     ticket: int
     message: Message

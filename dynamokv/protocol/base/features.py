@@ -58,7 +58,8 @@ class PeerFeatures:
         earlier: the connected members that may run a release from before multi-region rings.
         strict: the members whose last known release has no sloppy consistency levels.
         refused: the connected members that are too old for the ring, and why. They count as down.
-        waives_rollback: a ring has refused this newcomer the level of its ``rollback_to``.
+        waives_rollback: this joining member ignores its setting ``rollback_to``, by which it would
+            name an earlier release's level, because the ring has refused that level.
         question: the message that asks for a level.
         topology_request: the message that asks for the topology, and names this process's level.
     """
@@ -129,6 +130,7 @@ def needed_level(record: RingRecord | None) -> tuple[int, str]:
     # The agreed level is permanent, and above the other two, which count only while they are used.
     if record.level:
         return record.level, f"enabled the features of {release_with(record.level)}"
+    # Multiplying by ``False`` gives the level 0, for a feature that is not in use.
     return max(
         (Feature.REGIONS * bool(record.regions), "regions"),
         (Feature.CLEARS * bool(record.clears), "a cleared cache that is still being swept"),
@@ -136,7 +138,8 @@ def needed_level(record: RingRecord | None) -> tuple[int, str]:
 
 
 def why_too_old(record: RingRecord | None, level: int) -> str:
-    """Why a member that names this level is refused, and what to do; empty if it is not."""
+    """Why the ring with this topology refuses a member that names this level, and what to do; empty
+    if it does not."""
     needed, cause = needed_level(record)
     if level >= needed:
         return ""
@@ -148,7 +151,7 @@ def why_too_old(record: RingRecord | None, level: int) -> str:
 
 
 def unsupported(member: str) -> Failed:
-    """The failure of a request that this member would not understand."""
+    """The failure of a watch or a publish, because of this member's release."""
     text = (
         f"{member} runs an earlier release of dynamokv, which has no watches and no channels: "
         "upgrade all members of the ring first"

@@ -118,7 +118,8 @@ class OwnRequests:
             other than its key's first owner.
         cancelled_puts: the id, the coordinator and the names of puts that were forwarded and then
             cancelled. They may still be applied, so later puts must not overtake them.
-        any_owner_levels: the levels at which keys with different first owners may share a put.
+        any_owner_levels: the consistency levels at which any owner may coordinate a put, so that
+            keys with different first owners may share one.
         message_numbers: the sequence numbers of what this process publishes on channels.
     """
 
@@ -228,11 +229,14 @@ class ProcessState:
         return request._replace(level=int(Consistency.QUORUM))
 
     def upgrade_needed(self, id: int) -> Failed:
-        """The answer to a request at a sloppy level, while ``features.strict`` has a member."""
+        """The refusal of a request for a sloppy quorum, while some member's release has none.
+        ``features.strict`` lists such members."""
         return no_sloppy_levels(id, self.ring.address_of(NodeId(min(self.features.strict))))
 
     def preference_list(self, level: int, owners: tuple[NodeId, ...]) -> list[NodeId]:
-        """The members that count at a sloppy level for a key with these owners, in order."""
+        """Dynamo's preference list for a key with these owners: the owners, and the fallback
+        members that may take hints for them. ``level`` is ``SLOPPY_QUORUM``, which stays in this
+        region, or ``ANY``."""
         members = preference_list(self.ring.stand_ins(owners), owners)
         if not (abroad := self.ring.abroad):
             return members

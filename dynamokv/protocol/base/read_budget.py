@@ -6,14 +6,16 @@ in a step, and these rules hold for all of them:
     - A page ends at a number of rows, of bytes, or of seconds, whichever comes first. Rows alone
       are no bound if values are large, and bytes are none if the disk is slow.
     - A page has at least one row, so every task makes progress.
-    - A page also ends at a cold row, which is then fetched. If that is its first row, it raises
-      ``WouldBlock``, and the task tries again later.
+    - A page also ends at a *cold* row, one that is not in memory, which is then fetched in the
+      background. If that is its first row, it raises ``WouldBlock``, and the task tries again
+      later.
     - Some engines cannot tell which rows are cold. Then all tasks together wait for the disk during
       at most ``DISK_SHARE`` of the time. One that has waited *rests* until that holds again. Later
       reads of other tasks do not prolong its rest, so none starves.
 
-A resting task gets no turn from the background rate. If a peer drives the task, the answer is held
-back instead (``paced``), which delays the peer's next request.
+The *background rate* is the token bucket that each task asks for a turn before it moves data. It
+gives a resting task none. If a peer drives the task, the answer is held back instead (``paced``),
+which delays the peer's next request.
 """
 
 from __future__ import annotations
@@ -83,7 +85,12 @@ class RowPage(NamedTuple):
 
 
 class ReadBudget(Mechanism):
-    """The background reads of one member. A task has the same name as for the background rate."""
+    """The background reads of one member. A task has the same name as for the background rate.
+
+    Args:
+        deadlines: is told when the next held message is due.
+        rows: the store's rows in memory. While its ``may_retry`` is set, a cold read raises.
+    """
 
     def __init__(
         self,
@@ -99,6 +106,7 @@ class ReadBudget(Mechanism):
         self._blocked_before = 0.0
         # The time at which all waits so far are within the share.
         self._paid_at = -inf
+        # The messages that ``paced`` holds back, each list with the time at which it is sent.
         self._held: deque[tuple[float, list[Effect]]] = deque()
 
     def page(
@@ -131,6 +139,7 @@ class ReadBudget(Mechanism):
         finally:
             self._rows.may_retry = could_retry
         self.charge(task, began, len(taken), size)
+        # The part of a step that this page has used up. A whole one is ``TREE_STEP_ROWS`` rows.
         share = max(size / STEP_BYTES, (monotonic() - began) / STEP_SECONDS)
         return RowPage(taken, is_last, max(len(taken), int(share * limits.TREE_STEP_ROWS)), is_cold)
 
@@ -144,7 +153,7 @@ class ReadBudget(Mechanism):
         heads: bool = False,
     ) -> RowPage:
         """A page of the first of these keys, each with its record, or ``b""`` if it has none.
-        ``heads``: ``read`` mostly needs only those."""
+        ``heads``: ``read`` mostly needs only the records' metadata, and not their values."""
 
         def rows() -> Iterator[tuple[bytes, bytes]]:
             for at, key in enumerate(keys):
@@ -166,7 +175,8 @@ class ReadBudget(Mechanism):
         now = self._clock.monotonic()
         seconds = self._blocked() - self._blocked_before if self._blocked else now - began
         waited = seconds - (PAGE_SECONDS + rows * ROW_SECONDS + size_bytes * BYTE_SECONDS)
-        # A hand-over does not rest, because what it has not copied by its deadline is lost.
+        # Nothing rests while a leaving member hands its data over (``has_deadline``), because what
+        # is not copied in time is lost.
         if waited > 0 and not self._rate.has_deadline:
             paid_at = max(self._paid_at, began - BURST_SECONDS) + waited / DISK_SHARE
             self._paid_at = min(paid_at, now + REST_SECONDS_MAX)

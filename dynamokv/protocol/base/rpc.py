@@ -51,7 +51,8 @@ RpcResult = Message | NoAnswer
 
 @dataclass(slots=True, eq=False)
 class Rpc(Generic[Subject]):
-    """One request to one peer. Each of its ``tries`` waits for ``seconds``."""
+    """One request to one peer. Each of its ``tries`` waits for ``seconds``. ``deadline`` ends the
+    present try, and ``timeouts`` counts those that have ended."""
 
     caller: RpcCaller[Subject]
     subject: Subject

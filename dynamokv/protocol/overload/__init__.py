@@ -7,10 +7,10 @@ rate limit for background work.
 - ``large_records`` bounds the stored records that they hold.
 - ``memory`` refuses new data while the memory or the disk is full.
 - ``credit`` bounds what is outstanding at each peer.
-- ``queue_delay`` drops requests that expired in a queue.
+- ``queue_delay`` finds requests that expired in a queue.
 - ``round_trips`` has the distance of each peer, which all waits for it follow.
 - ``answer_times`` finds the peers that answer later than others.
 - ``hedging`` decides when a late read asks one more owner.
 - ``background_rate`` throttles background work.
-- ``retry_budget`` is the budget that retries and hedges share.
+- ``retry_budget`` is the token bucket that limits retries, and hedges.
 """

@@ -8,10 +8,13 @@ kinds of work are not counted here:
 - work for other coordinators, which their credit bounds (``credit.py``)
 - background work, which has its own tables and rate (``background_rate.py``)
 
+The table of pending requests asks ``refusal`` before it starts one. It then calls ``enter``,
+``grow`` for each answer, and ``leave`` at the end.
+
 Rules:
-    - A read that has its reply, and waits for a late owner only to repair it, is background work.
-      It does not take the place of a request, has its own bound, and is dropped first when memory
-      is short.
+    - A *trailing* read has sent its reply, and waits for a late owner only for read repair. That is
+      background work. It does not take the place of a request, has its own bound, and is dropped
+      first when memory is short.
     - A read reserves the bytes that recent reads needed, because its answers cannot be refused
       later.
     - If nothing else is in flight, a request is admitted whatever its size. Otherwise it could
@@ -65,7 +68,7 @@ class Admission:
         self._requests_max = requests_max
         self._bytes_max = bytes_max
         self._held: dict[int, _Held] = {}
-        self._typical_answers = 0.0
+        self._typical_answers = 0.0  # moving average of the bytes that a read's answers have
 
     def refusal(self, size: int, *, reads: bool) -> Refusal | None:
         """Why a request of this size is refused; ``None`` if it is admitted."""
@@ -84,7 +87,8 @@ class Admission:
         return None
 
     def fits_reserve(self, request: object, size: int) -> bool:
-        """Whether a request that the limits refuse is admitted all the same."""
+        """Whether a request that the limits refuse is admitted anyway, as one owner can serve
+        it."""
         return (
             getattr(request, "level", None) in SINGLES
             and self.requests < self._requests_max + self._requests_max // RESERVE_PARTS
@@ -92,11 +96,13 @@ class Admission:
         )
 
     def enter(self, id: int, now: float, size: int, *, reads: bool) -> None:
+        """Add a request that begins ``now``. One that ``reads`` reserves room for its answers."""
         reserved = size + int(self._typical_answers) if reads else size
         self._held[id] = now, reads, size, 0, reserved
         self.bytes += reserved
 
     def rename(self, id: int, new_id: int) -> None:
+        """A request goes on under the id of its next attempt."""
         self._held[new_id] = self._held.pop(id)
 
     def grow(self, id: int, size: int) -> None:

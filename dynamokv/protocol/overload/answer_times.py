@@ -4,12 +4,15 @@ A member shares its process with an application. While that computes, the member
 milliseconds instead of microseconds: far too soon for the failure detector, but most of the time of
 a read that waits for it.
 
+Coordinators and clients report the time of each answer to ``answered``. The choice of the owners to
+ask then puts the ``laggards`` last, like Cassandra's dynamic snitch.
+
 Rules:
     - Like is compared with like. Reads and writes of replicas, and gets and puts of coordinators,
       each have their own usual time: the lower quartile of the recent answers of all peers.
       Failures are not measured, so a peer cannot seem fast by refusing.
-    - Distance is no lag. It is taken off each time, and so is what a coordinator may have waited
-      for far owners (``round_trips.py``).
+    - The network is no lag. A far peer's round trip, its *distance*, is taken off each time, and so
+      is what a coordinator may have waited for far owners.
     - An answer that takes clearly longer than usual is late. A peer's *lag* is the moving average
       of what its late answers took beyond the usual time. Each timely answer halves it, until it is
       dropped.
@@ -93,10 +96,11 @@ class AnswerTimes:
 
     Args:
         on_reads: is given the sorted times of replicas' reads, whenever they are computed.
+        trips: the measured round trips. Its ``distances`` is empty in a local network.
 
     Attributes:
-        reads: of replicas.
-        gets: of coordinators.
+        reads: the answers of replicas to reads.
+        gets: the answers of coordinators to gets.
         lags: by peer, its lag in seconds and when that expires. An expired lag stays until the
             peer answers in time.
         heard_at: by peer, when its last answer came.
@@ -123,10 +127,12 @@ class AnswerTimes:
             return
         self.heard_at[peer] = now
         if peer in self._round_trips.rising:
+            # The peer's round trip seems to grow. A quick answer shows that it does not.
             self._round_trips.refute_rise(peer, seconds)
         if self._round_trips.distances:
             seconds = self._round_trips.beyond(peer, seconds)
             if seconds > NEAR_SECONDS and kind in (m.GetDone, m.PutDone):
+                # Allow for the coordinator's own wait: two round trips to the farthest member.
                 seconds -= self._round_trips.patience(0.0)
                 if seconds <= 0:
                     return  # It has asked far owners, which says nothing about its own speed.
@@ -150,7 +156,7 @@ class AnswerTimes:
             current[peer] = lag if now < expires else 0.0
             queueing += current[peer] > QUEUEING_SECONDS
         if 2 * queueing > len(current):
-            return {}
+            return {}  # the ring is overloaded
         similar = 2 * min(current.values(), default=0.0) + tolerance
         return {peer: lag for peer, lag in current.items() if lag > similar}
 
@@ -160,6 +166,7 @@ class AnswerTimes:
         self.heard_at.pop(peer, None)
 
     def _average(self, peer: bytes, excess: float, now: float) -> None:
+        """Move a peer's lag halfway to ``excess``, and drop it once it is negligible."""
         before, _ = self.lags.pop(peer, (0.0, now))
         lag = (before + excess) / 2
         if lag > MARGIN_SECONDS / 2:

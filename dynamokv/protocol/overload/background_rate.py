@@ -5,13 +5,18 @@ Anti-entropy, hint delivery and range transfers share it. Each asks ``turn`` bef
 and reports the amount with ``spend``. A row costs more than its bytes, because reading, merging and
 writing it takes time whatever its size. The only measurements are those of the foreground.
 
+The *foreground* is the application's requests, whose latencies come to ``answered``. Twice a
+second, ``tick`` makes a *decision*: it lowers the rate if the foreground was *hindered*, or a peer
+has sent a *notice* that its own was, and otherwise raises it. The rate is kept as a *share*: a
+multiple of the *base rate*, which is the configured limit or else a default.
+
 Rules:
     - The rate halves at each decision while requests take longer than usual, or the event loop is
       late. Otherwise it grows, the faster the longer nothing was hindered, as in CUBIC (RFC 9438).
       So it stays near the rate that last did harm, and still finds an idle machine's within a
       second or two.
-    - Only a configured limit bounds the rate of an idle node. A hand-over exceeds a low one,
-      because what it has not copied by its deadline is lost.
+    - Only a configured limit bounds the rate of an idle node. The hand-over of a leaving member
+      exceeds a low one, because what it has not copied by its deadline is lost.
     - Above the base rate, only a rate that was used counts (RFC 7661). Otherwise a busy node would
       begin its next repair at a rate that was never tried, and halving it would change nothing.
     - Latency that less background work might avoid does not become the usual one. Otherwise a long
@@ -129,21 +134,23 @@ class BackgroundRate:
         self._base_rate = limit or limits.BACKGROUND_BYTES_PER_SECOND
         self._burst = self._base_rate * limits.BACKGROUND_BURST_SECONDS
         self._tokens = self._burst * self.share
+        # A second bucket, which limits ``take`` while tasks queue.
         self._repair_tokens = self._burst * REPAIR_SHARE
         self._refilled_at: float | None = None
         self._decided_at: float | None = None
-        self._spent = 0
+        self._spent = 0  # bytes since the last decision
         # Decisions since the rate was last lowered.
         self._calm = math.inf
-        self._is_serving = False
-        self._total = 0.0
-        self._count = 0
+        self._is_serving = False  # requests were answered between the last two decisions
+        # The sum and the number of the latencies since the last decision.
+        self._total, self._count = 0.0, 0
         # The latencies that distance explains, and the sum and number of those since the decision.
         self._distant_from = self._distant_until = math.inf
         self._distant_total, self._distant_count = 0.0, 0
-        self._before = (0, 0.0)
+        self._before = (0, 0.0)  # ``answers()`` at the last decision
         self._usual_latency: float | None = None
-        self._lag = 0.0
+        self._lag = 0.0  # of the event loop, at the last decision
+        # The tasks that wait, oldest first, each with the time at which it loses its turn.
         self._queue: dict[Hashable, float] = {}
         self._suspended_until = float("-inf")
         self._rests_until: dict[Hashable, float] = {}
@@ -188,6 +195,7 @@ class BackgroundRate:
     # --- measurements of the foreground -----------------------------------------------------------
 
     def answered(self, seconds: float) -> None:
+        """Record the latency of a foreground request."""
         self._total += seconds
         self._count += 1
         if self._distant_from <= seconds <= self._distant_until:
@@ -221,7 +229,8 @@ class BackgroundRate:
         return is_hindered
 
     def _next_share(self, used: float, *, is_hindered: bool) -> float:
-        """``used``: the share that was spent since the last decision."""
+        """The share after a decision, before floor and limit. ``used``: the share that was spent
+        since the last decision."""
         if is_hindered or (self.hinders_peer and self._calm > 0):
             self.hindered += 1
             self._calm = 0
@@ -238,11 +247,13 @@ class BackgroundRate:
         return count + self._count, seconds + self._total
 
     def _requests_are_slow(self, used: float) -> bool:
+        """Whether the latency since the last decision was well above the usual one, which this also
+        updates. Requests that a far member has delayed are left out."""
         if self._count == self._distant_count:
             return False
         mean = (self._total - self._distant_total) / (self._count - self._distant_count)
         usual = mean if self._usual_latency is None else self._usual_latency
-        is_unused = used < self.floor
+        is_unused = used < self.floor  # background work cannot have caused the latency
         # A lasting latency becomes the usual one, so that a ring that is slow permanently repairs
         # itself at the full rate again.
         if mean <= usual:

@@ -4,6 +4,9 @@ ZeroMQ's high-water marks count frames. The kernel, libzmq and the peer's queue 
 for a peer that is connected but does not answer. So each message takes credit, which only its
 answer, its failure or the end of the connection returns.
 
+The sender of a request calls ``take``, and ``give_back`` for its answer. Since this table knows
+what each peer owes, routing also asks it which peers are overdue (``is_behind``, ``is_silent``).
+
 Rules:
     - A peer without credit counts as unreachable at once, so that another owner is asked.
     - A peer answers everything that it reads, and reads in order. So the answer to a later message
@@ -37,7 +40,11 @@ class _PeerWindow:
     passes the gaps of all removed entries.
 
     Attributes:
-        answered: when the message was sent that it has answered last.
+        questions: the unanswered messages by id, oldest first. ``bytes`` is their total size.
+        fetches: the reads among them, each with the time at which it was sent.
+        answered: when the message was sent that the peer has answered last.
+        next_probe: when one more message may be sent, although the credit is used up.
+        probe_after: the seconds from that probe to the next.
     """
 
     __slots__ = ("answered", "bytes", "fetches", "next_probe", "probe_after", "questions")
@@ -76,7 +83,7 @@ class Credit:
         return peer not in self.short or now >= self._windows[peer].next_probe
 
     def take(self, peer: bytes, id: int, question: Question, *, fetches: bool = False) -> bool:
-        """Take credit for a message; False if there is none."""
+        """Take credit for a message; False if there is none. ``fetches``: it is a read."""
         if peer in self.short and not self.has_room(peer, question[1]):
             self.refused += 1
             return False
@@ -111,6 +118,7 @@ class Credit:
         size, asked, _ = question
         window.bytes -= size
         window.answered = asked
+        # Earlier messages that are past their deadlines were lost, and return their credit too.
         while window.questions:
             first = next(iter(window.questions))
             _, before, deadline = window.questions[first]
@@ -143,7 +151,7 @@ class Credit:
 
     def is_behind(self, peer: bytes, since: float, now: float) -> bool:
         """Whether a read sent before ``since`` is unanswered, and the answer may still come. For a
-        far peer, it must have been sent earlier by the patience with that peer.
+        far peer, it must have been sent two round trips earlier still (``patience``).
 
         Much later the answer counts as lost. A peer that is always asked last could never show that
         it answers again.
@@ -162,8 +170,9 @@ class Credit:
         """Whether the answer to a forwarded request is overdue, and may still come.
 
         Much later the answer counts as lost, and only another request shows whether the peer
-        answers. For a request ``at_one``, a peer that has answered a later request is not silent:
-        the earlier one waits there for other owners. Other requests would wait there too.
+        answers. ``at_one``: the caller's request needs only one owner. Then a peer that has
+        answered a later request is not silent: the earlier one waits there for other owners, as
+        only requests for a quorum would.
         """
         window = self._windows.get(peer)
         if window is None:

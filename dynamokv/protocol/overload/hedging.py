@@ -6,10 +6,11 @@ overloaded (scylladb/scylladb#3156).
 
 Rules:
     - A read is late after the 95th percentile of this node's recent answer times. The delay is at
-      least a floor and at most ``hedge_after``. Both leave out the distance of the owners, which is
-      added for each read (``round_trips.py``).
-    - A read that asks a lagging peer (``answer_times.py``) is hedged early: as soon as the answer
-      is an outlier. That peer's own outliers may have raised the percentile.
+      least a floor and at most the setting ``hedge_after``. The round trips to far owners are left
+      out here, and added for each read.
+    - A read that asks a *lagging* peer, whose recent answers were late, is hedged early: as soon as
+      the answer is an *outlier*, at about twice the usual time. That peer's own outliers may have
+      raised the percentile.
     - Hedges are at most a tenth of the reads. Without a token, the read waits for the owners that
       it asked, and tries again after twice the delay.
     - An owner with an answer that is overdue by this measure is asked last, which avoids the hedge.

@@ -3,10 +3,14 @@
 A small request may hold much memory. A put with a context holds the siblings that it keeps, and a
 round of Paxos holds the old value. Its sender cannot know that size, so the coordinator bounds it.
 
+This class only keeps the accounts. While it ``is_busy``, the coordinator takes such a request
+through these steps: ``wait`` in the queue, ``reserve`` room at its *turn*, leave the queue and be
+routed again, ``release`` the reservation, ``hold`` what it has read, and ``leave``.
+
 Rules:
     - A request is charged after it has read its records, so small ones cost no further read.
-    - Once the bound is reached, requests for large records wait (``coordinator/waiting.py``). They
-      hold nothing meanwhile, and others pass them.
+    - Once the bound is reached, requests for large records wait. They hold nothing meanwhile, and
+      others pass them.
     - A batch that exceeds the bound by itself is refused untouched, and its sender splits it.
 """
 
@@ -19,7 +23,8 @@ from typing import Final
 from dynamokv.limits import KiB, MiB
 
 LARGE_RECORDS_BYTES: Final = 64 * KiB
-"""A request with less is not charged. A process's window of such calls is within the bound."""
+"""A request with less is not charged. All such calls that a process may have in flight fit into the
+bound."""
 
 IN_FLIGHT_PARTS: Final = 8
 """The bound is ``in_flight_bytes_max`` divided by this. A record is in memory several times: as it
@@ -39,9 +44,9 @@ class LargeRecords:
     Attributes:
         held: by request id, the bytes of its records; 0 while it waits.
         waiting: by request id, its names; the oldest first.
-        turns: by origin, the reserved bytes of each request that has left the queue, and until
-            when they are reserved.
-        merges: how many writes of peers are between two steps of their merge.
+        turns: the reserved bytes of each request that has left the queue, and until when they are
+            reserved. It gets a new id, so it goes by its *origin*: its sender, and the sender's id.
+        merges: how many writes of peers, too large to merge in one step, are between two steps.
         is_busy: the bound is reached, or some request is deferred.
     """
 
@@ -52,7 +57,7 @@ class LargeRecords:
         self.turns: dict[Hashable, tuple[int, float]] = {}
         self.merges = self._bytes = 0
         self.is_busy = False
-        self._names: Counter[bytes] = Counter()
+        self._names: Counter[bytes] = Counter()  # how many waiting requests have each name
 
     def hold(self, id: int, size_bytes: int) -> None:
         """Charge a request for the records that it has read."""

@@ -1,4 +1,7 @@
-"""Load control: the parts of the overload protection of one process."""
+"""Load control: holds the parts of the overload protection of one process, as ``state.load``.
+
+Each part decides one thing, and the code that sends or serves requests asks it directly.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,19 @@ from dynamokv.protocol.overload.round_trips import RoundTrips
 
 
 class LoadControl:
-    """The load control of one node or client."""
+    """The load control of one member or client. The arguments are its settings.
+
+    Attributes:
+        round_trips: how far away each member is. Its ``distances`` is empty in a local network.
+        admission: bounds the requests in flight, by count and by bytes.
+        large_records: bounds the bytes of stored records that they hold.
+        credit: flow control, which bounds the unanswered messages at each peer.
+        hedging: when a late read asks one more owner.
+        answer_times: which peers *lag*: their recent answers were later than usual.
+        retries: limits retries to a share of all requests.
+        background_rate: throttles repair and moves while they slow requests down.
+        queue_delay: how long incoming messages have waited, so that expired requests are refused.
+    """
 
     def __init__(
         self,
@@ -44,10 +59,12 @@ class LoadControl:
         """Seconds after which a read that has asked these replicas is hedged."""
         delay, answer_times = self.hedging.delay, self.answer_times
         if answer_times.lags and not answer_times.lags.keys().isdisjoint(asked):
+            # One of them lags, so do not wait for it much longer than answers usually take.
             delay = self.hedging.early(answer_times.reads.outlier, delay)
         return self.round_trips.patience(delay, asked) if self.round_trips.distances else delay
 
     def figures(self) -> dict[str, int | float]:
+        """The present load and the totals of requests, for reports."""
         requests, seconds = self.background_rate.answers()
         return {
             "requests": requests,

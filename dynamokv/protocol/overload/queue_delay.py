@@ -7,6 +7,9 @@ transit. The smallest difference seen is the offset plus the shortest transit. W
 that by is time spent in queues: the sender's, the network's, or this node's own. LEDBAT measures
 queues in the same way (RFC 6817).
 
+The runtime calls ``stamped`` for each such frame. Before the core serves a request of that frame,
+it asks ``is_over`` and ``is_behind``.
+
 Rules:
     - The smallest difference is taken over a short window. Otherwise clock drift would pass for
       queueing.
@@ -19,7 +22,7 @@ Rules:
       answered, not dropped: the answer returns the sender's credit, at almost no cost.
     - If every frame has waited long, with more frames queued behind each, this node is overloaded
       and refuses to coordinate. If no frames are queued, the network is slow and not this node
-      (CoDel, RFC 8289, 5.3). A light load is never refused (``coordinator/pending.py``).
+      (CoDel, RFC 8289, 5.3). The caller makes an exception while the load is light.
 """
 
 from __future__ import annotations
@@ -47,6 +50,9 @@ class _Sender:
     """The clock offset and queue delay of one sender.
 
     Attributes:
+        life: identifies the run of the sender's process, and so its clock.
+        offset_ms: the smallest difference in this window and the one before: that without a queue.
+        age_ms: how long the last frame has waited.
         least_ms, ends: the smallest difference in the present window, and the end of the window.
         steady: the range of the differences of the latest late frames, and since when it holds.
     """

@@ -1,6 +1,8 @@
 """Retry budget: a token bucket that limits extra work to a share of all work.
 
-Requests earn the tokens, so the bucket needs no clock. An idle node saves no more than the burst.
+Retries and hedged reads each have one, so that they cannot multiply the load of an overloaded ring.
+Each request earns ``share`` of a token, and each extra message costs a whole one. So the bucket
+needs no clock. It holds at most ``burst`` tokens.
 """
 
 from __future__ import annotations

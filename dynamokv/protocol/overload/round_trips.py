@@ -1,16 +1,17 @@
 """Round trips: how far away each member is, without the time that answers spend in queues.
 
 As in BBR (Cardwell and others, 2016), the estimate is a minimum, because a queue or a pause can
-only make an answer later. Members time their probes, and clients their question for the feature
-level.
+only make an answer later. Members time the probes of their failure detector, and clients their
+question for the feature level. Requests use the result to ask near owners first, and to extend
+their timeouts for far ones.
 
 Rules:
     - A quicker answer lowers the estimate at once.
     - The estimate rises only if several later answers in a row took equally long. A longer route
       delays all answers alike, and a queue does not. A quicker answer to any request also shows
       that it was a queue, and saves the probes that would have to show it.
-    - A member within ``NEAR_SECONDS`` has no *distance*. So in a local network all members are
-      equally near, and every wait is its constant.
+    - A member's *distance* is its round trip, or 0 within ``NEAR_SECONDS``. So in a local network
+      all members are equally near, and every wait is its constant.
     - A wait for peers is its constant plus twice the distance of the farthest (``patience``). A
       wait for a coordinator, which has to ask others, adds as much again (``forward_late``).
     - The calling threads of a client read the distances, and lower them, without a lock. So the
@@ -63,7 +64,7 @@ class RoundTrips:
         self.distances: dict[bytes, float] = {}
         self.farthest, self.forward_late = 0.0, limits.FORWARD_LATE_SECONDS
         self.rising: dict[bytes, list[float]] = {}
-        self._samples: dict[bytes, int] = {}
+        self._samples: dict[bytes, int] = {}  # how often each member has been measured
 
     def measure(self, peer: bytes, seconds: float) -> bool:
         """Record the time of an answer that took no work. Returns whether to measure again at once,
