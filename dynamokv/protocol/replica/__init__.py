@@ -1,6 +1,6 @@
 """A replica: one member's copy of its partitions.
 
-- ``requests`` answers the reads and writes of coordinators.
+- ``requests`` answers the reads and writes of coordinators, and ``ranges`` their range listings.
 - ``store`` reads records, and merges them by their vector clocks.
 - ``dots`` stamps the versions that this member creates, under the actor id of its ``identity``.
 - ``health`` knows what is wrong with the copy, and ``eligibility`` which uses that rules out.
@@ -8,5 +8,7 @@
 
 The other modules keep what ``repair/`` needs beside the records: Merkle ``trees``, the
 ``hint_store``, and the ``horizons`` and ``expiry_index`` by which tombstones are collected.
-``saved_trees`` and the ``tree_journal`` keep the trees across restarts.
+``saved_trees`` and the ``tree_journal`` keep the trees across restarts. ``custody`` says when data
+that has moved away may be deleted. ``background_task`` is the base class of tasks that walk the
+rows.
 """

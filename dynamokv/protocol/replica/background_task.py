@@ -1,11 +1,15 @@
 """Cooperative scheduling of the background tasks that walk a member's rows.
 
-A task supplies ``step``. Its base class runs it, and owns its timer, its turn under the background
-rate, cold and damaged rows, the backoff of each partition, and its status.
+A task, such as the tombstone sweeper, supplies ``step``, which does a few milliseconds of work. The
+base class calls it from ``tick``, and owns the timer, the backoff of each partition, and the
+status. It also handles damaged rows, and *cold* ones, which have to be fetched from the disk first.
 
 Writes come between two steps, so a task must not act on a row that an earlier step has read. A step
 is therefore a plain function, whose variables end with it, and its pages lose their rows when it
 returns. A task may keep keys, which it reads again, and digests, which make a write conditional.
+
+Two limits protect client requests. The *background rate* is a token bucket at which the tasks take
+turns. The *read budget* cuts each read to one *page* of rows.
 """
 
 from __future__ import annotations
@@ -27,7 +31,13 @@ Rows: TypeAlias = Iterable[tuple[bytes, bytes]]
 
 
 class BorrowedPage:
-    """A ``RowPage`` that has its ``rows`` only during the step that read it."""
+    """A page of the read budget, which has its ``rows`` only during the step that read it.
+
+    Attributes:
+        rows: pairs of key and record.
+        following: the key at which a scan continues; empty after the last page.
+        cost: the time that the read took, as a number of small rows.
+    """
 
     def __init__(self, page: RowPage) -> None:
         self.rows, self.following, self.cost = page.rows, page.following, page.cost
@@ -41,6 +51,7 @@ class BackgroundTask(Mechanism, ABC):
         step_seconds: the pause after a step, unless the step sets ``due`` itself.
         retry_seconds: the first and the longest pause of the backoff.
         failed: by partition, its consecutive failures and the time of its next attempt.
+        due: the time of the next step, in the clock's monotonic seconds.
     """
 
     name: str
@@ -52,6 +63,7 @@ class BackgroundTask(Mechanism, ABC):
         self.state, self.due = state, inf
         self.failed: dict[int, tuple[int, float]] = {}
         self._pages: list[BorrowedPage] = []
+        # What ``on_damage`` has returned during this step.
         self._reports: list[Effect] = []
         self._status = {"rows": 0, "throttled": 0, "cold": 0, "damaged": 0}
         state.task_status[self.name] = self._status
@@ -81,6 +93,7 @@ class BackgroundTask(Mechanism, ABC):
             return self.step(now) + self._reports
         finally:
             for page in self._pages:
+                # A task that has kept the list finds it empty. One that has kept the page fails.
                 page.rows.clear()
                 del page.rows
             self._pages, self._reports = [], []
@@ -101,7 +114,8 @@ class BackgroundTask(Mechanism, ABC):
         return self._borrow(partition, lambda: page(self.name, rows(), count, size_bytes))
 
     def look_up(self, partition: int, keys: list[bytes], *, heads: bool) -> BorrowedPage | None:
-        """Like ``scan``, for the newest records of these keys, or only their ``heads``."""
+        """Like ``scan``, for the newest records of these keys, or only their ``heads``: the parts
+        without the values."""
         reader, look_up = self.state.reader, self.state.read_budget.look_up
         read = reader.newest_head if heads else reader.newest
         return self._borrow(partition, lambda: look_up(self.name, read, keys, heads=heads))

@@ -2,23 +2,25 @@
 
 A member may have the only copy of an acknowledged write: as a hint, or as a row of a partition that
 has moved away while the member was cut off. So it deletes a row or a hint only when a present owner
-of the key is known to have that write, or one that replaced it. Until then:
+of the key is known to have that write, or one that replaced it. Until then the member *owes* the
+write, and:
 
     - no tombstone of the partition is collected, or the owners would take the write for deleted;
     - the member does not finish a leave;
-    - if it loses its place in the ring, its store is kept for ``rescue``.
+    - if it loses its place in the ring, its store is kept for the command ``rescue``.
 
-There are two kinds of proof. One is the answer to a message that carried the records
-(``is_receipt``). The other saves a move from sending a partition twice: a new owner says that its
-copy has all that this member had in the move's joint phase (``on_copied``). Then only the rows that
-were written in that phase are left to send.
+There are two kinds of proof. One is a *receipt*, the answer to a message that carried the records.
+The other saves a move from sending a partition twice: a new owner says that its copy has all that
+this member had in the move's last, *joint* phase, in which writes go to both the old and the new
+owners (``on_copied``). Then only the rows that were written in that phase are left to send.
 
 Atomic keys need no proof of their own. Their writes are on a majority of the owners before they are
 acknowledged, and no move ends without a copy from one of each majority.
 
 ``hinted_handoff/delivery.py`` sends the hints, and ``range_transfer/handoff.py`` the rows. No proof
 is stored, so a restart before the deletion sends the whole partition. Tombstones therefore stay
-until that deletion: a new owner has no horizon yet, and would take the deleted values back.
+until that deletion: a new owner would take the deleted values back, because it has no *horizon*
+yet, the time below which it treats unknown versions as deleted.
 """
 
 from __future__ import annotations
@@ -45,11 +47,13 @@ that is sent whole."""
 def is_receipt(answer: RpcResult, *, of_owner: bool) -> bool:
     """Whether this answer to a page of records lets their sender delete them.
 
-    An owner refuses a record as outdated if its horizon has passed it. That proves that it was
-    deleted, because a horizon needs the consent of every member, and owners answer no other sender.
+    An owner refuses a record as outdated if its horizon has passed the record. That proves that it
+    was deleted, because a horizon needs the consent of every member, and owners answer no other
+    sender.
     """
     if type(answer) is m.Refused:
         return of_owner and answer.reason == m.RefusedReason.OUTDATED
+    # Both say that the records are durable.
     return type(answer) in (m.Replicated, m.Siblings)
 
 
@@ -82,6 +86,7 @@ class Custody:
         # The partitions whose writes this member takes; ``None`` before it has a topology.
         self._replicated: set[int] | None = None
         self.proofs: dict[int, MoveProof] = {}
+        # The number of keys in the ``written`` sets of all proofs.
         self._noted = 0
         # The partitions whose rows have their proof, and are still to be deleted.
         self._released: set[int] = set()
@@ -98,7 +103,7 @@ class Custody:
 
     def holds(self, partition: int) -> bool:
         """Whether this member may have a write of a partition that no comparison of its owners
-        would find, and may still send it to them."""
+        would find, and may still send it to them. Tombstone collection waits while this is true."""
         has_leftovers = partition in self._released and not self._ring.holds(partition)
         return has_leftovers or self.owes(partition) or self._hints.holds(partition)
 
@@ -109,7 +114,7 @@ class Custody:
         return self._hints.is_empty and not any(map(self._may_have_more, unproved))
 
     def _may_have_more(self, partition: int) -> bool:
-        if (written := self._all_but(partition)) is not None:
+        if (written := self._uncopied_keys(partition)) is not None:
             return bool(written)
         return _may_have_rows(self._reader, *row_keys.partition_range(partition))
 
@@ -117,9 +122,10 @@ class Custody:
 
     def unproved_rows(self, partition: int) -> Iterator[tuple[bytes, bytes]]:
         """The next rows of an owed partition, in order. Reading may raise ``StorageError``."""
+        # This range leaves out the atomic keys.
         first, end = row_keys.ordinary_range(partition)
         start = max(first, self.proofs[partition].cursor)
-        if (written := self._all_but(partition)) is None:
+        if (written := self._uncopied_keys(partition)) is None:
             return self._reader.scan_visible(start, end)
         keys = sorted(key for key in written if start <= key < end)
         return self._rows_of(keys)
@@ -130,6 +136,7 @@ class Custody:
                 if record := self._reader.visible(key):
                     yield key, record
             except WouldBlock:
+                # Have the later rows fetched from the disk together with this one.
                 self._reader.working_set.prefetch(keys[at:])
                 raise
 
@@ -145,8 +152,9 @@ class Custody:
         """The store has no row of this partition any more."""
         self._released.discard(partition)
 
-    def _all_but(self, partition: int) -> set[bytes] | None:
-        """The keys whose rows may be missing, if a present owner has copied all others."""
+    def _uncopied_keys(self, partition: int) -> set[bytes] | None:
+        """The keys whose rows the owners may lack, if a present owner has copied all other rows.
+        ``None`` if they may lack any row."""
         proof, ring = self.proofs.get(partition, MoveProof()), self._ring
         successors = proof.successors.intersection(ring.owners[partition], ring.member_ids)
         return proof.written if successors else None
@@ -154,20 +162,24 @@ class Custody:
     # --- what a move proves -----------------------------------------------------------------------
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """Begin a proof for each of these partitions that leaves this member, or is about to."""
         ring, before = self._ring, self._replicated
         if ring.topology is None:
             self._replicated, self.proofs, self._noted = None, {}, 0
             return
-        now = {p for p in changed if ring.node_id in ring.replicas(p)}
-        self._replicated = ((before or set()) - changed) | now
+        replicated = {p for p in changed if ring.node_id in ring.replicas(p)}
+        self._replicated = ((before or set()) - changed) | replicated
         if before is None:
             # An earlier run may have left rows anywhere, and what it has noted is gone.
             has_rows = _may_have_rows(self._reader, b"", row_keys.END_OF_DATA)
-            self.proofs = {p: MoveProof() for p in sorted(changed - now) if has_rows}
+            self.proofs = {p: MoveProof() for p in sorted(changed - replicated) if has_rows}
             return
-        for partition in sorted((changed & before) - now):
+        # The partitions that have moved away. One whose joint phase was seen keeps its proof.
+        for partition in sorted((changed & before) - replicated):
             self.proofs.setdefault(partition, MoveProof())
-        for partition in sorted(filter(ring.holds, now)):
+        # This member has a copy of these, and owes nothing. If a joint move is taking one away,
+        # note the keys that are written from now on.
+        for partition in sorted(filter(ring.holds, replicated)):
             self._forget(partition)
             owners = ring.requested[partition]
             if type(owners) is JointOwners and ring.node_id not in owners.next_owners:
@@ -198,6 +210,7 @@ class Custody:
 
 
 def _may_have_rows(reader: Reader, start: bytes, end: bytes) -> bool:
+    """Whether this key range has a row, or cannot be read at once."""
     try:
         return reader.working_set.attempt(any, reader.scan(start, end))
     except (StorageError, WouldBlock):

@@ -22,7 +22,8 @@ root, so the comparison always finds a difference."""
 
 
 class UnreadableTree(Tree):
-    """An empty tree, so that both sides of a comparison list all rows that they can read."""
+    """Stands in for the Merkle tree of a damaged partition. It is empty, so that both sides of a
+    comparison list all rows that they can read."""
 
     def root(self) -> bytes:
         return UNREADABLE
@@ -52,7 +53,8 @@ class PartitionDamage:
 
 
 class DamagedPartitions(dict[int, PartitionDamage]):
-    """The current damage of each partition of this node.
+    """The current damage of each partition of this member. The anti-entropy scheduler calls ``now``
+    before an *exchange*, its comparison and repair with one owner, and ``given_by`` after it.
 
     Args:
         fresh: anti-entropy's list of partitions to compare. New damage adds its partition to it.
@@ -114,6 +116,7 @@ class DamagedPartitions(dict[int, PartitionDamage]):
         )
 
     def _lost(self, partition: int) -> list[Range]:
+        """The store's quarantined ranges, cut to this partition."""
         first, end = row_keys.partition_range(partition)
         ranges = self._reader.quarantined()
         return [(max(a, first), min(b, end)) for a, b in ranges if a < end and first < b]

@@ -3,6 +3,9 @@
 A *dot* names one version of a key: the *actor* id of the member that created it, and a timestamp
 of that member's hybrid logical clock. A vector clock keeps the latest timestamp of each actor, and
 so covers all earlier dots of that actor.
+
+The coordinator of a write calls ``mint``. The hybrid clock follows the wall clock, but never goes
+back, and stays ahead of all timestamps that the member has seen.
 """
 
 from __future__ import annotations
@@ -43,11 +46,13 @@ class DotSource:
         return max(ahead, self.hybrid.last, self.hybrid.ceiling)
 
     def unused_counter(self) -> int:
-        """Return a Paxos ballot counter above all that were used so far.
+        """Return a Paxos ballot counter above all that were used so far. An acceptor that may have
+        lost its promises refuses all ballots up to it.
 
         It lies a fixed time ahead of the clock. So it exceeds the earlier results of this member,
         and those of other members as far as their wall clocks agree with this one.
         """
+        # The ceiling already has one step of that lead. ``time_at`` converts ms to hybrid time.
         return self.next_ceiling() + time_at(limits.BALLOT_LEAD_MS - limits.CLOCK_CEILING_STEP_MS)
 
     def take_new_actor(self, *, regained: bool = False) -> None:

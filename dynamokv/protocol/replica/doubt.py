@@ -45,7 +45,7 @@ class PartitionsInDoubt:
     Attributes:
         partitions: those in doubt, each with the owners whose copies were fetched since it began.
         cause: why the latest doubt began.
-        has_news: a doubt has begun or a comparison has ended, and ``catching_up`` has not seen it.
+        has_news: a doubt has begun or a comparison has ended, and ``CatchingUp`` has not seen it.
     """
 
     def __init__(self, reader: Reader) -> None:
@@ -55,7 +55,8 @@ class PartitionsInDoubt:
         self._reader = reader
 
     def load(self, partitions: int, *, damaged: bool) -> None:
-        """Resume the doubt of an earlier run. ``damaged``: the store has lost unknown writes."""
+        """Resume the doubt of an earlier run, in a ring with this many partitions. ``damaged``: the
+        store has lost unknown writes."""
         row = self._stored()
         if damaged or (row is not None and not _is_valid(row)):
             # Any key may be affected, and a damaged row may have said anything. Partitions of other
@@ -70,7 +71,7 @@ class PartitionsInDoubt:
         self.cause, self.has_news = cause, True
 
     def on_equal(self, peer: NodeId, partition: int) -> None:
-        """This member has all that an owner holds of a partition."""
+        """This member has all that the owner ``peer`` holds of a partition."""
         if partition in self.partitions:
             self.partitions[partition].add(peer)
             self.has_news = True

@@ -1,8 +1,9 @@
 """Quorum eligibility: which conditions rule out which uses of this member's copy of a partition.
 
 Quorums rely on each replica to remember what it has acknowledged. A copy that may lack writes must
-therefore not count. Each *use* below is the tuple of the conditions that forbid it.
-``ReplicaHealth.why_not`` takes a use, and returns the first of its conditions that holds.
+therefore not count. Such a partition is *in doubt*. Each *use* below is the tuple of the conditions
+that forbid it. ``ReplicaHealth.why_not`` takes a use, and returns the first of its conditions that
+holds.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Final, NewType, TypeAlias
 Condition = NewType("Condition", str)
 """A reason not to use a copy, as operators read it."""
 
-# Conditions of the whole member.
+# Conditions of the whole member. ``REFUSING`` includes the losing side of a split brain.
 JUST_STARTED: Final = Condition(
     "just started: it waits for other members to confirm that its data is current"
 )
@@ -23,7 +24,9 @@ ANY_DOUBT: Final = Condition("this member may have lost writes")
 READ_ONLY: Final = Condition("this member's disk refuses writes")
 STALLED: Final = Condition("this member's disk has stalled")
 
-# Conditions of one partition.
+# Conditions of one partition. It is ``UNPREPARED`` at a new owner that has yet to delete the rows
+# of an earlier copy. ``DAMAGED`` also covers loss that the store has found before any read failed,
+# but holds only if there is another owner to repair it.
 IN_DOUBT: Final = Condition("this member may have lost writes of the partition")
 UNPREPARED: Final = Condition("this member has not begun to copy the partition yet")
 MOVING: Final = Condition("the partition moves to other owners")
@@ -66,7 +69,7 @@ damaged partition has no root."""
 
 SOURCE: Final[Use] = (DAMAGED,)
 """Count the own copy among the old owners' copies, enough of which a move has to merge to be sure
-of every acknowledged write. The move tests ``COMPARE`` as well."""
+of every acknowledged write. The move also tests ``COMPARE``."""
 
 USES: Final = {
     "read_alone": READ_ALONE,

@@ -3,7 +3,8 @@ be collected. It is kept in memory, so a write stores no further row for it.
 
 A partition's *horizon* is a time, agreed by its owners, that only rises. A row is *dead*, and may
 be dropped, once the horizon has reached the time of its deletion or expiry. That time is called the
-row's horizon here, or ``at``. The tombstone collector asks this index for the dead rows.
+row's horizon here, or ``at``. The partition's Merkle tree reports each write to this index. The
+tombstone collector asks it for the dead rows, and deletes them in a *sweep*.
 
 The index *lists* the keys with the lowest horizons, as many as it has room for. It sums up the
 others in one *span* for each bucket (a namespace of keys): their key range, and their lowest
@@ -54,11 +55,13 @@ SPANS_MAX: Final = 8
 
 DEAD_SHARE: Final = 1 / 8
 DEADLINE_GRACES: Final = 180
-"""A scan waits for this share of dead rows, but at most this many times ``tombstone_grace``. By
-default that is three hours, in which an eighth of the keys with a ``ttl`` of a day expire."""
+"""A scan waits for this share of dead rows, but at most this many times the setting
+``tombstone_grace``. By default that is three hours, in which an eighth of the keys with a ``ttl``
+of a day expire."""
 
 SAMPLE_ROWS: Final = 64
-"""A span keeps the horizons of the keys with the lowest hashes (a bottom-k sketch), in 1 KiB."""
+"""A span keeps the horizons of the keys with the lowest hashes (a bottom-k sketch), in 1 KiB. That
+random sample tells how many rows the span has, and how many of them are dead."""
 
 _SHARED: Final = b""
 _SCANNED: Final = b"scanned"
@@ -103,8 +106,10 @@ class ExpiryIndex:
     def __init__(self, room: int = PARTITION_BYTES) -> None:
         self.room = room
         self.listed: dict[bytes, int] = {}
+        # By name: a bucket's key prefix, ``_SHARED`` or ``_SCANNED``.
         self._spans: dict[bytes, KeySpan] = {}
-        # Hashes and horizons in turn, by span. One with rows that were never listed has none.
+        # By span, its sample: hash, horizon, hash, horizon and so on, sorted by hash. A span that
+        # covers rows which were never listed has no sample, because it would miss those.
         self._samples: dict[bytes, array[int]] = {}
         self._size_bytes = 0
         # No listed row has a lower horizon. A removal may leave it too low: ``has_dead`` mends it.
@@ -151,9 +156,11 @@ class ExpiryIndex:
     def cover(self, span: KeySpan, rows: Sequence[tuple[int, int]] = ()) -> None:
         """Add a span, or widen that of its bucket. ``rows``: its keys' hashes and horizons."""
         spans, name = self._spans, bucket_prefix(span.first)
+        # The span reaches beyond one bucket, or there are too many buckets.
         if not span.end.startswith(name) or (name not in spans and len(spans) >= SPANS_MAX):
             name = _SHARED
         sample = self._samples.pop(name, ())
+        # Keep a sample only if it stands for all rows: both those added, and those covered before.
         if rows and (sample or name not in spans):
             merged = dict([*zip(sample[::2], sample[1::2], strict=True), *rows])
             kept = [(it, min(merged[it], _HORIZON_MAX)) for it in sorted(merged)[:SAMPLE_ROWS]]
@@ -170,15 +177,19 @@ class ExpiryIndex:
         return self._lowest <= horizon or any(it.at <= horizon for it in self._spans.values())
 
     def is_worth_sweeping(self, horizon: int, grace: float) -> bool:
-        """Whether the scans at this horizon are short, overdue, or find enough dead rows."""
+        """Whether the scans at this horizon are short, overdue, or find enough dead rows, as far as
+        the samples tell. ``grace`` is ``tombstone_grace``, in seconds."""
         overdue, rows, dead = horizon - time_at(round(DEADLINE_GRACES * grace * 1000)), 0.0, 0.0
         for name in [name for name, it in self._spans.items() if it.at <= horizon]:
             if not (sample := self._samples.get(name)) or self._spans[name].at <= overdue:
                 return True
             horizons = sample[1::2]
+            # Each sampled key stands for ``weight`` rows. A full sample has the keys whose 64-bit
+            # hashes are at most ``sample[-2]``, and a shorter one has all keys.
             weight = 2**64 / sample[-2] if len(horizons) == SAMPLE_ROWS else 1
             rows += weight * len(horizons)
             dead += weight * bisect_right(sorted(horizons), horizon)
+        # The dead rows of the list wait for the same sweep, so they count in its favour.
         dead += bisect_right(sorted(self.listed.values()), horizon) if rows else 0
         return rows <= COLLECT_STEP_ROWS or dead >= DEAD_SHARE * rows
 

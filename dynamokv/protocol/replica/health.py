@@ -5,8 +5,9 @@ unreadable rows or an unfinished move rule out other uses. A ``Use`` is the tupl
 that forbid it. For example, counting in a quorum excludes ``UNPREPARED``. A partition is
 *unprepared* if this member is its new owner, and has yet to delete the rows of an earlier copy.
 
-Other parts report what has happened by the ``on_...`` methods, and assign no attribute. Before they
-use the copy, they ask ``why_not``. The fast path tests only ``is_fully_eligible``.
+Other parts of the core report what has happened by the ``on_...`` methods, and assign no attribute.
+Before they use the copy, they ask ``why_not``. The fast path of puts and gets tests only
+``is_fully_eligible``.
 """
 
 from __future__ import annotations
@@ -36,10 +37,12 @@ class ReplicaHealth:
         closing: a clean shutdown is in progress, and nothing new is accepted.
         writable: its disk takes writes, as far as is known.
         stalled: its disk does not answer, and the other owners go on without it.
-        holds_off_writes: that, or too many writes wait for a stalled disk. No more are queued.
+        holds_off_writes: it queues no more writes, because it is ``stalled``, or because too many
+            already wait for a disk that does not answer.
         memory_full: the error for writes that add data, while the store is at its size limit. Any
             thread may change this, so read it once and use that.
-        why_no_time: says why the system's time is impossible, if it is. ``None`` if it cannot be.
+        why_no_time: says why the system's time is impossible, if it is. ``None`` if nothing watches
+            the clock.
         was_clean: the last run ended cleanly, or there was none. Otherwise its last writes may be
             lost.
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
@@ -65,6 +68,7 @@ class ReplicaHealth:
         """Why the copies of these partitions are not fit for this use; ``None`` if they are.
         Without partitions, only the conditions of the whole member are tested."""
         ring = self._ring
+        # ``partitions`` may be an iterator, and is read again below.
         if MOVING in use and any(map(ring.is_moving, partitions := tuple(partitions))):
             return MOVING
         # Other threads call this too. A stale disk is put in doubt before ``in_grace`` is reset, so
@@ -77,6 +81,9 @@ class ReplicaHealth:
             return eligibility.READ_ONLY
         if self.refusal and eligibility.REFUSING in use:
             return eligibility.REFUSING
+        # ``trees.unreadable`` has the partitions in which a read has failed. The store
+        # *quarantines* the key ranges of corrupt files, also before any read. Usually there are
+        # none of either.
         is_damaged = self._trees.unreadable or (DAMAGED in use and self._reader.quarantined())
         if is_damaged or ring.unprepared or self.doubt.partitions or self.stalled:
             return self._why_not_these(use, tuple(partitions))
@@ -91,7 +98,7 @@ class ReplicaHealth:
         ):
             if condition in use and not affected.isdisjoint(partitions):
                 return condition
-        # After the others, because a write that is under way has to learn of those.
+        # After the conditions above, because a write that is under way has to learn of those.
         if self.stalled and eligibility.STALLED in use:
             return eligibility.STALLED
         # Damage counts only if another owner can repair it. A sole owner serves what it can read.
@@ -107,6 +114,7 @@ class ReplicaHealth:
     # --- the member starts and stops --------------------------------------------------------------
 
     def on_opened(self, *, was_clean: bool, forgot: bool, damaged: bool) -> None:
+        """The store is open. See ``was_clean``, ``store_forgot`` and ``store_damaged``."""
         self.was_clean, self.store_forgot, self.store_damaged = was_clean, forgot, damaged
 
     def watch_clock(self, why_no_time: Callable[[], str]) -> None:
@@ -133,8 +141,8 @@ class ReplicaHealth:
     # --- partitions move --------------------------------------------------------------------------
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        """These partitions have other owners, so their recovery begins again: a write may have
-        moved to an owner that was compared before."""
+        """These partitions have other owners, so those in doubt are compared with all owners again:
+        a write may have moved to an owner that was compared before."""
         doubt, count = self.doubt, len(self._ring.owners)
         if count and doubt.partitions:
             # A member that started without a topology has doubted every possible partition number.
@@ -154,12 +162,14 @@ class ReplicaHealth:
         self.writable = takes_writes and not self.holds_off_writes
 
     def on_stall(self, *, withdraws: bool, is_backlogged: bool) -> None:
+        """The disk has stalled, or answers again. ``withdraws``: the other owners go on without
+        this member. ``is_backlogged``: too many writes wait."""
         self.stalled, self.holds_off_writes = withdraws, withdraws or is_backlogged
         self.on_disk(takes_writes=self._takes_writes)
         self._update_eligibility()
 
     def on_bound(self, refusal: Refusal | None) -> None:
-        """The store has reached its bound. With ``None``, it has room again."""
+        """The store has reached its size limit. With ``None``, it has room again."""
         self.memory_full = refusal
 
     def on_failed_read(self, partitions: Iterable[int]) -> None:
@@ -175,6 +185,7 @@ class ReplicaHealth:
             self.on_lost_writes([partition], Cause.DAMAGE)
 
     def on_lost_writes(self, partitions: Iterable[int], cause: Cause) -> None:
+        """Put these partitions in doubt."""
         self.doubt.begin(partitions, cause)
         self._update_eligibility()
 

@@ -12,8 +12,14 @@ The row of a hint::
     value = kind u8 | since u64, wall time in ms | content
 
 Each row has at most one hint for each target, which is stored in the same batch as its write, and
-so survives a restart. Memory holds only totals. After a start, ``HintDelivery`` calls ``count``
-until they are rebuilt. It also sends each ``page`` to its target, and then calls ``forget``.
+so survives a restart. Memory holds only totals. The *count* is the scan of all hints that rebuilds
+them, after a start or a change of owners. ``HintDelivery`` calls ``count`` until that scan has
+ended. It also sends each ``page`` to its target, and then calls ``forget``.
+
+A row is *cold* if it has to be fetched from the disk, so that a read raises ``WouldBlock``. The
+*working set* holds the rows that need no disk: its ``require`` fetches rows before a step changes
+anything, and its ``attempt`` lets a function raise ``WouldBlock`` later in the step. The *read
+budget* cuts a scan to one page for each step.
 
 Sources: Dynamo (DeCandia et al., SOSP 2007), section 4.6.
 """
@@ -38,6 +44,7 @@ from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 
 _HEAD = Struct(">BQ")
+"""The start of a hint's value: its kind, and ``since``."""
 
 WINDOW_PARTITIONS = 32
 """Partitions of one target whose hints are scanned at once."""
@@ -93,16 +100,18 @@ def after_partition(hint_key: bytes) -> bytes:
 
 
 def after_window(cursor: bytes, partitions: int) -> bytes:
-    """The key at which a scan from this cursor ends: ``WINDOW_PARTITIONS`` further on. The range is
-    kept short because a scan copies all its rows that are in memory, however few are read."""
-    for partition in partitions_of(cursor):
+    """The key at which a scan from this cursor ends, in a ring with this many partitions:
+    ``WINDOW_PARTITIONS`` further on. The range is kept short because a scan copies all its rows
+    that are in memory, however few are read."""
+    for partition in partitions_of(cursor):  # at most one
         if partition + WINDOW_PARTITIONS < partitions:
             return after_partition(cursor)[:-2] + (partition + WINDOW_PARTITIONS).to_bytes(2)
     return row_keys.END_OF_HINTS
 
 
 STRAY_ITEMS = 8
-"""Reassigning one hint takes as long as counting this many hints."""
+"""A *stray* is a hint whose key has moved to other owners. Reassigning one takes as long as
+counting this many hints."""
 
 _DIGEST_BYTES = 8
 _END = row_keys.END_OF_HINTS
@@ -127,7 +136,8 @@ class HintPage(NamedTuple):
 
 
 class HintStats:
-    """Totals of the hints for one target. No hint is older than ``oldest_ms``, a wall time."""
+    """Totals of the hints for one target: their number (``keys``), their bytes (``size``), and
+    their number in each partition. No hint is older than ``oldest_ms``, a wall time."""
 
     __slots__ = ("keys", "oldest_ms", "partitions", "size")
 
@@ -144,6 +154,7 @@ class HintStore:
     Args:
         owns: whether this member takes the writes of a partition.
         is_departing: whether it is about to leave the ring, and so has no room for new hints.
+        target_bytes, all_bytes: the size limits, for the hints of one target and for all hints.
 
     Attributes:
         by_target: totals, by target with at least one hint.
@@ -152,12 +163,13 @@ class HintStore:
         doubtful: partitions with hints that could not be read in the last count.
         unhinted: partitions in which an owner missed a write without a hint; anti-entropy has to
             compare them.
-        missed_ms: by owner, the wall time of the first such write that it may still lack.
+        missed_ms: by owner, the wall time of the first write without a hint that it may still lack.
         arriving_until: until then, in monotonic seconds, another region is taken to be still
             delivering its hints to this member.
-        actors: by partition, the actor id under which this member makes versions without owning
-            it. A new version covers all earlier ones of its actor, so an id holds only as long as
-            every hint that was made under it is here. It is never stored.
+        actors: by partition, the *actor* id, its name in vector clocks, under which this member
+            makes versions without owning the partition. A new version covers all earlier ones of
+            its actor, so an id holds only as long as every hint that was made under it is here. It
+            is never stored.
     """
 
     def __init__(
@@ -179,11 +191,11 @@ class HintStore:
         self.arriving_until = -math.inf
         self.actors: dict[int, Actor] = {}
         self._reader, self._budget = reader, budget
-        self._rows, self._had_none, self.is_cold = reader.working_set, False, False
-        self._clock = clock
-        self._counters = counters
-        self._target_bytes = target_bytes
-        self._all_bytes = all_bytes
+        self._working_set = reader.working_set
+        # ``_had_none``: the store was known to have no hints when the present count began.
+        self._had_none = self.is_cold = False
+        self._clock, self._counters = clock, counters
+        self._target_bytes, self._all_bytes = target_bytes, all_bytes
         self._owns, self._is_departing = owns, is_departing
         # The totals include all rows before this key, except unreadable ones (``doubtful``).
         self._cursor = row_keys.HINTS
@@ -209,7 +221,7 @@ class HintStore:
     def is_empty(self) -> bool:
         """Whether the store is known to have no hint. It need not have been counted."""
         try:
-            return not self._rows.attempt(any, self._reader.scan(row_keys.HINTS, _END))
+            return not self._working_set.attempt(any, self._reader.scan(row_keys.HINTS, _END))
         except WouldBlock:
             return self._has_none
         except StorageError:
@@ -217,25 +229,26 @@ class HintStore:
 
     @property
     def _has_none(self) -> bool:
-        """Whether the totals prove that, or did when the present count began."""
+        """Whether the totals prove that there are no hints, or did when the present count began."""
         return not (self.by_target or self.doubtful) and (self.counted or self._had_none)
 
     def _is_absent(self, hint_key: bytes) -> bool:
-        """Whether the row of a hint is cold, but the totals prove that it does not exist."""
+        """Whether a read of this hint can be saved: its row is cold, but the totals prove that it
+        does not exist."""
         target, key = row_keys.split_hint_row(hint_key)
         stats, partition = self.by_target.get(target), row_keys.partition_of(key)
         is_exact = self.counted and not (self.doubtful or self._unreadable_targets)
         is_proved = self._has_none or (is_exact and not (stats and stats.partitions[partition]))
-        return is_proved and not self._rows.has([hint_key])
+        return is_proved and not self._working_set.has([hint_key])
 
     def require(self, targets: Iterable[NodeId], keys: Sequence[bytes]) -> None:
         """Read the hints that new ones would replace. Raises ``WouldBlock``."""
         rows = [row_keys.hint_row(target, key) for target in targets for key in keys]
-        self._rows.require([it for it in rows if not self._is_absent(it)])
+        self._working_set.require([it for it in rows if not self._is_absent(it)])
 
     def full_for(self) -> list[NodeId]:
-        """The targets for which there is no room: for hints that were refused, or for a hundredth
-        of the limit, because a restart forgets refusals."""
+        """The targets whose limit is reached: the largest hints that were refused still do not fit.
+        Without a refusal, which a restart forgets, a hundredth of the limit has to fit."""
         least = min(self._target_bytes, self._all_bytes) // 100
         targets = sorted({*self.by_target, *self._refused})
         return [it for it in targets if not self._has_room(it, self._refused.get(it, least))]
@@ -268,11 +281,13 @@ class HintStore:
     # --- reading ----------------------------------------------------------------------------------
 
     def durable_record(self, key: bytes, owners: Iterable[NodeId]) -> bytes:
-        """The merge of a key's durable hints, ``ABSENT`` for none. Raises ``StorageError``."""
+        """The merge of a key's durable hints with data, ``ABSENT`` for none. Raises
+        ``StorageError``."""
         return self._joined(key, owners, self._reader.visible)
 
     def newest_record(self, key: bytes, owners: Iterable[NodeId]) -> bytes:
-        """The merge of all its readable hints, durable or not, on which a new version builds."""
+        """The merge of a key's readable hints with data, durable or not, on which a new version
+        builds."""
         return self._joined(key, owners, self._read)
 
     def _joined(
@@ -335,18 +350,23 @@ class HintStore:
         *,
         bounded: bool = True,
     ) -> list[Row] | None:
-        self._rows.may_retry = False  # the totals are about to change
+        """Add the hints of these keys and their ``new`` records to the totals, and return their
+        rows; ``None`` if they are refused."""
+        self._working_set.may_retry = False  # the totals are about to change
         try:
-            changes = self._rows.attempt(self._changes, target, keys, new, kind)
+            changes = self._working_set.attempt(self._changes, target, keys, new, kind)
         except WouldBlock:
             if bounded:
-                return None  # An owner has failed in the middle of the request.
+                # An owner has failed in the middle of the request, so ``require`` has not fetched
+                # its hints.
+                return None
             changes = self._changes(target, keys, new, kind)
+        # The bytes that the hints add. A replaced hint already has its key.
         grown = sum(len(it) - len(old) if old else len(at) + len(it) for at, old, it in changes)
-        # At the limit, refuse the new hints. Old ones are never evicted to make room, because each
-        # may be the last copy of an acknowledged write.
         if bounded and self._is_departing():
             return None
+        # At the limit, refuse the new hints. Old ones are never evicted to make room, because each
+        # may be the last copy of an acknowledged write.
         if bounded and not self._has_room(target, grown):
             self._refused[target] = max(grown, self._refused.get(target, 0))
             return None
@@ -393,8 +413,8 @@ class HintStore:
     # --- delivering -------------------------------------------------------------------------------
 
     def page(self, target: NodeId, start: bytes, items: int) -> HintPage:
-        """The next hints for a target, from ``start`` on; from the first one if none follow
-        ``start``.
+        """Up to ``items`` hints for a target, from the hint key ``start`` on; from the first one if
+        none follow ``start``.
 
         Raises:
             StorageError: the target has hints, and none can be read.
@@ -450,11 +470,12 @@ class HintStore:
         self._budget.page(HINT_READS, added(), items, limits.HINT_PAGE_BYTES)
 
     def _prefetch_records(self, hints: Iterable[tuple[bytes, bytes]]) -> None:
+        """Have the records of the next hints by reference fetched from the disk together."""
         keys: list[bytes] = []
         with suppress(StorageError, WouldBlock):
             references = takewhile(lambda row: row[1][0] == HintKind.REFERENCE, hints)
             keys.extend(row_keys.split_hint_row(at)[1] for at, _ in references)
-        self._rows.prefetch(keys)
+        self._working_set.prefetch(keys)
 
     def _add_to(self, page: HintPage, hint_key: bytes, value: bytes) -> tuple[bytes, bytes]:
         """Add a hint to a page. Returns the row that was read for it."""
@@ -482,14 +503,15 @@ class HintStore:
         values = dict(rows)
         for hint_key in same:
             self._update_totals(hint_key, values[hint_key], -1)
+            # A later version under this id would cover the hint, which is not here any more.
             self.actors.pop(partitions_of(hint_key)[0], None)
         return [(hint_key, None) for hint_key in same]
 
     # --- counting ---------------------------------------------------------------------------------
 
     def recount(self, *, was_exact: bool = False) -> None:
-        """Start a new count, because totals are wrong or owners have changed. Targets stay listed
-        meanwhile."""
+        """Start a new count, because the totals are wrong, or with ``was_exact`` because owners
+        have changed. Targets stay listed meanwhile."""
         self._had_none = was_exact and self._has_none
         self.by_target = {
             target: HintStats(stats.oldest_ms) for target, stats in self.by_target.items()
@@ -545,16 +567,15 @@ class HintStore:
                 if is_stray and hint.kind is HintKind.DATA:
                     # Its reassignment merges it with these rows.
                     others = [row_keys.hint_row(it, hint.key) for it in owners[hint.partition]]
-                    self._rows.require([hint.key, *others])
+                    self._working_set.require([hint.key, *others])
                 self._cursor = hint_key + b"\x00"
                 self._update_totals(hint_key, value, 1)
                 if is_stray:
                     strays.append((hint_key, value))
-                    # Reassigning it costs as much as several rows.
-                    yield hint_key, value
+                yield hint_key, value
+                if is_stray:
+                    # These empty rows charge the page for the reassignment.
                     yield from [(hint_key, b"")] * STRAY_ITEMS
-                else:
-                    yield hint_key, value
 
         return self._budget.page(HINT_READS, counted(), items).is_last
 
@@ -585,6 +606,7 @@ class HintStore:
         self._cursor = end if is_done else self._cursor
 
     def _update_totals(self, hint_key: bytes, value: bytes, sign: int) -> None:
+        """Add a hint to the totals, or subtract it if ``sign`` is -1."""
         hint = StoredHint.read(hint_key, value)
         stats = self.by_target.get(hint.target)
         if hint_key >= self._cursor:
@@ -612,5 +634,5 @@ class HintStore:
             return self._reader.newest(key)
         except StorageError:
             self._counters["damaged_reads"] += 1
-            self.actors.clear()
+            self.actors.clear()  # The row may be a hint that was made under one of these ids.
             return None

@@ -7,15 +7,17 @@ coming back afterwards. All are times of the hybrid logical clock, and 0 means n
 - The *collected* time of a partition: all owners have a horizon at least this high. So rows that
   were dead by then may be dropped, and older entries of vector clocks pruned.
 
-The owners agree on a higher horizon in a *round*, which one of them drives. Meanwhile a *write
-fence* refuses unknown versions below the proposed time, so that the compared copies stay equal.
+The owners agree on a higher horizon in a *round*, which one of them leads as its *driver*.
+Meanwhile a *write fence* refuses unknown versions below the proposed time, so that the compared
+copies stay equal.
 
 For example, a key is written at 10 and deleted at 20. At horizon 30, its tombstone is dropped. If a
 late hint then brings the version of time 10, that is unknown and below 30, and so is refused.
 
 A member that loses data cannot reason like this, because the version may be one that it has lost.
-So it drops the horizon (``doubt``). This module keeps the times, and ``repair/tombstone_gc/`` runs
-the rounds, which call ``promise``, ``fence``, ``adopt`` and ``collect``.
+So it drops the horizon (``doubt``), and deletes its row before any other write (``before``). This
+module keeps the times, and ``repair/tombstone_gc/`` runs the rounds, which call ``promise``,
+``fence``, ``adopt`` and ``collect``.
 
 ::
 
@@ -58,12 +60,13 @@ class KeptOut(Enum):
 class WriteFence(NamedTuple):
     """A refusal of unknown writes below ``time``, while a round agrees on that time as horizon.
 
-    ``drawn_by`` is the driver of the round, and ``until`` the expiry in monotonic seconds. Each
-    fence has its own ``number``, so a fence that expired and was set again is another one.
+    ``set_by`` is the driver of the round, or the peer whose horizon this member is adopting, and
+    ``until`` the expiry in monotonic seconds. Each fence has its own ``number``, so a fence that
+    expired and was set again is another one.
     """
 
     time: int
-    drawn_by: bytes
+    set_by: bytes
     until: float
     number: int
 
@@ -77,7 +80,7 @@ class HorizonTable:
         collected: by partition, the time below which all dead rows may be deleted.
         wanted: by partition, a time above which a horizon would let a long vector clock be pruned.
         heard: members whose watermarks this node knows.
-        drawn: number of fences set so far.
+        drawn: number of fences set so far, which is the ``number`` of the latest.
         raised: number of horizons adopted so far.
         doubtful: partitions whose horizons were dropped, and whose rows have yet to be deleted.
             Each has the serial number of its drop.
@@ -115,7 +118,7 @@ class HorizonTable:
                 self._counters["damaged_reads"] += 1
                 forgot = True
         if forgot:
-            # The other owners bring a node without horizons up to date (``resync``).
+            # The other owners send their horizons again, and this node then catches up with them.
             for partition in list(self.adopted):
                 self.doubt(partition)
             self._doubts += 1
@@ -137,7 +140,8 @@ class HorizonTable:
                 self._highest = max(self._highest, self.adopted[partition])
 
     def rows(self, partitions: int) -> list[Row]:
-        """The horizon rows of all partitions, given their number, and the watermark row."""
+        """The horizon rows of all partitions, given their number, and the watermark row, for a
+        member that has to store them all again."""
         return [*map(self._row, range(partitions)), *self.promise(self.watermark)]
 
     def _row(self, partition: int) -> Row:
@@ -169,7 +173,7 @@ class HorizonTable:
         return admitted if admitted and records.dots_of(admitted) else KeptOut.OUTDATED
 
     def let_in(self, time: int) -> bool:
-        """Whether ``admit`` is certain to accept all writes from this time on."""
+        """Whether ``admit`` is certain to accept all writes with this timestamp or a later one."""
         return not self._fences and time >= self._highest
 
     def is_outdated(self, record: bytes) -> bool:
@@ -178,8 +182,9 @@ class HorizonTable:
         return latest < self.watermark
 
     def believe(self, key: bytes, shown: bytes, held: bytes) -> bytes:
-        """The part of another owner's record that is not known to be deleted. ``held`` is this
-        node's current record. The other owner may have been down, or restored from a backup."""
+        """The part of another owner's record, ``shown``, that is not known to be deleted. ``held``
+        is this node's current record. The other owner may have been down, or restored from a
+        backup."""
         horizon = self.adopted.get(row_keys.partition_of(key), 0)
         if not shown or not horizon:
             return shown
@@ -188,9 +193,9 @@ class HorizonTable:
     def forgets(self, key: bytes, claimed: int, known: int) -> bool:
         """Whether a peer's knowledge proves that this node lost some of its own writes to a key.
 
-        ``claimed`` is the time up to which the peer knows them, and ``known`` the time up to which
-        this node does. Writes below the horizon prove nothing, because their row may have been
-        collected.
+        ``claimed`` is the time up to which the peer's vector clock of the key covers them, and
+        ``known`` the same for this node's. Writes below the horizon prove nothing, because their
+        row may have been collected.
         """
         if claimed <= known:
             return False
@@ -211,29 +216,27 @@ class HorizonTable:
         self.watermark = max(self.watermark, time)
         return [(row_keys.WATERMARK_ROW, _WATERMARK.pack(HORIZON_VERSION, self.watermark))]
 
-    def fence(self, partition: int, time: int, drawn_by: bytes) -> None:
+    def fence(self, partition: int, time: int, set_by: bytes) -> None:
         """Refuse unknown writes below this time during a round. If the fence of this round is still
         active, extend it."""
         until = self._clock.monotonic() + limits.FENCE_SECONDS
-        if self.is_fenced(partition, time, drawn_by):
+        if self.is_fenced(partition, time, set_by):
             self._fences[partition] = self._fences[partition]._replace(until=until)
             return
         self.drawn += 1
-        self._fences[partition] = WriteFence(time, drawn_by, until, self.drawn)
+        self._fences[partition] = WriteFence(time, set_by, until, self.drawn)
 
-    def is_fenced(
-        self, partition: int, time: int, drawn_by: bytes, drawn: int | None = None
-    ) -> bool:
-        """Whether the fence that ``drawn_by`` has set for this time is active. ``drawn`` is an
+    def is_fenced(self, partition: int, time: int, set_by: bytes, drawn: int | None = None) -> bool:
+        """Whether the fence that ``set_by`` has set for this time is active. ``drawn`` is an
         earlier value of ``self.drawn``: the fence must then have stood without a break since."""
         fence = self._fence(partition)
-        if fence is None or (fence.time, fence.drawn_by) != (time, drawn_by):
+        if fence is None or (fence.time, fence.set_by) != (time, set_by):
             return False
         return drawn is None or fence.number <= drawn
 
-    def lift(self, partition: int, time: int, drawn_by: bytes) -> None:
+    def lift(self, partition: int, time: int, set_by: bytes) -> None:
         """Remove the fence of this round, if it is active."""
-        if self.is_fenced(partition, time, drawn_by):
+        if self.is_fenced(partition, time, set_by):
             del self._fences[partition]
 
     def lift_all(self, partitions: Collection[int]) -> None:
@@ -267,6 +270,7 @@ class HorizonTable:
         if time <= self.collected.get(partition, 0):
             return []
         self.collected[partition] = time
+        # The long vector clocks can be pruned now, so no further round is wanted for them.
         if self.wanted.get(partition, time) < time:
             del self.wanted[partition]
         return [self._row(partition)]
@@ -290,6 +294,7 @@ class HorizonTable:
         """
         if not self.doubtful:
             return effects
+        # The deletion of the latest drop was already issued, and no write needs it repeated.
         if self._doubts == self._doubts_written and not any(type(x) is Write for x in effects):
             return effects
         self._doubts_written = self._doubts
@@ -306,6 +311,7 @@ class HorizonTable:
 def has_ended(horizons: HorizonTable, key: bytes, held: bytes) -> KeptOut | None:
     """Why the expiry of a stored record must not be extended; ``None`` if it may. If it was dead
     below the horizon or a fence, other owners may have dropped it already."""
+    # ``ended``: the time from which the whole record is dead; ``None`` if it never expires.
     partition, ended = row_keys.partition_of(key), horizon_rules.collectable_at(held)
     if ended is None:
         return None

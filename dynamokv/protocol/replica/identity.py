@@ -1,7 +1,5 @@
 """Keeps a member's identity across restarts: its node id, and the *actor* id that stands for it in
-vector clocks.
-
-::
+vector clocks. At each start, ``next_identity`` turns the stored row into that of the new run::
 
     identity row = CBOR [version = 1, node id, actor, clean, clock ceiling]
 
@@ -21,23 +19,27 @@ from dynamokv.wire.declaration import U64_MAX
 IDENTITY_VERSION = 1
 
 _CLEAN_AT = len(codec.encode([IDENTITY_VERSION, bytes(NODE_ID_BYTES), bytes(ACTOR_BYTES)]))
+"""The offset of ``clean`` in the row."""
+
 _OVERFLOW = re.compile(rb"[\xf4\xf5]\xc2(\x49.{9}|\x4a.{10})", re.DOTALL)
 """A flag, and a CBOR bignum: the ceiling that releases up to 0.5.0 stored at a date after 2527."""
 
 FALLBACK_PREFIX = b"\xff\xfb"
-"""Begins the actor ids of fallback replicas. If an owner draws such an id, some deletes are refused
-needlessly while no owner can be reached."""
+"""Begins the actor ids under which a fallback member creates versions of keys that it does not own.
+If an owner draws such an id, some deletes are refused needlessly while no owner can be reached."""
 
 
 class Identity(NamedTuple):
     """The content of the identity row.
 
     Attributes:
-        node_id: created once for each store. The address is no part of it, so a member can move.
+        node_id: names the member in the ring, and is created once for each store. The address is no
+            part of it, so a member can move.
         clean: the last run ended with a clean shutdown. This is durably reset before the first
             write of the next run.
         ceiling: an upper bound of the wall clock at all stored writes. The next run's logical clock
             starts there, so it does not go back even if the wall clock does.
+        actor: names the member in vector clocks. It changes whenever writes may have been lost.
     """
 
     node_id: NodeId

@@ -1,11 +1,17 @@
-"""The replica's side of a range: lists the sort keys that have a value in its copy.
+"""The replica's side of a range query: lists the sort keys that have a value in its copy.
+
+In an ordered bucket, the items of one partition key share a row key prefix, and the rest of each
+row key is the item's *sort key*. A coordinator sends ``FetchRange`` to the owners, and merges their
+answers. Each answer has the sort keys, a *cursor* after which the range goes on (empty at its end),
+and the ``doubtful`` keys, which for ordinary items are those with siblings.
 
 Rules:
-    - Dead rows count towards the bounds of an answer, and its cursor is the last row examined.
-      Otherwise a run of tombstones, as at the head of a queue, would block the member, or never be
-      passed.
-    - No atomic row is left out, because Paxos may never choose one owner's delete. Accepted deletes
-      are reported apart: if a majority reports the same one, it is chosen, and needs no read.
+    - Deleted and expired rows count towards the bounds of an answer, and its cursor is the last row
+      examined. Otherwise a run of tombstones, as at the head of a queue, would block the member, or
+      never be passed.
+    - No row of an atomic key is left out, because Paxos may never choose one owner's delete. A
+      delete that this member has accepted goes into ``doubtful`` instead, with the digest of its
+      record. If a majority reports the same one, it is chosen, and the key needs no read.
 """
 
 from __future__ import annotations
@@ -43,15 +49,22 @@ def serve_range(state: NodeState, peer: bytes, message: FetchRange) -> list[Effe
 
 
 def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) -> RangeFetched:
-    """One answer, from the rows with this prefix. Raises ``StorageError`` or ``WouldBlock``."""
+    """One answer, from the rows with this prefix.
+
+    Raises:
+        StorageError: a row cannot be read.
+        WouldBlock: the first row has to be fetched from the disk.
+    """
     # No item has an empty sort key, and as a cursor that would end the range.
     start = prefix + (wanted.start or b"\0")
     end = prefix + wanted.stop if wanted.stop else end_of_prefix(prefix)
     found: list[bytes] = []
     doubtful: list[bytes] = []
-    monotonic, skipped, is_atomic = state.clock.monotonic, len(prefix), is_atomic_row(prefix)
+    monotonic, is_atomic = state.clock.monotonic, is_atomic_row(prefix)
+    prefix_bytes = len(prefix)
     rows_left, bytes_left, ends_at = limits.RANGE_ROWS_MAX, STEP_BYTES, inf
     try:
+        # Only the *head* of each record is read: its versions, without their values.
         for key, record in state.reader.walk_heads(start, end, reverse=wanted.reverse):
             if ends_at == inf:
                 # The time counts from the first row, for which whole blocks were read.
@@ -59,21 +72,23 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
             rows_left -= 1
             if record:
                 bytes_left -= size_of(record)  # The caller may read all that is listed at once.
+                # ``is_passing``: each version is a tombstone, or has an expiry.
                 if is_atomic and is_passing(record) and state.is_accepted_delete(key, record):
-                    doubtful.append(key[skipped:] + digest(record).to_bytes(DIGEST_BYTES))
+                    doubtful.append(key[prefix_bytes:] + digest(record).to_bytes(DIGEST_BYTES))
                 elif is_atomic:
-                    found.append(key[skipped:])
+                    found.append(key[prefix_bytes:])
                 elif not is_passing(record) or last_expiry_ms(record) > wanted.wall_ms:
-                    found.append(key[skipped:])
+                    found.append(key[prefix_bytes:])
                     if record[VERSION_COUNT] > ONE_VERSION:
-                        doubtful.append(key[skipped:])
+                        doubtful.append(key[prefix_bytes:])
             is_full = len(found) == wanted.limit or not rows_left or bytes_left <= 0
             if is_full or monotonic() >= ends_at:
-                return RangeFetched(wanted.id, found, cursor=key[skipped:], doubtful=doubtful)
+                return RangeFetched(wanted.id, found, cursor=key[prefix_bytes:], doubtful=doubtful)
     except WouldBlock:
+        # A row has to be fetched from the disk. Unless it is the first, the answer ends before it.
         if ends_at == inf:
             raise
-        return RangeFetched(wanted.id, found, cursor=key[skipped:], doubtful=doubtful)
+        return RangeFetched(wanted.id, found, cursor=key[prefix_bytes:], doubtful=doubtful)
     except StorageError:
         state.health.on_failed_read([partition_of(prefix)])
         raise

@@ -1,9 +1,10 @@
 """The replica's side of writes, reads and listings: answers a coordinator's ``Replicate``,
 ``Fetch`` or ``Scan``.
 
-A *record* holds the concurrent versions of one key, and their vector clock, its *context*. Only
-durable writes are acknowledged, and only durable (*visible*) records are returned. Otherwise a
-crash could revoke what a client has seen.
+A *record* holds the concurrent versions of one key, and their vector clock, its *context*. Its
+*head* is all that without the values; a read of the head returns a small record whole, and the
+first ``ROW_HEAD_BYTES`` of a large one. Only durable writes are acknowledged, and only durable
+(*visible*) records are returned. Otherwise a crash could revoke what a client has seen.
 
 The caller has checked that the sender's topology agrees with this member's. A message with id 0
 expects no answer. One whose purpose is ``REPAIR`` carries old writes, and counts in no quorum.
@@ -11,8 +12,14 @@ expects no answer. One whose purpose is ``REPAIR`` carries old writes, and count
 A record is ``KeptOut`` if it is so old that it could bring back a value whose tombstone is gone:
 for good (``OUTDATED``), or while a tombstone collection is in progress (``FENCED``).
 
-Small records may meet large stored values. Such a merge goes in steps: a part is written, and then
-the message is received again, with all checks. The last step answers for all records.
+Most writes simply replace the stored record, and ``serve_replicate`` stores them as they are. The
+others need ``_merge``. If that has to write much of its own, large values, it goes in steps: a part
+is written, and then the message is received again, with all checks. The last step answers for all
+records.
+
+A row is *cold* if it has to be fetched from the disk: reading it raises ``WouldBlock``. The *read
+budget* limits what listings and repairs read in one step, and its ``paced`` delays an answer whose
+reads have waited for the disk. ``ring.abroad`` are the members of other regions.
 """
 
 from __future__ import annotations
@@ -88,6 +95,7 @@ PARTITIONS_AHEAD: Final = 8
 SKIPPED_PER_ROW: Final = 4
 """To leave out this many dead rows of a listing takes about as long as to send one row."""
 
+# Each builds the same as a call of its class, in half the time.
 _new_digest_match = constructor(DigestMatch)
 _new_refused = constructor(Refused)
 _new_replicated = constructor(Replicated)
@@ -108,6 +116,7 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
         return refuse(peer, message.id, RefusedReason.STORAGE, full.text, NO_ROOM)
     id, _, _, keys, found, purpose = message
     times = direct_times(state, keys, found, purpose)
+    # The short way below is for direct writes that await an answer, and need not be passed on.
     if not (id and all(times)) or (purpose is REPAIR and peer in state.ring.abroad):
         return _merge(state, peer, message, times)
     failed = _new_send(peer, _new_refused(id, RefusedReason.STORAGE, DISK_REFUSED, NO_ROOM))
@@ -135,8 +144,8 @@ def direct_times(
     state: NodeState, keys: list[bytes], found: list[bytes], purpose: Purpose
 ) -> list[int]:
     """Find the usual writes among the incoming records: single versions by other members, which
-    *directly* replace the stored records. Returns their timestamps, and 0 for each other record,
-    which needs a merge."""
+    *directly* replace the stored records (``time_over``). Returns their timestamps, and 0 for each
+    other record, which needs a merge."""
     wall_ms = state.clock.wall_ms()
     try:
         held = map(state.reader.newest_head, keys)
@@ -160,15 +169,17 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
     ring, store, is_new = state.ring, state.store, message.purpose is not REPAIR
     rows: list[tuple[bytes, bytes]] = []
     kept_out: set[KeptOut] = set()  # why records are too old to be stored
-    siblings: dict[int, bytes] = {}
+    siblings: dict[int, bytes] = {}  # for the answer ``Siblings``, by index in the message
     repairs: list[Effect] = []
+    # ``first``: the first record that no earlier step has merged. ``room``: the bytes that this
+    # step may still write or send. ``resume_at``: where the next step goes on, if there is one.
     first = message.keys.merged if type(message.keys) is _ResumedKeys else 0
-    room, rest = MERGE_STEP_BYTES, 0
+    room, resume_at = MERGE_STEP_BYTES, 0
     try:
         for at, (key, incoming) in enumerate(zip(message.keys, message.records, strict=True)):
             # A Paxos Accept is one step, because a higher ballot may be promised between two.
             if room < 0 and at > first and not (is_new and is_atomic_row(key)):
-                rest = at
+                resume_at = at
                 break
             if times[at]:
                 rows.append((key, incoming))
@@ -183,6 +194,7 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
                 if is_new and _is_below_floor(held, incoming):
                     kept_out.add(KeptOut.OUTDATED)
                 elif is_new and is_counter_row(key) and may_change_expiry(incoming, held):
+                    # The coordinator may have chosen a wrong expiry, and gets the whole counter.
                     siblings[at] = merged or store.read_for_write(key) or b""
                 elif context := records.beside(incoming, held):
                     # Versions that the coordinator did not know of. A put without a context has
@@ -209,8 +221,8 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
     if not is_new and peer in ring.abroad:
         # Repair crosses between regions once, and is passed on to the other owners in this one.
         repairs += pass_on(state.ring, state.peers, message.keys, message.records, rows)
-    if rest:
-        return [*repairs, _write_part(state, peer, message, rows, rest)]
+    if resume_at:
+        return [*repairs, _write_part(state, peer, message, rows, resume_at)]
     if message.id == 0:
         return [*repairs, Write(state.reader.stage(rows))] if rows else []
     if KeptOut.FENCED in kept_out:
@@ -258,7 +270,7 @@ def _write_part(
 
 
 def on_part_merged(state: NodeState, event: PartMerged) -> list[Effect]:
-    """Go on with a merge."""
+    """A part of a merge is written, or was refused. Receive its message again, or refuse that."""
     peer, message, stored = event
     state.load.large_records.add_merges(-1)
     if stored:
@@ -311,12 +323,14 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
     """Return the records that differ from the coordinator's digests, or else ``DigestMatch``."""
     keys, theirs, read = message.keys, message.digests, state.reader.visible
     try:
+        # ``theirs`` is empty if the sender wants the records in any case.
         if message.purpose is REPAIR and not theirs:
             return _fetch_page(state, peer, message)
         ours = theirs and records.digests(map(state.reader.visible_head, keys))
         if theirs and ours == theirs:
             return [_new_send(peer, _new_digest_match(message.id))]
         # If the records are too large for one answer, only the first ones are sent.
+        # A coordinator of an earlier release gets all records if any differs.
         if theirs and state.features.supports(peer, Feature.HOT_KEYS):
             shown = _differing(read, keys, [*map(ne, ours, theirs)])
         else:
@@ -348,6 +362,7 @@ def _fetch_page(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
 
 def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
     """Answer with one page of a listing."""
+    # ``ring.clears`` has the caches that were cleared, and whose keys are still being deleted.
     if state.ring.clears and state.has_outdated_caches():
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
@@ -379,8 +394,8 @@ def read_partitions(
     skips_deleted: bool = False,
     task: str = LISTINGS,
 ) -> tuple[Scanned, int]:
-    """Read rows of these partitions. Returns them, with the key at which the listing goes on, and
-    the number of skipped rows.
+    """Read rows of these partitions, in key order. Returns the answer, which has the rows and the
+    key at which the listing goes on, and the number of rows that ``skips_deleted`` has left out.
 
     Args:
         pages: how much to read, in pages of the usual size.
@@ -405,7 +420,7 @@ def read_partitions(
         key = first = max(first, message.start)
         try:
             for key, record in scan(first, end):
-                if not (keys or skipped):
+                if not (keys or skipped):  # the time counts from the first row
                     ends_at = monotonic() + seconds
                 elif left <= 0 or room < 0 or monotonic() >= ends_at:
                     following = key
@@ -428,7 +443,8 @@ def read_partitions(
         except WouldBlock:
             _read_ahead(scan, rest if key == first else (), message.prefix)
             if not (keys or skipped) and (ends_at == inf or key == message.start):
-                raise
+                raise  # There is no progress to answer with.
+            # End the page at the cold row. It comes after ``key`` if that has been dealt with.
             following = key + b"\0" if key in (*keys[-1:], message.start) else key
         except StorageError:
             state.health.on_failed_read([partition])
@@ -440,6 +456,7 @@ def read_partitions(
 
 def _enough_of(state: NodeState, key: bytes, head: bytes) -> bytes:
     """The head, unless only its value tells whether an atomic key is deleted or cleared."""
+    # A deleted atomic key has a short value that has expired.
     is_short = records.size_of(head) - records.head_bytes(head) <= EMPTIED_BYTES_MAX
     if is_atomic_row(key) and (
         is_marked(state.ring.clears, key) or (is_short and is_passing(head))

@@ -11,12 +11,16 @@ journal, equal to the store:
 - A batch that changes a partition also logs the change, or deletes the saved tree. Batches are
   atomic, and a crash loses only the latest ones, so this holds wherever the engine's log ends.
 - The saved tree is deleted before rows change outside a batch: by a dropped range, a streamed
-  table, or the end of a quarantine. It is also deleted when the tree in memory is dropped.
+  table, or the end of a *quarantine*, in which the store refuses to read a damaged range. It is
+  also deleted when the tree in memory is dropped.
 - The rows count only with the *seal*, a row that names their random *generation*. A refused batch
   ends the generation, so nothing has to be undone, and rows that are left of it do no harm.
 - The seal has a copy of the member's identity row, which every release changes when it starts. So
   it shows whether a release that keeps no journal has used the store.
 - Nothing is loaded from a store that has lost unknown rows, or for a quarantined partition.
+
+The store calls ``rows_for`` with each batch of writes, and adds the result to that batch.
+``TreeBuilder`` calls ``upkeep`` once a second, and a clean shutdown calls ``stop``.
 
 Small trees are quickly built, so they are saved only at a clean stop, and deleted at their first
 change. The same holds for all trees of a member that is in memory or has little space.
@@ -80,12 +84,15 @@ _VERSION: Final = b"\3"
 _GENERATION_BYTES: Final = 8
 _PREFIX_BYTES: Final = len(_VERSION) + _GENERATION_BYTES
 _HEADER_BYTES: Final = _PREFIX_BYTES + POSITION_BYTES
-_COUNTS: Final = Struct(">QQ")
+# A tree's row = version | generation | journal position | counts | length | expiry index | hashes
+# The seal     = version | generation | start of the journal | identity row
+_COUNTS: Final = Struct(">QQ")  # all rows, and those that are tombstones or expire
 _LENGTH_BYTES: Final = 4
 
 
 class SavedTrees:
-    """The saved trees of one member. While there are any, it is the store's ``BatchExtender``.
+    """The saved trees of one member. While there are any, it is ``reader.extender``, which the
+    store asks for further rows of each batch.
 
     Its state assumes that the last batch is applied, until ``on_refused`` says otherwise.
 
@@ -107,7 +114,8 @@ class SavedTrees:
     ) -> None:
         self._trees, self._reader, self._rng = trees, reader, rng
         self._bounded, self._is_durable = bounded, is_durable
-        # Noted at once, because a quarantine may end before the trees are loaded.
+        # The key ranges that may have lost rows. They are noted at once, because a quarantine may
+        # end before the trees are loaded.
         self._lost = [(b"", END_OF_TREES)] if is_damaged else list(reader.quarantined())
         self._is_loaded = self._was_refused = self._is_stopping = False
         self._journal: TreeJournal | None = None
@@ -119,10 +127,13 @@ class SavedTrees:
         self._wanted: list[int] = []
         # The trees that the clean stop has saved.
         self._saved_by_stop: set[int] = set()
-        # Grows with the journal. Each ``JOURNAL_BYTES`` of it pay for saving one tree again.
+        # The bytes logged, times the number of saved trees. Each ``JOURNAL_BYTES`` of this credit
+        # pay for saving one tree again.
         self._credit = 0
+        # The upkeeps until the next search, and the size of the store at the last one.
         self._pause = self._stored_bytes = 0
-        # Rows that a start would wrongly trust. The next batch deletes them, or the last one did.
+        # Rows that a start would wrongly trust. The next batch deletes the ``_obsolete`` ones. The
+        # last batch had those in ``_deleting``, which become obsolete again if it is refused.
         self._obsolete: set[bytes] = set()
         self._deleting: set[bytes] = set()
         trees.on_dropped = self._discard
@@ -178,7 +189,12 @@ class SavedTrees:
     # --- ports.BatchExtender ----------------------------------------------------------------------
 
     def rows_for(self, changes: Changes, unreadable: Sequence[bytes]) -> list[Row]:
-        """The rows that keep the saved trees right after a batch with these changes."""
+        """The rows that keep the saved trees right after a batch.
+
+        Args:
+            changes: by key, the old and the new *heads* of its records, which lack the values.
+            unreadable: the keys whose old records are unknown.
+        """
         self._was_refused = False
         if self._deleting:
             self._deleting = set()
@@ -195,7 +211,7 @@ class SavedTrees:
                 # ``partition_of``, inlined: this runs for each row of each write.
                 partition = key[0] << 8 | key[1]
                 if partition not in behind:
-                    if not saved.get(partition):
+                    if not saved.get(partition):  # not saved, or too small to be logged
                         self._discard(partition)
                         continue
                     behind[partition] = journal.end
@@ -205,7 +221,7 @@ class SavedTrees:
                 data = b"".join(logged)
                 rows.append(journal.append(data))
                 self._credit += len(data) * len(saved)
-            elif not saved:
+            elif not saved:  # No tree needs the journal any more.
                 rows += [(key, None) for key in journal.truncate(journal.end)]
                 self._give_up()
         if self._obsolete:
@@ -244,6 +260,7 @@ class SavedTrees:
         rows: dict[bytes, bytes | None] = {}
         if self._journal is None:
             self._journal = TreeJournal(_VERSION + self._rng.randbytes(_GENERATION_BYTES))
+            # A new generation begins by deleting (``None``) what is left of earlier ones.
             rows = dict.fromkeys([*self._keys_in_store(), TREE_SEAL_ROW])
         header = self._journal.prefix + self._journal.end.to_bytes(POSITION_BYTES)
         large, room = set(self._large(partitions)), STOP_BYTES if self._is_stopping else STEP_BYTES
@@ -281,6 +298,7 @@ class SavedTrees:
         return list(rows.items())
 
     def _discard(self, partition: int) -> None:
+        """Have the next batch delete the saved tree of a partition, if there is one."""
         if self._saved.pop(partition, None) is not None:
             self._behind.pop(partition, None)
             self._obsolete.add(tree_row(partition))
@@ -295,7 +313,9 @@ class SavedTrees:
     # --- loading ----------------------------------------------------------------------------------
 
     def load(self, actor: Actor, partitions: int) -> None:
-        """Take over the saved trees of the owned partitions. Only the first call does anything."""
+        """Take over the saved trees of the owned partitions. Only the first call does anything.
+        ``actor`` is the member's id in vector clocks, and ``partitions`` their number in the
+        ring."""
         if self._is_loaded:
             return
         self._is_loaded, self._stored_bytes = True, self._reader.stored_bytes()
@@ -334,7 +354,8 @@ class SavedTrees:
         for key, data in self._reader.scan_visible(TREE_ROWS, TREE_SEAL_ROW):
             partition, prefix = _partition(key), data[:_PREFIX_BYTES]
             is_sealed = journal is not None and prefix == journal.prefix
-            # Versions 1 and 2 were written at a clean stop. Only after that is an actor id kept.
+            # Formats 1 and 2 have no journal. They were written at a clean stop, with the actor id
+            # in place of a generation. Any other stop changes that id.
             is_valid = is_sealed or prefix in (b"\1" + actor, b"\2" + actor)
             is_lost = _overlaps(self._lost, *partition_range(partition))
             if is_valid and partition in trees.unknown and not is_lost:
@@ -349,6 +370,7 @@ class SavedTrees:
     def _replay(
         self, journal: TreeJournal, found: dict[int, PartitionTree], positions: dict[int, int]
     ) -> None:
+        """Apply to each tree the changes that were logged after it was saved."""
         for position, key, old, new in journal.replay(self._reader):
             partition = partition_of(key)
             if partition in positions and position >= positions[partition]:
@@ -391,5 +413,6 @@ def _decode(data: bytes, seed: int, index: ExpiryIndex) -> PartitionTree:
         index.load(rest[_LENGTH_BYTES:end])
         rest = rest[end:]
     elif passing:
+        # Format 1 has no expiry index, so any key may be a tombstone, or expire.
         index.cover(UNKNOWN_ROWS)
     return PartitionTree(decode(rest, seed), rows, passing, index)

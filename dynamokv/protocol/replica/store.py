@@ -2,10 +2,16 @@
 
 A *record* holds the concurrent versions (siblings) of one key, and a vector clock, its *context*.
 A merge keeps each version that the other record's context does not show to be replaced. Nothing
-here writes: the caller puts the merged record into a ``Write`` effect.
+here writes: the caller, which serves a replicated write or a repair, puts the merged record into a
+``Write`` effect.
 
 The *actor* id stands for this member in vector clocks. A partition's *horizon* is the time below
 which its tombstones may be gone, so that an unknown older version counts as deleted.
+
+A record's *head* is its context and versions without the values, which is enough for most merges. A
+read of the head returns either the whole record, or its first ``ROW_HEAD_BYTES``. So a result of
+exactly that length may be cut off. The *newest* record includes writes that are still staged, and
+the *visible* one is durable.
 """
 
 from __future__ import annotations
@@ -65,7 +71,7 @@ class ReplicaStore:
 
     def peek(self, key: bytes, *, head: bool = False) -> bytes | None:
         """The newest record of a key, durable or not; ``None`` if it is missing or damaged. With
-        ``head``, its values may be cut off (``ports.Reader``)."""
+        ``head``, its values may be cut off."""
         try:
             return self._reader.newest_head(key) if head else self._reader.newest(key)
         except StorageError:
@@ -85,7 +91,8 @@ class ReplicaStore:
             # Under a new actor id, the write's context does not cover the lost versions, which
             # stay on the other owners as siblings.
             self._dots.take_new_actor()
-            # Drop the horizon, which would refuse old versions when repair brings them back.
+            # ``doubt`` drops the horizon, which would refuse old versions when repair brings them
+            # back.
             self._horizons.doubt(partition)
             return None
 
@@ -100,15 +107,15 @@ class ReplicaStore:
             durable = held and self._reader.working_set.attempt(self._reader.visible, key)
             return None if durable == held else held
         except (StorageError, WouldBlock):
-            return held
+            return held  # To write it again is always safe.
 
     def peek_for_merge(self, key: bytes, incoming: bytes) -> bytes | None:
         """As much of the own record as its merge with a peer's will read."""
         held = self.peek(key, head=True)
         with suppress(ValueError):  # the merge refuses that record
-            is_cut = incoming and held and len(held) == ROW_HEAD_BYTES
-            if held and is_cut:
+            if incoming and held and len(held) == ROW_HEAD_BYTES:
                 both = incoming, records.check(incoming), held
+                # The own values are needed only if neither record makes the other superfluous.
                 is_enough = records.replaces(*both) or records.adds_nothing(*both)
                 return held if is_enough else self.peek(key)
         return held
@@ -118,7 +125,7 @@ class ReplicaStore:
         return self._reader.working_set.has([key], heads=True)
 
     def can_merge(self, key: bytes, incoming: bytes) -> bool:
-        """Whether a merge would meet no cold row."""
+        """Whether a merge could read all that it needs without the disk."""
         try:
             self._reader.working_set.attempt(self.peek_for_merge, key, incoming)
         except WouldBlock:
@@ -161,10 +168,11 @@ class ReplicaStore:
             is older than the partition's *horizon*, below which tombstones have been collected:
             it could bring a deleted value back.
         """
-        held, is_known = head or self.read_for_write(key, head=True), False
+        held, adds_nothing = head or self.read_for_write(key, head=True), False
+        # Read the own values only if neither record makes the other superfluous.
         if held and len(held) == ROW_HEAD_BYTES and not records.replaces(incoming, theirs, held):
-            is_known = records.adds_nothing(incoming, theirs, held)
-            held = held if is_known else self.read_for_write(key)
+            adds_nothing = records.adds_nothing(incoming, theirs, held)
+            held = held if adds_nothing else self.read_for_write(key)
         horizons, actor = self._horizons, self._dots.actor
         ours = records.context_of(held) if held else {}
         admitted = horizons.admit(key, incoming, ours)
@@ -174,13 +182,14 @@ class ReplicaStore:
             # The peer has a write of this member that this store lacks. Under the same actor id,
             # the next write's vector clock would cover that write, and erase it.
             self._dots.take_new_actor()
+        # A counter has one version, its *share*, for each actor that has incremented it.
         has_many_shares = incoming[records.VERSION_COUNT] > records.SHORT and is_counter_row(key)
         if len(theirs) > records.SHORT_ENTRIES or has_many_shares:
             # The vector clock is long. Ask for what the next write needs to prune it: a newer
             # horizon, and a ring whose members all read pruned clocks.
             horizons.want(partition_of(key), theirs)
             self._ring.may_use(Feature.FLOORS)
-        if is_known:
+        if adds_nothing:
             return None
         joined = records.join_checked(held, ours, admitted, theirs)
         if joined is held:

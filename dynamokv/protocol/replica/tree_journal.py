@@ -1,4 +1,6 @@
 """A redo log for saved Merkle trees, kept in rows of the store (``docs/formats/trees.md``).
+``SavedTrees`` appends the changes of each batch of writes, and replays them onto the saved trees at
+the next start, so that it need not hash the whole store again.
 
 The journal is a sequence of changes, each with a key and the *heads* of its old and its new record:
 their parts without the values. A *position* counts the bytes since the journal began.
@@ -8,6 +10,12 @@ the next tail reuses its keys. So the many small rows replace each other in the 
 only a few large ones have to be flushed, compacted and deleted.
 
 Nothing here writes: the methods return rows for the caller's batch.
+
+::
+
+    page row:  key = JOURNAL_PAGES | position of its end      (sorts before the tail)
+    tail row:  key = JOURNAL_TAIL | number u16
+    value of both = prefix | position of its first change | changes
 """
 
 from __future__ import annotations
@@ -74,6 +82,7 @@ class TreeJournal:
         while self._page_ends and self._page_ends[0] <= position:
             self.start = self._page_ends.popleft()
             keys.append(_page_key(self.start))
+        # The tail is given up only together with everything else.
         if position == self.end:
             self._end_tail()
             keys += [JOURNAL_TAIL + number.to_bytes(2) for number in range(self._tail_rows_max)]

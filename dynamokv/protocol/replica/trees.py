@@ -7,8 +7,8 @@ and subtracted in any order. Only the *head* of a record is needed for that: the
 values.
 
 A missing tree is built from a snapshot of the store, in slices. ``saved_trees.py`` stores the
-trees, so that the next start need not build them. Each tree carries an *expiry index* of its
-tombstones and expiring values, the *passing* rows.
+trees, so that the next start need not build them. A row is *passing* if all its versions are
+tombstones or expire. Each tree carries an *expiry index*, which says when such rows can be deleted.
 
 The store calls ``about_to_change`` before each batch, and ``changed`` after it. ``TreeBuilder``
 calls ``begin``, ``grow`` and ``finish``, for missing trees and to verify known ones.
@@ -95,7 +95,7 @@ class PartitionTree:
         self.written: set[bytes] | None = None
         # For each queued key, the head of the record that the hashes still include.
         self._before: dict[bytes, bytes | None] = {}
-        self._noted: dict[bytes, bytes | None] | None = None
+        self._noted: dict[bytes, bytes | None] | None = None  # see ``notes``
         self._tree = tree
         self.hashed_rows = rows
         self._passing = passing
@@ -117,17 +117,20 @@ class PartitionTree:
         self.replace(key, None, record)
 
     def take_block(self, summary: BlockSummary) -> None:
-        """Add the rows of a stream's block, none of which the store had."""
+        """Add the rows of a stream's block, none of which the store had. The summary has their
+        Merkle tree and their counts."""
         self._apply_pending()
-        self.end_notes()
+        self.end_notes()  # They would lack these keys.
         self._tree.add(decode(summary.tree, self.seed))
         self.hashed_rows += summary.rows
         self._passing += summary.passing
         if summary.passing:
-            # The summary does not name these rows, so a sweep has to scan the whole partition.
+            # The summary does not name these rows, so tombstone collection has to scan the whole
+            # partition.
             self._index.cover(UNKNOWN_ROWS)
 
     def _apply_pending(self) -> Tree:
+        """Hash the queued changes, and record their keys for a stream and for the notes."""
         before, after = self._before, self.after
         if not after:
             return self._tree
@@ -143,6 +146,7 @@ class PartitionTree:
                 self.end_notes()
         for key, new in after.items():
             old = before[key]
+            # ``lasting_digest`` is 0 unless the record is one version that does not expire.
             if old and new and (was := lasting_digest(old)) and (now := lasting_digest(new)):
                 self._tree.replace(key, was, now)  # The usual write changes no count.
             else:
@@ -248,6 +252,7 @@ class TreeBuild:
         self.error = ""
 
     def remaining(self) -> Iterator[tuple[bytes, bytes]]:
+        """The rest of the snapshot. Raises ``StorageError`` if it could not be taken."""
         if self.rows is None:
             raise StorageError(self.error)
         return self.rows
@@ -272,10 +277,12 @@ class MerkleTrees:
             clock's monotonic seconds; None before that.
         compared_at: when all trees were last compared with those of the other owners; None before
             that.
-        was_written: a record has changed since stale-disk detection last reset this.
+        was_written: a record has changed since ``StaleDiskDetection`` last reset this.
         index_room: bytes of memory for each expiry index.
-        on_dropped: called with each partition whose tree was wrong, or stops following its writes.
-        custody: is told the keys that are written while a partition moves away.
+        on_dropped: called with each partition whose tree was wrong, or stops following its writes,
+            so that its saved tree is deleted.
+        custody: is told the keys that are written while a partition moves away, because the new
+            owners may lack them.
     """
 
     def __init__(self, reader: Reader) -> None:
@@ -380,7 +387,8 @@ class MerkleTrees:
     def about_to_change(
         self, rows: Iterable[Row], visible: Callable[[bytes], bytes | None]
     ) -> Changes:
-        """The old and the new heads of the rows whose tree is known or being built."""
+        """Two dicts by key: the old heads of the rows whose tree is known or being built, and what
+        the batch writes, cut to its head for those rows. ``visible`` reads the present record."""
         # If a batch holds a row more than once, the last one counts.
         before: dict[bytes, bytes | None] = {}
         after = dict(rows)
@@ -420,7 +428,8 @@ class MerkleTrees:
             self.forget(partition)
 
     def ingested(self, partition: int, summary: BlockSummary, seed: int) -> None:
-        """The store has taken in a block, whose tree has this seed."""
+        """The store has taken in a stream's block, outside any batch. The block's tree has this
+        seed."""
         tree = self.by_partition.get(partition)
         if self.build is not None and self.build.partition == partition:
             # Its snapshot may or may not have the block.
