@@ -2,7 +2,8 @@
 
 If all pairs of owners compared, a missing record could cross between two regions of three owners
 nine times. So normally only the *delegates* do: in each region, the partition's first owner that is
-up. A delegate passes what it receives on to the other owners of its region.
+up. A delegate passes what it receives on to the other owners of its region. To *compare* a
+partition is to check its Merkle trees with one other owner, and to repair what differs.
 """
 
 from __future__ import annotations
@@ -66,8 +67,9 @@ class ComparisonsAbroad:
     def after_missed_write(self, partition: int) -> list[NodeId]:
         """The owners to compare with after one has missed a write for which no hint was stored.
 
-        These are all in this region, the delegates abroad, and those known to have missed a write
-        (``missed_ms``). Owners that have just returned are left to ``after_link_changes``.
+        These are all owners in this region, the delegates abroad, and the owners known to have
+        missed a write (the keys of ``hints.missed_ms``). Owners that have just returned are left to
+        ``after_link_changes``.
         """
         state, ring = self._state, self._state.ring
         chosen = {*self.delegates(partition), *state.hints.missed_ms} - self.returned.keys()
@@ -93,6 +95,7 @@ class ComparisonsAbroad:
         state = self._state
         for peer in [peer for peer, due in times.items() if due <= now]:
             del times[peer]
+            # This node's partitions: those with a Merkle tree, and the damaged ones.
             for partition in [*state.trees.by_partition, *state.trees.unreadable]:
                 if peer in state.ring.other_owners(partition):
                     yield peer, partition
@@ -103,5 +106,6 @@ def is_proving(ring: RingMap, partition: int) -> bool:
     move = ring.topology.moves[partition] if ring.topology is not None else None
     if move is None or ring.node_id not in move.next_owners:
         return False
-    # New owners compare throughout. Those that stay do so in the last, *joint* phase.
+    # New owners compare throughout. Owners that stay do so in the move's last, *joint* phase, in
+    # which writes go to both the old and the new owners.
     return move.phase is MovePhase.JOINT or ring.node_id not in ring.owners[partition]

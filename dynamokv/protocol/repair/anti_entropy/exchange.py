@@ -2,7 +2,8 @@
 
 The two compare their Merkle trees from the root down, and list the keys under the leaves that
 differ. This side then fetches the peer's records of those keys, merges them, and pushes its own.
-``merkle.exchange.Exchange`` decides the next step, and this module carries it out:
+One such run is an *exchange*. ``merkle.exchange.Exchange`` decides its ``next`` step, and this
+module carries that out:
 
     - ``Ask``: send a question about the tree.
     - ``Settle``: pause, because a difference may be only a write that is still on its way.
@@ -10,7 +11,11 @@ differ. This side then fetches the peer's records of those keys, merges them, an
     - ``Repair``: fetch and push a page of records. The next begins when it is durable on both
       sides.
 
-Reads and repairs are paid from the *background rate*, the token bucket that protects requests.
+Reads and repairs are paid from the *background rate*, the token bucket that protects requests:
+``turn`` says whether to go on, ``spend`` pays, and ``pause`` says when to ask again. The *read
+budget* cuts each read to one page. A record's *head* is the part without its values, which is
+enough to compare it. A *cold* row has to be fetched from the disk, and its read raises
+``WouldBlock``.
 """
 
 from __future__ import annotations
@@ -51,7 +56,7 @@ BUDGET_MS = round(
     * limits.EXCHANGE_TRIES
     * 1000
 )
-"""Enough for all attempts at the largest answer."""
+"""The time budget of a fetch or a push: enough for all attempts at the largest answer."""
 
 ANSWER_SECONDS = limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
 """Additional seconds allowed for an answer that carries records."""
@@ -77,6 +82,7 @@ class PartitionReader:
         self._scan = reader.scan_readable if damaged else reader.scan_heads
         self.partition = partition
         self._first, self._end = row_keys.partition_range(partition)
+        # The open scan, and the row read beyond the last piece, with which the next piece begins.
         self._rows: Iterator[tuple[bytes, bytes]] | None = None
         self._ahead: tuple[bytes, bytes] | None = None
 
@@ -90,6 +96,7 @@ class PartitionReader:
         """
         ahead = [self._ahead] if self._ahead is not None and self._ahead[0] == start else []
         scan, self._rows = self._rows, None
+        # The open scan serves only if this piece continues the last one, which met no cold row.
         if not ahead or scan is None:
             scan = self._scan(start + b"\0" if ahead else start or self._first, self._end)
         # One row more is read, whose key is the one that follows.
@@ -148,6 +155,7 @@ class ExchangeSession:
             # An empty or moving copy is expected to differ, so it skips the pause of ``Settle``.
             settles=damage is not None
             or (state.trees.rows(partition) > 0 and not state.ring.is_moving(partition)),
+            # Earlier releases cannot narrow a difference down to ranges of keys.
             narrows=state.features.supports(peer, Feature.KEY_RANGES),
         )
         self.salt = self._exchange.salt
@@ -155,13 +163,14 @@ class ExchangeSession:
         # The keys that are left to fetch and to push, and the most in one message.
         self._fetch: list[bytes] = []
         self._push: list[bytes] = []
-        self._chunk = limits.EXCHANGE_KEYS
+        self._batch_keys = limits.EXCHANGE_KEYS
         self._hurried_keys = HURRIED_FIRST_KEYS
         # Fetched keys whose merged record equals the peer's, so they need no push.
         self._equal: set[bytes] = set()
         # How many keys the page under way covers, and how many of them changed the store.
-        self._taken = self._new = 0
-        self._mergeable = limits.EXCHANGE_KEYS  # of the records that have just arrived
+        self._page_keys = self._page_changes = 0
+        # How many of the records that have just arrived one step can merge (see ``require``).
+        self._mergeable = limits.EXCHANGE_KEYS
 
     @property
     def at_the_root(self) -> bool:
@@ -181,19 +190,19 @@ class ExchangeSession:
 
     def step(self, now: float) -> list[Effect]:
         """Perform the next step. None is due while an answer or the disk is awaited."""
-        waits = self._exchange.next
+        action = self._exchange.next
         background_rate = self._state.load.background_rate
-        if type(waits) in (Read, Repair) and not background_rate.turn(now, "exchanges"):
+        if type(action) in (Read, Repair) and not background_rate.turn(now, "exchanges"):
             self.due = now + background_rate.pause(now)
             return []
         try:
-            if type(waits) is Read:
-                return self._read(waits.start, now)
-            if type(waits) is Repair:
+            if type(action) is Read:
+                return self._read(action.start, now)
+            if type(action) is Repair:
                 return self._repair(now)
         except WouldBlock:
             return []  # It stays due.
-        if type(waits) is Settle:
+        if type(action) is Settle:
             self._exchange.on_settled()
         return self._prepare_next(now)
 
@@ -206,7 +215,8 @@ class ExchangeSession:
     # --- what comes back --------------------------------------------------------------------------
 
     def require(self, sent: m.Message, message: m.Message) -> None:
-        """Read the own records that an answer is merged with. Raises ``WouldBlock``."""
+        """Before ``on_outcome``: read the own records that an answer is merged with. If they are
+        cold, this raises ``WouldBlock``, and the answer comes again."""
         if type(sent) is m.Fetch and type(message) is m.Fetched:
             state, found = self._state, dict(zip(sent.keys, message.records, strict=False))
             state.reader.working_set.require([*found], heads=True)
@@ -225,7 +235,7 @@ class ExchangeSession:
                 m.Replicated() | m.Siblings() | m.Refused(reason=m.RefusedReason.OUTDATED),
             ):
                 # The peer has the records durably, or knows that they were deleted.
-                del self._push[: self._taken]
+                del self._push[: self._page_keys]
                 self._state.counters["repaired_by_exchange_pushed"] += len(sent.keys)
                 self.repaired += len(sent.keys)
                 return self._grow_batch(now)
@@ -245,11 +255,12 @@ class ExchangeSession:
         """The fetched records are durable, or the disk refused them."""
         if not stored:
             return self.give_up()
-        del self._fetch[: self._taken]
-        self._state.counters["repaired_by_exchange_fetched"] += self._new
+        del self._fetch[: self._page_keys]
+        self._state.counters["repaired_by_exchange_fetched"] += self._page_changes
         if self._state.node_id not in self._state.ring.owners[self.partition]:
-            self._state.counters["filled_rows"] += self._new
-        self.repaired += self._new
+            # This member is a future owner, and is filling its copy.
+            self._state.counters["filled_rows"] += self._page_changes
+        self.repaired += self._page_changes
         return self._grow_batch(now)
 
     def _on_refused(self, sent: m.Message, message: m.Refused, now: float) -> list[Effect]:
@@ -258,11 +269,11 @@ class ExchangeSession:
         if not about_keys or not isinstance(sent, (m.Fetch, m.Replicate)):
             self.refused = message.reason == m.RefusedReason.NOT_READY
             return self.give_up()
-        if self._chunk > 1:
-            self._chunk = max(1, len(sent.keys) // 2)
+        if self._batch_keys > 1:
+            self._batch_keys = max(1, len(sent.keys) // 2)
         else:
             wanted = self._fetch if type(sent) is m.Fetch else self._push
-            del wanted[: self._taken]
+            del wanted[: self._page_keys]
             self.unpushed += type(sent) is m.Replicate
             self._skip()
         self.due = now
@@ -280,9 +291,9 @@ class ExchangeSession:
             return self.give_up()
         # Each merge reads the own record. Those that this step has no time for are fetched again.
         if self._mergeable < len(found):
-            found, self._chunk = found[: self._mergeable], self._mergeable
+            found, self._batch_keys = found[: self._mergeable], self._mergeable
         rows: list[tuple[bytes, bytes]] = []
-        self._taken, self._new = len(found), 0
+        self._page_keys, self._page_changes = len(found), 0
         for key, record in zip(sent.keys, found, strict=False):
             try:
                 taken = store.merge_valid(key, record, store.validate(record)) if record else None
@@ -290,12 +301,12 @@ class ExchangeSession:
                 state.counters["poison_records"] += not isinstance(error, ClockDrift)
                 self._skip()
                 continue
-            # A round of tombstone collection refuses such old versions for the moment.
+            # ``FENCED``: a tombstone collection in progress refuses such old versions for now.
             if taken is KeptOut.FENCED:
                 self._skip()
                 continue
             joined = taken if isinstance(taken, bytes) else None
-            self._new += joined is not None
+            self._page_changes += joined is not None
             held = record and (joined or store.read_for_write(key, head=True))
             if record and records.digest(held) == records.digest(record):
                 self._equal.add(key)
@@ -308,6 +319,7 @@ class ExchangeSession:
         state.load.background_rate.spend(now, message_bytes(message), len(found) - len(sent.keys))
         size_bytes = sum(map(len, found))
         state.counters["copied_bytes"] += size_bytes
+        # As many keys as fit into a hurried page, at the size of these records.
         self._hurried_keys = max(1, len(found) * HURRIED_PAGE_BYTES // max(1, size_bytes))
         stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
         # Forward new records from another region to the other owners in this one.
@@ -353,11 +365,12 @@ class ExchangeSession:
         go on."""
         background_rate, version = self._state.load.background_rate, self.version
         if self._fetch:
-            keys = self._fetch[: min(self._chunk, background_rate.part_of(limits.TREE_STEP_ROWS))]
+            count = min(self._batch_keys, background_rate.part_of(limits.TREE_STEP_ROWS))
             # While a stopping member hands its data over, pages are small in bytes too. The votes
             # that end the hand-over share their links, and would wait behind every full page.
-            keys = keys[: self._hurried_keys] if background_rate.has_deadline else keys
-            self._taken = len(keys)
+            count = min(count, self._hurried_keys) if background_rate.has_deadline else count
+            keys = self._fetch[:count]
+            self._page_keys = len(keys)
             # Pay for the rows in advance, and for their bytes on arrival. Otherwise all exchanges
             # would fetch at once, and hold up both event loops.
             background_rate.spend(now, 0, len(keys))
@@ -368,7 +381,7 @@ class ExchangeSession:
             message = m.Replicate(self._state.new_id(), version, BUDGET_MS, keys, found, m.REPAIR)
             background_rate.spend(now, message_bytes(message), len(message.keys))
             return self._send(message)
-        del self._push[: self._taken]  # none of these has a record to push
+        del self._push[: self._page_keys]  # none of these has a record to push
         if self._push:
             self.due = now
             return []
@@ -380,9 +393,9 @@ class ExchangeSession:
         visible records are read. They are durable, and a peer must not learn of a write that this
         store may still lose."""
         self._push = [key for key in self._push if key not in self._equal]
-        keys, budget = self._push[: self._chunk], self._state.read_budget
+        keys, budget = self._push[: self._batch_keys], self._state.read_budget
         page = budget.look_up("exchanges", self._visible, keys, limits.SCAN_PAGE_BYTES)
-        self._taken = len(page.rows)
+        self._page_keys = len(page.rows)
         return {key: record for key, record in page.rows if record}
 
     def _visible(self, key: bytes) -> bytes | None:
@@ -393,7 +406,7 @@ class ExchangeSession:
             return None
 
     def _grow_batch(self, now: float) -> list[Effect]:
-        self._chunk = min(limits.EXCHANGE_KEYS, self._chunk * 2)
+        self._batch_keys = min(limits.EXCHANGE_KEYS, self._batch_keys * 2)
         self.due = now
         return []
 

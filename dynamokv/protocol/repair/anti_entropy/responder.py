@@ -34,8 +34,10 @@ from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import record as records
 
 ALL_DIFFER: Final = b"\xff" * BRANCH_BYTES
+"""Hashes of a tree's branches that equal no real ones."""
 
 _TASK: Final = "exchanges of peers"
+"""The name under which the listings are charged for their reads."""
 
 NOTICE_SECONDS: Final = limits.EXCHANGE_RETRY_SECONDS / 2
 NOTICE_SECONDS_MAX: Final = 256.0
@@ -44,7 +46,9 @@ NOTICE_SECONDS_MAX: Final = 256.0
 
 @dataclass(slots=True)
 class _Job:
-    """A listing in progress. Its peer has to hear of it at ``notice_at``, in monotonic seconds."""
+    """A listing in progress: ``reading`` supplies the rows, from which ``listing`` computes the
+    answer. Its peer has to hear of it at ``notice_at``, in monotonic seconds, and ``interval`` is
+    the last time between two such notices."""
 
     listing: Listing | RangeListing
     reading: PartitionReader
@@ -62,6 +66,7 @@ class ExchangeResponder:
     def __init__(self, state: NodeState) -> None:
         self.state = state
         self.due = math.inf
+        # By peer, and the id of its question.
         self._jobs: dict[tuple[bytes, int], _Job] = {}
 
     def on_question(self, peer: bytes, question: merkle.Question) -> list[Effect]:
@@ -95,6 +100,7 @@ class ExchangeResponder:
         except ValueError:
             state.counters["poison_questions"] += 1
             return []
+        # Beyond the limit the question is dropped. A repeated one joins its listing in progress.
         if len(self._jobs) < limits.EXCHANGE_LISTINGS_MAX:
             now = state.clock.monotonic()
             reading = PartitionReader(state, _TASK, partition, damaged=damaged)
@@ -118,7 +124,8 @@ class ExchangeResponder:
         self._jobs = {at: job for at, job in self._jobs.items() if at[0] != peer}
 
     def step(self, now: float) -> list[Effect]:
-        """Read the next rows for the listings, the oldest one first."""
+        """Read the next rows for the listings, the oldest one first. ``left`` is this step's budget
+        in rows. The task *rests* for a while after its reads have waited for the disk."""
         effects, left = self._notify(now), limits.TREE_STEP_ROWS
         rate = self.state.load.background_rate
         while left > 0 and self._jobs and not rate.is_resting(now, _TASK):
@@ -135,7 +142,7 @@ class ExchangeResponder:
                 del self._jobs[at]
                 return effects + refuse(peer, id, RefusedReason.STORAGE, str(error))
             left -= reading.cost
-            if found is not None:
+            if found is not None:  # the listing has its answer
                 del self._jobs[at]
                 effects.append(Send(peer, found))
         if not self._jobs:

@@ -38,13 +38,14 @@ class RootComparison:
         self._state = state
         self._on_equal = on_equal
         self._on_ended = on_ended
+        # At most one question to each peer is open. Its answer or timeout goes to ``_on_outcome``.
         self._calls = RpcCaller(state.calls, self._on_outcome)
         # By peer, the partitions that await their exchange, and are not asked about again.
         self._differing: dict[NodeId, set[int]] = {}
 
     def ask(self, peer: NodeId, partitions: Iterable[int]) -> list[Effect]:
-        """Send the roots of these partitions, unless they are so few that their exchanges can all
-        start at once. An exchange begins with the root anyway."""
+        """Send the roots of these partitions, as far as their trees are built, unless they are so
+        few that their exchanges can all start at once. An exchange begins with the root anyway."""
         if peer in self._calls.open:
             return []
         differing, trees = self._differing.setdefault(peer, set()), self._state.trees

@@ -12,11 +12,14 @@ A comparison of Merkle trees, with the repair of what differs, is an *exchange*.
     - once in each slow round, without any cause. Owners *abroad*, in other regions, are compared
       less often, by one *delegate* of each region.
 
-A pair of peer and partition moves from ``_later`` (waits for its time) to ``_scheduled`` (waits for
-room) to ``sessions`` (in progress).
+``state.trees`` has the known trees (``by_partition``), the partitions whose tree is still being
+built (``unknown``), and the damaged ones (``unreadable``). A pair of peer and partition moves from
+``_later`` (waits for its time) to ``_scheduled`` (waits for room) to ``sessions`` (in progress).
 
 A partition *moves* when it gets other owners. The move waits until each future owner has *proved*
 its copy, which means that exchanges have shown it to hold all that present owners do.
+
+The *background rate* is the token bucket that keeps repair from delaying client requests.
 """
 
 from __future__ import annotations
@@ -46,8 +49,9 @@ from dynamokv.wire.messages import Refused, RefusedReason
 
 
 class SlowRounds:
-    """The periodic comparisons that this node starts (*drives*). A round with a peer visits each of
-    these partitions once, spread over ``EXCHANGE_ROUND_SECONDS``.
+    """The periodic comparisons that this node starts (*drives*), which find what nothing has
+    reported. A round with a peer visits each of these partitions once, spread over
+    ``EXCHANGE_ROUND_SECONDS``.
 
     Args:
         others: partition -> its other owners.
@@ -127,9 +131,11 @@ class AntiEntropyScheduler(Mechanism):
         is_held_back: whether a partition has to wait, because a bulk copy (*stream*) is filling it.
 
     Attributes:
-        calls: the requests of the sessions that await an answer.
+        calls: sends the requests of the sessions, and passes each answer or timeout to
+            ``_on_outcome``.
         sessions: exchanges in progress, by peer and partition.
         rounds: the periodic comparisons.
+        responder: answers the exchanges that other members start.
     """
 
     def __init__(
@@ -150,17 +156,20 @@ class AntiEntropyScheduler(Mechanism):
             require=lambda call, answer: call.subject.require(call.request, answer),
         )
         self.sessions: dict[tuple[NodeId, int], ExchangeSession] = {}
+        # By peer, an ordered set of partitions. ``_startable``: one of them may be able to start.
         self._scheduled: dict[NodeId, dict[int, None]] = {}
         self._startable = False
+        # When each pair is to be scheduled, and the earliest of these times.
         self._later: dict[tuple[NodeId, int], float] = {}
         self._later_at = math.inf
-        self._under_way: Counter[NodeId] = Counter()
+        self._under_way: Counter[NodeId] = Counter()  # the number of sessions with each peer
         self.rounds = SlowRounds(state.node_id, {})
+        # When the slow rounds go on, and whether they have to be rebuilt for other owners.
         self._rounds_at = 0.0
         self._new_rounds = False
-        self._written_at = 0
-        self._step_at = 0.0
-        self._start_at = 0.0
+        self._written_at = 0  # the hybrid logical clock when the rounds last went on
+        # The earliest times of the next step, and of the next attempt to start sessions.
+        self._step_at = self._start_at = 0.0
         self._roots = RootComparison(state, self._on_equal_root, self.wake)
         self.gated = dict.fromkeys(get_args(Question), self.on_question) | {
             CompareRoots: lambda _, *received: self.responder.on_roots(*received)
@@ -192,7 +201,7 @@ class AntiEntropyScheduler(Mechanism):
         """A stream has brought a partition from this owner, or was given up."""
         self.schedule(partition)
         if source is not None:
-            self._equal(source, partition)
+            self._note_equal(source, partition)
 
     def wake(self) -> None:
         """A scheduled comparison that had to wait may be able to start now."""
@@ -225,6 +234,7 @@ class AntiEntropyScheduler(Mechanism):
         ended. Only the metric of the replication lag depends on this."""
         state, missed = self.state, self.state.hints.missed_ms
         for peer in [*missed]:
+            # ``unhinted``: partitions in which some owner has missed a write that has no hint.
             is_down = peer not in state.peers.up
             is_behind = is_down or state.hints.unhinted or self._is_comparing(peer)
             if not (is_behind and state.ring.is_member(peer)):
@@ -238,6 +248,7 @@ class AntiEntropyScheduler(Mechanism):
         self.forget_caught_up()
         region_of = state.ring.topology.region_of if state.ring.topology is not None else {}
         hinted = [(owner, stats.oldest_ms) for owner, stats in state.hints.by_target.items()]
+        # Writes with a hint, writes without one, and then those sent but not yet acknowledged.
         missed = chain(hinted, state.hints.missed_ms.items())
         ages = [(owner, (now_ms - at) / 1000) for owner, at in missed]
         ages += [(owner, now - at) for owner, at in state.unacknowledged.send_times()]
@@ -249,7 +260,7 @@ class AntiEntropyScheduler(Mechanism):
         pairs = chain(self._later, self.sessions)
         return bool(self._scheduled.get(peer)) or any(it == peer for it, _ in pairs)
 
-    def _equal(self, peer: NodeId, partition: int) -> None:
+    def _note_equal(self, peer: NodeId, partition: int) -> None:
         """This node has all that a peer holds. If that is proof enough, it asks no other one."""
         self.state.health.doubt.on_equal(peer, partition)
         self.state.unacknowledged.on_compared(peer, partition)
@@ -299,12 +310,13 @@ class AntiEntropyScheduler(Mechanism):
             self._schedule(*at)
         self._later_at = min(self._later.values(), default=math.inf)
         effects = self.responder.step(now) if self.responder.due <= now else []
+        # The sessions share a budget of rows to read in this step.
         left = limits.TREE_STEP_ROWS
         for session in list(self.sessions.values()):
             if session.due > now or (session.reads and left <= 0):
                 continue
             reads = session.reads
-            effects += self._after(session, session.step(now))
+            effects += self._after_step(session, session.step(now))
             if reads:
                 left -= limits.TREE_BEGIN_ROWS + session.read_cost
         return effects + self._start(now)
@@ -355,7 +367,7 @@ class AntiEntropyScheduler(Mechanism):
         self.state.hints.unhinted.clear()
         # After a link has changed, the delegates compare first, so that records cross only once.
         ready = self.state.peers.up.difference(self._abroad.returned, self._abroad.broken)
-        # Compare with the owners that have never acknowledged a write that was sent to them.
+        # Compare with the owners whose acknowledgement of a write has not come.
         lost = self.state.unacknowledged.due_comparisons(now, ready, self.sessions)
         for peer, partition in chain(lost, self._abroad.after_link_changes(now)):
             self._schedule(peer, partition)
@@ -394,14 +406,14 @@ class AntiEntropyScheduler(Mechanism):
                 continue
             # If many partitions are due, their roots are compared in one message first.
             effects += self._roots.ask(peer, scheduled)
-            waits = self._waiting_with(peer, now)
+            postponed = self._postponed_with(peer, now)
             for partition in list(scheduled):
                 full = self._under_way[peer] >= window
                 if full or len(self.sessions) >= limits.EXCHANGES_MAX:
                     break
                 if partition in busy or self._roots.is_open(peer, partition):
                     continue
-                if partition in waits or self.is_held_back(partition):
+                if partition in postponed or self.is_held_back(partition):
                     continue
                 if peer in state.peers.full and state.ring.is_moving(partition):
                     # The peer's disk is full. It answers only once it has stored the topology with
@@ -425,7 +437,7 @@ class AntiEntropyScheduler(Mechanism):
                 effects += session.step(now)
         return effects
 
-    def _waiting_with(self, peer: NodeId, now: float) -> Container[int]:
+    def _postponed_with(self, peer: NodeId, now: float) -> Container[int]:
         """The partitions that are not exchanged with this distant peer yet, because their records
         may come from a near owner or as hints instead."""
         state = self.state
@@ -433,10 +445,10 @@ class AntiEntropyScheduler(Mechanism):
             return ()
         responsive = state.peers.up - state.peers.slow - state.peers.unheard
         near = [it for it in responsive if not is_far(state.ring, state.round_trips, it)]
-        waits = {partition for it in near for partition in self._scheduled.get(it, ())}
+        postponed = {partition for it in near for partition in self._scheduled.get(it, ())}
         if self._abroad.awaits_hints(peer, now):
-            waits.update(p for p in self._scheduled[peer] if not self._abroad.needs_all(p))
-        return waits
+            postponed.update(p for p in self._scheduled[peer] if not self._abroad.needs_all(p))
+        return postponed
 
     # --- messages and events ----------------------------------------------------------------------
 
@@ -476,9 +488,10 @@ class AntiEntropyScheduler(Mechanism):
         if type(call.request) is CompareRoot and type(answer) not in (Refused, NoAnswer):
             self.state.counters["trees_compared"] += 1
         effects = session.on_outcome(call.request, answer, now)
-        return self._after(session, effects) + self._start(now)
+        return self._after_step(session, effects) + self._start(now)
 
     def _on_still_reading(self, peer: bytes, message: StillReading) -> list[Effect]:
+        """The peer needs longer to list its keys, so its answer is not overdue yet."""
         self.calls.prolong(peer, message.id, min(message.wait_ms / 1000, NOTICE_SECONDS_MAX))
         return []
 
@@ -492,7 +505,7 @@ class AntiEntropyScheduler(Mechanism):
         if session is None or session.salt != event.salt:
             return []  # The write's session has ended. Each session has its own ``salt``.
         now = self.state.clock.monotonic()
-        return self._after(session, session.on_stored(stored=event.stored, now=now))
+        return self._after_step(session, session.on_stored(stored=event.stored, now=now))
 
     def on_peer_down(self, peer: NodeId) -> None:
         """End all exchanges with this peer. ``on_return`` schedules new ones."""
@@ -505,7 +518,7 @@ class AntiEntropyScheduler(Mechanism):
         for session in [session for session in self.sessions.values() if session.peer == peer]:
             self._drop(session)
 
-    def _after(self, session: ExchangeSession, effects: list[Effect]) -> list[Effect]:
+    def _after_step(self, session: ExchangeSession, effects: list[Effect]) -> list[Effect]:
         """If the session has ended, count it, and schedule the next one where a difference may
         remain."""
         peer, partition = session.peer, session.partition
@@ -523,7 +536,7 @@ class AntiEntropyScheduler(Mechanism):
             if mended is not None:
                 self.state.counters["partitions_mended"] += 1
                 effects = [*effects, LiftQuarantine(mended.lost)]
-            self._equal(peer, partition)
+            self._note_equal(peer, partition)
         elif not failed and session.skipped == session.unpushed:
             # The only keys left unrepaired are those that the peer refused to store, as with a full
             # disk. So this node has all that the peer holds.
@@ -549,6 +562,7 @@ class AntiEntropyScheduler(Mechanism):
                 self._compare_later(delegate, partition, now + limits.EXCHANGE_AGAIN_SECONDS)
         # An owner in another region refuses while it is being repaired.
         retries = must_ask_itself or is_abroad or not session.refused
+        # After a repair outside a move, compare until the roots are equal. Retry after a failure.
         if (session.repaired and not moves) or (failed and retries):
             waits = session.refused and moves and not session.damage
             pause = TREE_WAIT_SECONDS if waits else limits.EXCHANGE_AGAIN_SECONDS
@@ -560,9 +574,9 @@ class AntiEntropyScheduler(Mechanism):
 
     def _on_equal_root(self, peer: NodeId, partition: int) -> None:
         self.state.counters["trees_compared"] += 1
-        # The values are all ``None``, so this tests whether the partition was still scheduled.
-        if self._scheduled.get(peer, {}).pop(partition, 0) is None:
-            self._equal(peer, partition)
+        if partition in self._scheduled.get(peer, ()):
+            del self._scheduled[peer][partition]
+            self._note_equal(peer, partition)
 
     def _drop(self, session: ExchangeSession) -> None:
         session.give_up()

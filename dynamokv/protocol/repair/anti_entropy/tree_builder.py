@@ -5,8 +5,9 @@ how much is read: one partition at a time, in bounded steps. ``state.trees`` doe
 holds the known trees (``by_partition``), the partitions without one (``unknown``), and the
 ``build`` in progress.
 
-Each partition has a slot in the weekly scrub, by the wall clock. So a member that restarts goes on
-with its pass, and an idle one writes no cursor.
+Each partition has a time *slot* in the weekly *pass* of the scrub, by the wall clock. So a member
+that restarts goes on with its pass, and an idle one writes no cursor. The setting
+``tree_check_interval`` replaces that by one partition in each interval.
 """
 
 from __future__ import annotations
@@ -30,16 +31,22 @@ LOOK_BACK_MS: Final = 900_000
 
 
 class TreeBuilder(BackgroundTask):
-    """Builds and verifies the Merkle trees of one node."""
+    """Builds and verifies the Merkle trees of one node.
+
+    The base class calls ``step`` when it is ``due``. Its ``scan`` reads one page of rows, and calls
+    ``on_damage`` if that fails. It also keeps the backoff of the partitions that have ``failed``.
+    """
 
     name, step_seconds = "trees", limits.TREE_STEP_SECONDS
 
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
+        # No step comes before ``_step_at``, and no verification begins before ``_check_at``.
         self._step_at = 0.0
         self._check_at = state.clock.monotonic() + (
             state.settings.tree_check_interval or POLL_SECONDS
         )
+        # The last partition verified by interval, and the wall time up to which slots are done.
         self._last_checked, self._scrubbed_ms = -1, state.clock.wall_ms() - LOOK_BACK_MS
 
     @property
@@ -64,6 +71,7 @@ class TreeBuilder(BackgroundTask):
         if not rate.may_work(now) or rate.is_resting(now, "trees"):
             self._check_at = max(self._check_at, self._step_at)
             return effects
+        # This step's budget, in rows. Beginning a partition costs some too.
         left = limits.TREE_STEP_ROWS
         while left > 0:
             build = trees.build or self._begin(now)
@@ -75,7 +83,8 @@ class TreeBuilder(BackgroundTask):
         return effects
 
     def upkeep(self, now: float) -> list[Effect]:
-        """Save the large trees that are not saved yet. They are added to any batch."""
+        """Save the large trees that are not saved yet. ``saved_trees`` adds them to the next batch
+        of writes, so an empty write is enough."""
         health = self.state.health
         may_write = health.writable and health.memory_full is None and not health.refusal
         return [Write(NO_ROWS)] if may_write and self.state.saved_trees.upkeep() else []
@@ -120,7 +129,8 @@ class TreeBuilder(BackgroundTask):
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
         """Drop the tree, which promises rows that cannot be served. Anti-entropy restores them."""
         self.state.trees.forget(partition)
-        # Forget how far tombstones were collected, or restored rows would count as deleted.
+        # Drop the *horizon*, the time up to which tombstones were collected, or restored rows would
+        # count as deleted.
         self.state.horizons.doubt(partition)
         self.state.trees.cannot_read(partition)
         self.state.counters["trees_unreadable"] += 1

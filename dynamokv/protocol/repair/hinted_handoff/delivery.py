@@ -12,9 +12,14 @@ names the key (*by reference*).
 To *count* the hints is to scan them all, as after a start or a change of owners. That rebuilds the
 totals, and reassigns hints whose target does not own the key. None is delivered meanwhile.
 
-A member that leaves cannot wait for a target that is down. Once it is *departing*, it sends such
-hints to a member that stays (``membership/leaving/hint_reports.py``),
-which keeps them for all owners.
+A member that leaves cannot wait for a target that is down. Once it is *departing*, which means that
+it owns nothing any more, it sends such hints to a member that stays. That member keeps them for all
+owners.
+
+``state.hints`` stores the hints. A partition's *horizon* is the time below which its tombstones may
+be gone, so that owners refuse unknown older versions as deleted. It does not rise while a member
+has a hint of the partition. Members *abroad* are those of other regions. The *background rate* is
+the token bucket at which repair takes turns, so that it does not delay client requests.
 """
 
 from __future__ import annotations
@@ -69,6 +74,7 @@ def fallback_replicas(
     taking = {*state.ring.replicas(partition), *(move.next_owners if move is not None else ())}
     # ``why_not`` gives the reason why a member cannot be asked now, such as overload.
     able = {node for node in state.peers.up if not state.why_not(node)} - taking - {state.node_id}
+    # A fallback has to be as durable as the owners, and must not be departing.
     able &= state.ring.stand_ins(state.ring.requested[partition])
     if not able:
         return {}
@@ -116,7 +122,9 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         return refuse(peer, message.id, m.RefusedReason.NOT_READY, DEPARTING)
     # These writes may be of any age, because their hints have kept the horizons below them.
     is_handed_on = peer in state.ring.departing
-    # An extended version is old, but its age as a hint counts from when an owner found it alive.
+    # A ``Renewal`` extends the expiry of a version. That version is old, but its age as a hint
+    # counts from ``read_at``, when an owner found it alive. The *watermark* is the time below which
+    # this member has promised to create no write.
     is_renewed = type(message) is m.Renewal and message.read_at >= state.horizons.watermark
     try:
         for key, record in zip(message.keys, message.records, strict=True):
@@ -137,6 +145,8 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
     rows: list[Row] | None
     if is_handed_on:
         replicas = (state.ring.replicas(row_keys.partition_of(key)) for key in message.keys)
+        # ``require`` raises ``WouldBlock`` for rows that have to be fetched from the disk, before
+        # anything has changed. The message then comes again.
         state.hints.require(sorted({it for owners in replicas for it in owners}), message.keys)
         state.reader.working_set.require(message.keys)
         rows = _keep_for_owners(state, dict(zip(message.keys, message.records, strict=True)))
@@ -175,7 +185,8 @@ def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
     """The members that are up and may be sent the hints for a target, the best one first."""
     ring, members = state.ring, [target]
     if state.node_id in ring.departing:
-        # Members that may not vote are in memory beside durable ones, or in a region without data.
+        # Only members that may vote are fit: the others are in memory beside durable ones, or in a
+        # region without data. ``peers.full`` are those whose disks refuse writes.
         able = set(voters_of(ring.record)) - state.peers.full - {target}
         staying = [it.node_id for it in ring.record.members if it.state is MemberState.UP]
         members += sorted(filter(able.__contains__, staying), key=ring.abroad.__contains__)
@@ -233,7 +244,8 @@ class HintDelivery(Mechanism):
 
     Attributes:
         progress: by target.
-        calls: the pages that await an acknowledgement, by target.
+        calls: sends the pages. ``calls.open`` has those that await an acknowledgement, by target.
+            Each answer or timeout goes to ``_on_outcome``.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
@@ -260,6 +272,8 @@ class HintDelivery(Mechanism):
         if now >= self._look_again_at:
             self.recount()
         if not hints.counted:
+            # A task *rests* after its reads have waited for the disk. ``is_cold``: the count's next
+            # rows are being fetched.
             rests = state.load.background_rate.is_resting(now, HINT_READS)
             effects += [] if rests else self._count_hints()
             rests |= hints.is_cold
@@ -270,6 +284,7 @@ class HintDelivery(Mechanism):
                     state.load.background_rate.pause(now) if effects or rests else 0.0
                 )
                 return effects
+            # ``doubtful`` has the partitions with unreadable hints.
             self._look_again_at = now + LOOK_AGAIN_SECONDS if hints.doubtful else math.inf
         for target in list(hints.by_target):
             effects += self.deliver(target)
@@ -313,7 +328,7 @@ class HintDelivery(Mechanism):
                 progress.cursor = page.next
                 self.due = min(self.due, now + background_rate.pause(now))
             else:
-                self.recount()
+                self.recount()  # The totals have promised hints that are not there.
             return effects
         progress.page = page
         # The id, the topology's version, and a time budget that is set below, from the size.
@@ -335,12 +350,15 @@ class HintDelivery(Mechanism):
     # --- the outcome of a page --------------------------------------------------------------------
 
     def _require(self, call: Rpc[NodeId], answer: RpcResult) -> None:
+        """Before ``_on_outcome``: read the hints that it will delete. Raises ``WouldBlock``."""
         if is_receipt(answer, of_owner=call.peer == call.subject):
             sent = self.progress[call.subject].page.rows
             self.state.reader.working_set.require([hint_key for hint_key, _ in sent])
 
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
-        """Only a receipt deletes hints. Any other page is sent again later."""
+        """Only a *receipt* deletes hints: an answer that the records are durable, or the target's
+        word that they were deleted. Any other page is sent again later. ``call.subject`` is the
+        target, and ``call.peer`` the receiver."""
         progress = self.progress[call.subject]
         if is_receipt(answer, of_owner=call.peer == call.subject):
             return self._on_taken(call.subject, progress)
@@ -413,8 +431,9 @@ class HintDelivery(Mechanism):
         return self._reassign(strays) if strays else []
 
     def _reassign(self, strays: list[tuple[bytes, bytes]]) -> list[Effect]:
-        """Delete hints whose key has moved. One with data becomes a hint for every present owner.
-        One by reference is not needed, because its row stays until an owner has it."""
+        """Delete the *strays*: hints whose key has moved to other owners. One with data becomes a
+        hint for every present owner. One by reference is not needed, because its row stays until an
+        owner has it."""
         state, hints = self.state, self.state.hints
         kept: dict[bytes, bytes] = {}
         for at, value in strays:

@@ -23,17 +23,18 @@ from dynamokv.wire.messages import SlowDown
 def set_pace(
     state: ProcessState, *, receives: bool, begins: bool, is_hurried: bool = False
 ) -> None:
-    """Choose the pace for a new topology.
+    """Choose the pace. The member calls this with each new topology.
 
     Args:
         receives: partitions move to this node.
-        begins: none did before, and they have yet to be copied.
+        begins: none did before, and they have yet to be copied. The rate then starts low.
         is_hurried: a member is about to stop, and hands its partitions over.
     """
     topology, background_rate = state.ring.record, state.load.background_rate
     # ``member_ids`` leaves out the members that the ring has given up as permanently gone.
     has_lost_member = len(state.ring.member_ids) < len(topology.members)
     has_leaver = any(member.state is MemberState.LEAVING for member in topology.members)
+    # With a deadline, the rate may exceed a low configured limit.
     background_rate.has_deadline = is_hurried and has_leaver
     if is_hurried and any(topology.moves):
         background_rate.pace = Pace.URGENT
@@ -47,8 +48,9 @@ def set_pace(
 
 
 def adapt_rate(state: ProcessState, now: float, lag: float) -> list[Effect]:
-    """Adapt this node's background rate, given the ``lag`` of its event loop. If the rate falls,
-    tell the members that copy from this one to slow down too."""
+    """Adapt this node's background rate, on each tick, given the ``lag`` of its event loop in
+    seconds. If the rate falls, tell the members that copy from this one to slow down too."""
+    # The rate must not take the round trips to distant members for signs of load.
     state.load.background_rate.set_distances(state.round_trips.distances.values())
     if not state.load.background_rate.tick(now, lag):
         return []
@@ -66,7 +68,8 @@ def _receivers(state: ProcessState) -> set[NodeId]:
 
 
 def on_slow_down(state: ProcessState, peer: bytes, _: SlowDown) -> list[Effect]:
-    """Lower the rate at the next decision, once for any number of notices."""
+    """An owner has sent ``SlowDown``. Lower the rate when it is next adapted, once for any number
+    of notices."""
     if state.ring.is_member(peer):
         state.load.background_rate.hinders_peer = True
     return []

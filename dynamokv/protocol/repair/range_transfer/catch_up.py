@@ -30,6 +30,9 @@ class CatchUp(Mechanism):
     """The partitions of one node that catch up. It calls ``on_ended`` after each page, because
     anti-entropy waits for partitions to leave ``behind``.
 
+    Args:
+        copies: its ``moving`` has the partitions that move to this node, each with its phase.
+
     Attributes:
         sources: for each partition whose bulk copy has ended, the owner that sent its last block.
             ``StreamReceiver`` enters them.
@@ -82,11 +85,14 @@ class CatchUp(Mechanism):
         return self._calls.send(source, source, self._page, limits.EXCHANGE_RETRY_SECONDS)
 
     def _require(self, _: Rpc[NodeId], message: RpcResult) -> None:
+        """Before ``_on_outcome``: read the own records, without their values. If they have to be
+        fetched from the disk, this raises ``WouldBlock``, and the answer comes again."""
         if type(message) is ChangesFetched:
             self.state.reader.working_set.require(message.keys, heads=True)
 
     def _on_outcome(self, _: Rpc[NodeId], message: RpcResult) -> list[Effect]:
-        """Merge the fetched records, like any others from a peer."""
+        """The request has its answer, or has timed out. Merge the fetched records, like any others
+        from a peer."""
         state, now = self.state, self.state.clock.monotonic()
         if type(message) is not ChangesFetched:
             # No retry is needed: anti-entropy finds the same rows.
@@ -94,6 +100,7 @@ class CatchUp(Mechanism):
         state.load.background_rate.spend(now, message_bytes(message), len(message.keys))
         rows = []
         for key, record in zip(message.keys, message.records, strict=True):
+            # A record whose merge would wait for the disk is left to anti-entropy.
             is_wanted = partition_of(key) in self.behind and state.store.can_merge(key, record)
             with suppress(ValueError):  # anti-entropy meets a bad record again, and counts it
                 if is_wanted and (joined := state.store.merge(key, record)):

@@ -1,7 +1,8 @@
 """Decides when this member's copy of a partition that moves to it is done, and reports that to the
 ring's leader, which then advances the move.
 
-Bulk streams and anti-entropy fill the copy, once ``Leftovers`` has deleted any old rows. The
+Bulk streams and anti-entropy fill the copy, once ``Leftovers`` has deleted any old rows. This
+module also drives that deletion, for all partitions that this member does not hold. The
 anti-entropy scheduler reports its comparisons (*exchanges*) to ``on_step`` and ``on_equal``. A move
 has two phases:
 
@@ -51,6 +52,7 @@ class PartitionCopy:
         since: the last progress, in the clock's monotonic seconds.
         done: it has caught up, or is complete.
         sources: the owners that it had equalled by then.
+        joint: the move is in its joint phase. Each phase has a new object.
     """
 
     __slots__ = ("began", "done", "equal", "joint", "mark", "since", "sources", "tried")
@@ -72,9 +74,11 @@ class PartitionCopies:
     Attributes:
         moving: by partition, the copies of the present moves.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
-        sends_until: until then, this node counts as the source of a stream.
+        sends_until: until then, this node counts as the source of a stream, for which the deletion
+            of leftovers waits.
         began: when the present copies began, in the same seconds.
-        rows_before, bytes_before: what had been fetched by then.
+        rows_before, bytes_before: the counters of fetched rows and bytes at that time, from which
+            the progress of the copies is measured.
         steps: grows while comparisons with owners advance, also if they bring no rows.
     """
 
@@ -88,7 +92,7 @@ class PartitionCopies:
         self.rows_before = self.bytes_before = 0
         # The copies that are done and on the disk, with their marks.
         self._stored: dict[int, int] = {}
-        self.steps = self._progress = 0
+        self.steps = self._progress = 0  # the latter: ``progress`` as of the last tick
         self._report_at = 0.0
         self._hurried_until = -math.inf
 
@@ -123,6 +127,7 @@ class PartitionCopies:
             move, owns = topology.moves[partition], state.node_id in topology.owners[partition]
             if move is not None and state.node_id in move.next_owners:
                 joint = move.phase is MovePhase.JOINT
+                # An owner that stays has nothing to copy, but proves its copy in the joint phase.
                 if joint or not owns:
                     mark = topology.versions[partition] if joint else move.began
                     self.moving[partition] = PartitionCopy(move.began, mark, now, joint=joint)
@@ -131,6 +136,7 @@ class PartitionCopies:
             else:
                 self.leftovers.partitions[partition] = None
         begins = was_idle and not all(copy.joint for copy in self.moving.values())
+        # The pace says how far copying yields to client requests.
         set_pace(
             state, receives=bool(self.moving), begins=begins, is_hurried=now < self._hurried_until
         )
@@ -146,7 +152,8 @@ class PartitionCopies:
         return not self._needs_all(partition, copy) and self._is_proved(partition, copy)
 
     def on_step(self, peer: NodeId, partition: int, is_stalled: bool, is_over: bool) -> None:
-        """An exchange has gone on, waits for the background rate, or has ended."""
+        """An exchange with an owner has taken a step, or has ended (``is_over``). ``is_stalled``:
+        it has failed, or an answer is overdue."""
         copy = self.moving.get(partition)
         # Only the first exchange with an owner is progress, because retries may fail forever.
         if copy is not None and peer not in copy.tried:
@@ -172,8 +179,9 @@ class PartitionCopies:
         return effects + self._report_done(done, now) if done else effects
 
     def _delete_leftovers(self, now: float) -> list[Effect]:
-        """Delete some. Missing trees, the streams of this node and a hand-over are more urgent than
-        leftovers that no copy waits for."""
+        """Delete some leftovers. Those that no copy waits for yield to more urgent work: building
+        missing Merkle trees, sending streams, and the hand-over of a member that is about to
+        stop."""
         trees, leftovers = self.state.trees, self.leftovers
         began = {p: copy.began for p, copy in self.moving.items() if p in leftovers.partitions}
         is_building = trees.unknown and trees.build is not None
@@ -185,6 +193,8 @@ class PartitionCopies:
     def _report_done(self, done: dict[int, int], now: float) -> list[Effect]:
         """Report these copies with their marks; new ones when they are on the disk."""
         news = done.keys() - self._stored.keys()
+        # The phases that still have unfinished copies. The last copy of a phase is reported at
+        # once, because the move waits for it.
         unfinished = {copy.joint for copy in self.moving.values() if not copy.done}
         ends_phase = any(self.moving[partition].joint not in unfinished for partition in news)
         if now < self._report_at and not ends_phase:
@@ -232,7 +242,8 @@ class PartitionCopies:
         return [*self._tell_sources(), Send(leader, message)]
 
     def _tell_sources(self) -> list[Effect]:
-        """Tell the owners that give partitions up which of them this node has copied from them."""
+        """Tell the owners that give partitions up which of them this node has copied from them, so
+        that they need not send all their rows again before they delete them."""
         state, copied = self.state, defaultdict[NodeId, list[int]](list)
         for partition in self._stored:
             copy, next_owners = self.moving[partition], state.ring.groups(partition)[-1]
@@ -258,6 +269,7 @@ class PartitionCopies:
         others = sources.intersection(owners)
         equal = copy.equal & state.horizons.heard
         timed_out = now - copy.since >= limits.SOURCE_SILENT_SECONDS
+        # Beyond the proof, some copies wait for each other owner, unless it is down or silent.
         copy.done = self._is_proved(partition, copy) and (
             not self._needs_all(partition, copy)
             or all(owner in equal or owner not in state.peers.up or timed_out for owner in others)
@@ -283,7 +295,9 @@ class PartitionCopies:
         # that owner would drop the last readable rows.
         damage = state.health.why_not(eligibility.SOURCE, (partition,))
         is_whole = not (damage and ring.other_owners(partition))
-        # Nor does it count while records cached under an earlier topology may still be read.
+        # Nor does it count while holders of read leases may still read records that they have
+        # cached under an earlier topology.
         if not state.has_outdated_caches() and is_whole:
             sources.add(state.node_id)
+        # Whether these are N - W + 1 owners of each region.
         return have_all_writes(ring.record, ring.owners[partition], sources)

@@ -2,8 +2,10 @@
 
 A move ends without an owner that is down or cut off, and carries only the writes of a quorum for
 certain. The writes at ``ONE`` or ``ANY`` that such an owner has acknowledged may be nowhere else.
-``Custody`` says which rows those may be. They go to all owners that are up, one page at a time, and
-``Leftovers`` deletes a partition after the receipt for its last page.
+``state.custody`` knows the partitions that this member still *owes* to their owners, and which of
+their rows may be missing there. These go to all owners that are up, one page at a time. A *receipt*
+is one owner's answer that it has stored a page, or knows its records to be deleted. ``Leftovers``
+deletes a partition after the receipt for its last page.
 
 A page is an ordinary repair, so owners of every release take it.
 
@@ -59,6 +61,10 @@ class _Shipment:
 class OwnershipHandoff(BackgroundTask):
     """The handoff of one member.
 
+    The base class calls ``step`` when it is due. Its ``scan`` reads one page of rows, and
+    ``has_turn`` asks the rate limit of background work. It also keeps the backoff of the partitions
+    that have ``failed``.
+
     Args:
         on_released: called when a partition's rows may be deleted.
     """
@@ -73,6 +79,8 @@ class OwnershipHandoff(BackgroundTask):
         self._page = _Shipment()
 
     def _on_copied(self, peer: bytes, message: SourceCopied) -> list[Effect]:
+        """A new owner has copied these partitions from this member, so that only later writes are
+        left to send."""
         for partition, version in zip(message.partitions, message.versions, strict=True):
             self.state.custody.on_copied(NodeId(peer), partition, version)
         return []
@@ -92,7 +100,7 @@ class OwnershipHandoff(BackgroundTask):
         if not owed or self._calls.open:
             return self.sleep()
         due = [p for p in owed if self.retry_at(p) <= now]
-        if not due or state.health.refusal:
+        if not due or state.health.refusal:  # the latter: this member has no place in the ring
             return self.sleep(now + RETRY_SECONDS)
         if not all(map(self._has_all_rows, due)) or not self.has_turn(now):
             return self.sleep(now + (rate.pause(now) if state.health.writable else RETRY_SECONDS))
@@ -103,7 +111,8 @@ class OwnershipHandoff(BackgroundTask):
         return effects
 
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
-        """``own_rows.py`` gives up the damaged rows of partitions that have moved away."""
+        """Try again later. The damaged rows of a partition that has moved away are given up
+        meanwhile (``own_rows.py``), and the others become readable."""
         self.state.counters["damaged_reads"] += 1
         return self._fail(partition, str(error))
 
@@ -120,6 +129,7 @@ class OwnershipHandoff(BackgroundTask):
         state, effects = self.state, list[Effect]()
         self._page = page = _Shipment()
         parts: dict[NodeId, dict[bytes, bytes]] = {}
+        # What is left of the page, in rows and in bytes.
         left, room = limits.COLLECT_STEP_ROWS, limits.HINT_PAGE_BYTES
         for partition in partitions:
             if left <= 0 or room <= 0:
@@ -143,7 +153,7 @@ class OwnershipHandoff(BackgroundTask):
         return effects
 
     def _receivers(self, partition: int) -> list[NodeId]:
-        """The owners that are up. Those of this region pass the rows on to other regions."""
+        """The owners in this region that are up; if there are none, those of other regions."""
         up = [it for it in self.state.ring.owners[partition] if it in self.state.member_ids_up()]
         return [it for it in up if it not in self.state.ring.abroad] or up
 
@@ -159,6 +169,8 @@ class OwnershipHandoff(BackgroundTask):
         return self._calls.send(owner, owner, message, seconds)
 
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
+        """An owner has answered, or failed to. After the last one, each partition goes on if it has
+        a receipt from any of its receivers."""
         page, effects = self._page, list[Effect]()
         if is_receipt(answer, of_owner=True):
             page.receipts.add(call.peer)
@@ -181,6 +193,7 @@ class OwnershipHandoff(BackgroundTask):
             self._on_released()
 
     def _fail(self, partition: int, why: str) -> list[Effect]:
+        """Postpone a partition. Of those that keep failing, only the first is logged."""
         is_news = all(count < FAILURES_LOGGED for count, _ in self.failed.values())
         if self.back_off(partition) < FAILURES_LOGGED or not is_news:
             return []

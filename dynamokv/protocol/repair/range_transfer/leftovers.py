@@ -3,7 +3,7 @@
 That frees their space. It is also the first step when a partition *moves* to this node: its copy
 has to begin empty, because old rows would bring back values that were deleted since.
 ``PartitionCopies`` enters the partitions, and calls ``delete_some`` on its ticks. A partition waits
-until its owners have its rows (``replica/custody.py``).
+while ``state.custody`` says that it is *owed*, because its owners may lack some of these rows.
 
 A stored row says which move a partition's data belongs to::
 
@@ -53,10 +53,10 @@ class Leftovers:
         self.state = state
         self.partitions: dict[int, None] = {}
         # The partitions that this node has copied or left before.
-        self._left: set[int] = set()
+        self._held_before: set[int] = set()
         # Those for which a *drop*, the deletion of their whole key range, has been tried.
         self._dropped: set[int] = set()
-        self._cursor = b""
+        self._cursor = b""  # the last key that a scan has found
 
     def load(self) -> None:
         """Read which moves the store's copies belong to."""
@@ -69,17 +69,19 @@ class Leftovers:
                 _, began = _COPY.unpack(value)
                 if began:
                     state.ring.copying[partition] = began
-                self._left.add(partition)
+                self._held_before.add(partition)
         except StorageError:
-            # Copies of unknown moves begin again, and any partition may have been left before.
+            # Copies of unknown moves begin again. Any partition may have been left before, so take
+            # a new id in vector clocks, for the reason given in ``delete_some``.
             state.counters["damaged_reads"] += 1
             state.ring.copying.clear()
             state.dots.take_new_actor(regained=True)
 
     def rows(self, partitions: int) -> list[Row]:
-        """The copy rows of all partitions, given their number."""
+        """The copy rows of all partitions, given their number, for a member that has to store them
+        all again."""
         copying = self.state.ring.copying
-        known = {p: _COPY.pack(COPY_VERSION, copying.get(p, 0)) for p in self._left}
+        known = {p: _COPY.pack(COPY_VERSION, copying.get(p, 0)) for p in self._held_before}
         return [(row_keys.copy_row(p), known.get(p)) for p in range(partitions)]
 
     def carry_over(self, following: RingRecord) -> list[Effect]:
@@ -96,7 +98,7 @@ class Leftovers:
             is_new = me in move.next_owners and me not in following.owners[partition]
             if is_new and state.ring.holds(partition):
                 state.ring.copying[partition] = move.began
-                self._left.add(partition)
+                self._held_before.add(partition)
                 rows.append((row_keys.copy_row(partition), _COPY.pack(COPY_VERSION, move.began)))
         return [Write(state.reader.stage(rows))] if rows else []
 
@@ -148,33 +150,33 @@ class Leftovers:
                 left -= URGENT_BEGIN_ROWS
             else:
                 # In a partition that was here, the store may have passed over many deleted rows.
-                left = 0 if partition in self._left else left - limits.TREE_BEGIN_ROWS
+                left = 0 if partition in self._held_before else left - limits.TREE_BEGIN_ROWS
             del self.partitions[partition]
             state.custody.on_deleted(partition)
             self._dropped.discard(partition)
             if partition in began:
                 # This node may have deleted writes of its own. Under its old id in vector clocks,
                 # its next write would claim to have seen them, and erase them on the other owners.
-                if partition in self._left:
+                if partition in self._held_before:
                     state.dots.take_new_actor(regained=True)
                 # The copy begins: the partition takes writes, and has an empty Merkle tree.
                 state.ring.copying[partition] = began[partition]
                 state.health.on_prepared(partition)
                 state.trees.begin_empty(partition)
-            elif partition not in self._left:
+            elif partition not in self._held_before:
                 continue  # This node has neither copied nor left it, so it needs no copy row.
             else:
                 state.ring.copying.pop(partition, None)
-            self._left.add(partition)
-            number = _COPY.pack(COPY_VERSION, began.get(partition, 0))
-            rows.append((row_keys.copy_row(partition), number))
+            self._held_before.add(partition)
+            value = _COPY.pack(COPY_VERSION, began.get(partition, 0))
+            rows.append((row_keys.copy_row(partition), value))
         return [Write(state.reader.stage(rows)), *deletions] if rows else deletions
 
     def _delete(self, partition: int, page: list[bytes]) -> list[Effect]:
         """Drop a partition as one range. That needs no deletion marker for each row, for which a
         full disk has no room. If the drop has failed, or the engine has none, delete this page."""
         state, now = self.state, self.state.clock.monotonic()
-        self._left.add(partition)
+        self._held_before.add(partition)
         if partition in self._dropped:
             state.load.background_rate.spend(now, 0, len(page))
             return [Write(state.reader.stage((key, None) for key in page))]

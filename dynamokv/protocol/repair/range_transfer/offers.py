@@ -51,10 +51,12 @@ class Offers:
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
+        # By owner, the partitions of its offer.
         self._offered: dict[NodeId, Container[int]] = {}
         # When each owner's offer was first needed, which may be before it can be asked.
         self._since: dict[NodeId, float] = {}
-        # An owner that refuses may be ready at the next try.
+        # Sends and repeats the requests, one for each owner. The ignored answers leave a request
+        # open: an owner that refuses, or has a newer topology, may be ready at the next try.
         self._calls = RpcCaller(state.calls, self._on_outcome, ignores=(Refresh, Refused))
 
     def sources(self, owners: Sequence[NodeId], partition: int) -> list[NodeId]:
@@ -86,7 +88,8 @@ class Offers:
         return effects
 
     def forget(self, owner: NodeId) -> None:
-        """Its connection broke: it may come back with another release, or another store."""
+        """The connection to an owner broke. That owner may come back with another release, or
+        another store."""
         self._offered.pop(owner, None)
         self._since.pop(owner, None)
         self._calls.cancel(owner)

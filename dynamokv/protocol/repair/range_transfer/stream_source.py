@@ -1,12 +1,19 @@
-"""Range streaming, sending side: an owner serves the members that copy its partitions in bulk.
+"""Range streaming, sending side: an owner serves the future owners of its partitions, which copy
+them in bulk.
 
-    - ``offer`` lists the partitions that are worth streaming. Anti-entropy copies the others.
-    - ``on_fetch`` has the store read one *block* of rows, and ``on_read`` sends it.
-    - ``on_fetch_changes`` sends the rows that were written since the first block. Their keys are
-      noted in the partition's Merkle tree (``tree.written``) until the partition has moved.
+A *stream* is such a copy of one partition, in key order. The receiver drives it, and its requests
+come in this order::
+
+    AskStreams     which partitions are worth streaming? Anti-entropy copies the others
+    FetchBlock     the next *block* of rows: the store reads it (``ReadBlock``, ``BlockRead``)
+    FetchChanges   after the last block: the rows that were written since the first one
 
 Each block is read from the store as it is then, so any owner can continue a stream that another has
 begun. Only durable (*visible*) rows are sent: a peer must not learn of a write that may get lost.
+
+A partition's Merkle tree sees each write, so it also notes the written keys. They are first in its
+queue of unhashed changes (``tree.after``), and then in ``tree.written``. That is ``None`` without a
+stream, and after too many writes, which anti-entropy then has to find.
 
 An *importer* sends blocks too, although it is no owner yet. It fetches a partition from another
 region for all new owners in its own.
@@ -38,11 +45,17 @@ PAUSE_SECONDS: Final = 1.0
 
 
 class StreamSource(Mechanism):
-    """Answers the members that copy partitions of this one."""
+    """Answers the members that copy partitions of this one.
+
+    Args:
+        copies: the moves to this member. It also deletes the rows of partitions that have moved
+            away, which waits until ``sends_until``.
+    """
 
     def __init__(self, state: NodeState, copies: PartitionCopies) -> None:
         self.state = state
         self._copies = copies
+        # By peer, the blocks that the store is reading.
         self._reading: Counter[bytes] = Counter()
         self.gated = {
             blocks.AskStreams: self.offer,
@@ -52,7 +65,8 @@ class StreamSource(Mechanism):
         self.events = {BlockRead: self.on_read}
 
     def offer(self, state: NodeState, peer: bytes, message: blocks.AskStreams) -> list[Effect]:
-        """Name the partitions that are large enough, or whose size is not known yet."""
+        """Name the partitions that are large enough, that this member imports, or whose size is not
+        known yet because their Merkle tree is still being built."""
         trees = state.trees
         # A distant member is offered small partitions too: anti-entropy takes five round trips, and
         # a stream one.
@@ -70,13 +84,15 @@ class StreamSource(Mechanism):
         return [Send(peer, blocks.StreamsOffered(message.id, offered))]
 
     def on_fetch(self, state: NodeState, peer: bytes, message: blocks.FetchBlock) -> list[Effect]:
+        """Have the store read the block that begins at the key ``message.start``."""
         first, end = partition_range(message.partition)
         is_valid = self._serves(peer, message.partition) and first <= message.start < end
         if not is_valid or self._reading[peer] >= WINDOW_BLOCKS_MAX:
             text = "this member cannot send that block now"
             return refuse(peer, message.id, RefusedReason.NOT_READY, text)
         if self._imports(message.partition) and not self._copies.moving[message.partition].equal:
-            # This importer's own copy has not arrived. An empty block makes the peer ask again.
+            # This importer's own copy has not arrived: it is ``equal`` to that of no owner yet. An
+            # empty block makes the peer ask again.
             return [Send(peer, blocks.BlockFetched(message.id, message.start, b""))]
         self._reading[peer] += 1
         self._copies.sends_until = state.clock.monotonic() + PAUSE_SECONDS
@@ -90,6 +106,7 @@ class StreamSource(Mechanism):
         return [ReadBlock(peer, message.id, message.start, end, size_bytes)]
 
     def on_read(self, event: BlockRead) -> list[Effect]:
+        """Send a block that the store has read, with the key at which the next one begins."""
         peer, id, block, error = event
         self._reading -= Counter([peer])
         if block is None:
@@ -103,6 +120,8 @@ class StreamSource(Mechanism):
         after the last one."""
         budget, count = state.read_budget, state.settings.scan_page_items
         keys = [*islice(self._written(peer, ask), count + 1)]
+        # The read budget may end the page early. Its ``paced`` delays the answer if the reads have
+        # waited for the disk, which slows the receiver down.
         page = budget.look_up("changes", self._record_of, keys[:count], limits.SCAN_PAGE_BYTES)
         found = {key: record for key, record in page.rows if record}
         following = min(keys[len(page.rows) :], default=b"")
@@ -129,11 +148,14 @@ class StreamSource(Mechanism):
                 yield from sorted(key for key in tree.written.union(tree.after) if key >= ask.start)
 
     def _imports(self, partition: int) -> bool:
+        """Whether this member is the importer of a partition."""
         state = self.state
         is_copying = partition in self._copies.moving
         return is_copying and importer_of(state.ring, partition) == state.node_id
 
     def _serves(self, peer: bytes, partition: int) -> bool:
+        """Whether this member can stream a partition to this peer: its engine reads blocks, it owns
+        or imports the partition, and no read of that has failed."""
         state = self.state
         return (
             state.reader.can_stream

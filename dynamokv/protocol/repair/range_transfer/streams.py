@@ -16,6 +16,8 @@ were written meanwhile, and anti-entropy (the *exchange*) finds any others.
 
 Anti-entropy copies a partition instead if it has fewer than 64 rows and a near owner, after six
 failures in a row, or unless both sides have the default engine.
+
+The *background rate* is the token bucket that keeps copying from delaying client requests.
 """
 
 from __future__ import annotations
@@ -92,7 +94,7 @@ class PartitionStream:
 
 
 class _Piece(NamedTuple):
-    """A block that has arrived."""
+    """A block that has arrived from ``source``, at the monotonic time ``at``."""
 
     stream: PartitionStream
     source: NodeId
@@ -103,7 +105,8 @@ class _Piece(NamedTuple):
 @dataclass(slots=True)
 class _Table:
     """The table under way, with the ``seed`` of its Merkle hashes. ``due`` is when to install it,
-    or infinity while the store works on it."""
+    or infinity while the store works on it. Once it is built, ``summaries`` has for each piece its
+    Merkle tree, its number of rows and its latest timestamp."""
 
     pieces: list[_Piece]
     seed: int
@@ -120,6 +123,8 @@ class StreamReceiver(Mechanism):
         on_caught_up: called when partitions have left ``catch_up.behind``.
         may_write: whether this run's start is recorded on the disk. Before that, a restart would
             trust the Merkle trees of the last clean shutdown, which lack any streamed rows.
+        copies: its ``moving`` has the partitions that move to this node, each with its phase, and
+            with the owners whose copies it is known to equal.
 
     Attributes:
         by_partition: the streams that have not ended, in key order.
@@ -141,12 +146,14 @@ class StreamReceiver(Mechanism):
         self.due = math.inf
         self._on_ended, self._may_write = on_ended, may_write
         self._copies = copies
+        # Which owners can stream which partitions, and how many blocks may be requested at a time.
         self._offers = Offers(state)
         self._window = StreamWindow(state)
         self._calls = RpcCaller(state.calls, self._on_block)
-        self._fetch_at = 0.0
+        self._fetch_at = 0.0  # no block is requested before this time
         # The importers that had nothing to send, and when they are asked again.
         self._paused: dict[NodeId, float] = {}
+        # The blocks that wait for the next table.
         self._pieces: list[_Piece] = []
         self._table: _Table | None = None
         self.events = {TableBuilt: self.on_built, TableInstalled: self.on_installed}
@@ -194,7 +201,7 @@ class StreamReceiver(Mechanism):
         self._calls.cancel(stream)
         self._window.leave(stream.partition)
 
-    def _failed(self, stream: PartitionStream, now: float) -> None:
+    def _on_failure(self, stream: PartitionStream, now: float) -> None:
         self._fetch_at = now + RETRY_SECONDS
         stream.failures += 1
         is_last = stream.failures >= FAILURES_MAX
@@ -202,12 +209,13 @@ class StreamReceiver(Mechanism):
         if is_last:
             self._end(stream, None)
 
-    def _runs(self, stream: PartitionStream) -> bool:
+    def _is_running(self, stream: PartitionStream) -> bool:
         return self.by_partition.get(stream.partition) is stream
 
     # --- time -------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> list[Effect]:
+        # The floor of the background rate depends on this.
         self.state.load.background_rate.is_streaming = bool(
             self.by_partition or self.catch_up.behind
         )
@@ -239,6 +247,7 @@ class StreamReceiver(Mechanism):
         """
         state, effects = self.state, list[Effect]()
         self._paused = {source: until for source, until in self._paused.items() if until > now}
+        # The sources that get no further request in this step.
         busy = set(self._paused)
         for stream in list(self.by_partition.values()) if self._may_write() else ():
             if stream.source in busy or stream in self._calls.open or stream.start == stream.end:
@@ -288,6 +297,7 @@ class StreamReceiver(Mechanism):
         return [importer] if importer in state.peers.up and is_usable else []
 
     def _ask(self, stream: PartitionStream, source: NodeId, now: float) -> list[Effect]:
+        """Request the next block of a stream, whose size follows the background rate."""
         state, rate = self.state, self.state.load.background_rate
         # Background tasks share a rate limit that protects requests, and take turns under it.
         if not rate.turn(now, "streams"):
@@ -334,12 +344,13 @@ class StreamReceiver(Mechanism):
             self._paused[source] = now + IMPORTER_SECONDS
         elif message is not NoAnswer.PEER_DOWN:
             # A lost peer does not count as a failure, so that another owner takes over at once.
-            self._failed(stream, now)
+            self._on_failure(stream, now)
         return self._fetch_and_build(now)
 
     # --- tables -----------------------------------------------------------------------------------
 
     def _is_full(self) -> bool:
+        """Whether enough blocks wait to fill a table."""
         size_bytes = sum(len(piece.block.data) for piece in self._pieces)
         table_bytes = TABLE_BLOCKS * self.state.settings.stream_block_bytes
         return size_bytes >= table_bytes or len(self._pieces) >= TABLE_BLOCKS_MAX
@@ -362,9 +373,9 @@ class StreamReceiver(Mechanism):
         Blocks that came directly from an owner do not wait for blocks from importers. This member
         may be an importer itself, and two importers would then wait for each other's tables.
         """
-        has_imports = any(piece.source == piece.stream.owner for piece in self._pieces)
+        has_direct_blocks = any(piece.source == piece.stream.owner for piece in self._pieces)
         unfinished = (it for it in reversed(self.by_partition.values()) if it.start != it.end)
-        return any(it.source == it.owner or not has_imports for it in unfinished)
+        return any(it.source == it.owner or not has_direct_blocks for it in unfinished)
 
     def on_built(self, event: e.TableBuilt) -> list[Effect]:
         table, now = self._table, self.state.clock.monotonic()
@@ -376,7 +387,7 @@ class StreamReceiver(Mechanism):
 
     def _install(self, table: _Table, now: float) -> list[Effect]:
         state, summaries = self.state, table.summaries
-        if not all(self._runs(piece.stream) for piece in table.pieces):
+        if not all(self._is_running(piece.stream) for piece in table.pieces):
             return [e.DiscardTable(), *self._give_up(table, "", now)]
         # As in any record from a peer, timestamps advance the clock, unless they are too far ahead.
         if not state.hybrid.observe(max(it.latest for it in summaries), state.clock.wall_ms()):
@@ -395,12 +406,13 @@ class StreamReceiver(Mechanism):
             effects += self._take_in(table, event.staged, now)
         elif event.error:
             effects += [e.DiscardTable(), *self._give_up(table, event.error, now)]
-        else:
+        else:  # The store asks for a later attempt.
             table.due = now + RETRY_SECONDS
         return effects + self._fetch_and_build(now)
 
     def _take_in(self, table: _Table, staged: Iterable[bytes], now: float) -> list[Effect]:
-        """Account for the rows of an installed table, whether or not their streams still run."""
+        """Account for the rows of an installed table, whether or not their streams still run.
+        ``staged`` are the keys in its ranges whose writes wait for the next batch."""
         state = self.state
         for (stream, source, block, _), summary in zip(table.pieces, table.summaries, strict=True):
             state.trees.ingested(stream.partition, summary, table.seed)
@@ -409,12 +421,12 @@ class StreamReceiver(Mechanism):
                 state.counters[name] += summary.rows
             state.counters["copied_bytes"] += len(block.data)
             stream.failures = 0
-            if block.following == stream.end and self._runs(stream):
+            if block.following == stream.end and self._is_running(stream):
                 self.catch_up.sources[stream.partition] = stream.owner or source
                 self._end(stream, source)
         if any(summary.has_own for summary in table.summaries):
             # The table has a write of this node's own, so the node has lost data. Under the same
-            # actor id it could reuse a version.
+            # *actor* id, its name in vector clocks, it could reuse a version.
             state.dots.take_new_actor()
         # A write that was queued during the installation has not seen the table's row, and would
         # replace it. Merge the two before that write reaches the store.
@@ -435,11 +447,12 @@ class StreamReceiver(Mechanism):
         """Fetch the blocks of a table again, and the later ones of its streams. An empty ``reason``
         means that nothing has failed, but one of the streams has ended meanwhile."""
         self._table = None
-        for stream in filter(self._runs, dict.fromkeys(piece.stream for piece in table.pieces)):
+        streams = dict.fromkeys(piece.stream for piece in table.pieces)
+        for stream in filter(self._is_running, streams):
             self._forget(stream)
             stream.start = None
             if reason:
-                self._failed(stream, now)
+                self._on_failure(stream, now)
         text = f"a part of a partition's copy was not stored, and is fetched again: {reason}"
         return [e.Report("trees", "WARNING", text)] if reason else []
 

@@ -41,6 +41,7 @@ class StreamWindow:
     def __init__(self, state: ProcessState) -> None:
         self._state = state
         self.size = 1.0
+        # The requests under way, by kind of source. The dicts have the source of each.
         self._near: set[int] = set()
         self._far: dict[int, NodeId] = {}
         self._importers: dict[int, NodeId] = {}

@@ -1,7 +1,9 @@
 """Refuses requests for partitions *in doubt*: those in which this member may have lost writes that
 it has acknowledged.
 
-Until it has caught up, it coordinates nothing, counts in no quorum, and is no Paxos acceptor.
+Quorums overlap in a member that is trusted to remember. So until this one has fetched the copies of
+the other owners, it coordinates nothing, counts in no quorum, and is no Paxos acceptor. Repair goes
+on meanwhile.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ _ALWAYS_REFUSED: Final = frozenset(
         *(Prepare, PrepareAll, Accept, AcceptAll),
     }
 )
+"""Requests to coordinate, range queries, and the messages to a Paxos acceptor."""
 
 
 def abstain(state: NodeState, peer: bytes, message: Any) -> list[Effect] | None:

@@ -2,7 +2,9 @@
 
 A partition is *in doubt* while this member may lack writes of it that it has acknowledged, and then
 counts in no quorum. Anti-entropy fetches the copies of the other owners, and notes each finished
-comparison in ``health.doubt``. This module reviews those notes.
+comparison: ``health.doubt.partitions`` has, for each partition in doubt, the owners compared so
+far, and ``has_news`` says that it has changed. On its ticks, this module ends the doubt of the
+partitions that have been compared with all.
 """
 
 from __future__ import annotations
@@ -62,6 +64,7 @@ class CatchingUp(Mechanism):
 
     def _has_caught_up(self, partition: int) -> bool:
         state, ring = self._state, self._state.ring
+        # ``holds`` is false at a future owner that has not begun its copy.
         if not ring.holds(partition) or _owners_to_compare(state, partition):
             return False
         # An only owner has nobody who could restore its unreadable rows.

@@ -2,7 +2,8 @@
 
 A member keeps a rising counter for each peer, stores it, and then sends it. The peer remembers the
 highest value. If that is above what the member's store holds, the store has gone back in time.
-Messages and stored formats call a counter a *mark*::
+``StaleDiskDetection`` runs that exchange, and this module keeps its rows. Messages and stored
+formats call a counter a *mark*::
 
     marks row = version u8 = 1 | told u64 | heard u64          one for each other member
 """

@@ -12,6 +12,17 @@ After a start, messages that count in a quorum are held back until the witnesses
 
 An older copy goes unnoticed if it lacks only the last second of writes, or if no reachable witness
 has received a counter since the copy was made.
+
+::
+
+    Mark(0)     -> witness     after a start: what do you remember?
+    Marked(41)  <- witness     if the store has less than 41, it is stale
+    Mark(42)    -> witness     once the member has stored 42
+    Marked(42)  <- witness     once the witness has stored it
+
+For each peer, ``high_water`` has the counter that this member has ``told`` it, the value that the
+peer has ``confirmed`` (``None`` before its first answer), and the highest counter ``heard`` from
+the peer. ``peers.linked`` are the members with a working connection.
 """
 
 from __future__ import annotations
@@ -91,6 +102,7 @@ class StaleDiskDetection(Mechanism):
     def on_topology_changed(self, _: frozenset[int]) -> None:
         """Choose the witnesses."""
         state, ring = self._state, self._state.ring
+        # All members with which this one owns some partition.
         shared = {one for owners in set(ring.owners) if state.node_id in owners for one in owners}
         if state.settings.remove_after and ring.topology is not None:
             # The leader removes absent members by itself, so it has to know who is in doubt.

@@ -9,7 +9,8 @@ began, in which each *busy key* counts only with its part below C. The busy keys
 change on the *driver*, which leads the round, from a pause before the other owners begin their
 notes until a pause after it. So they include the keys whose writes were on their way then.
 
-A *fence* makes an owner refuse unknown writes below C. A *context* is a record's version vector.
+A *fence* makes an owner refuse unknown writes below C. A *context* is a record's version vector. A
+member has *settled* once it has promised to create no write below C.
 
 ::
 
@@ -58,7 +59,12 @@ which an owner looks at in one step."""
 
 
 class BusyRoundDriver(RoundDriver):
-    """One busy round, on the member that drives it."""
+    """One busy round, on the member that drives it.
+
+    The base class sends the steps and collects the answers. Its ``time`` is C, and ``left`` are the
+    partitions that are still in the round. It builds each message with ``_round``, from the
+    ``_roots`` that ``_present_roots`` has returned behind the driver's own fence.
+    """
 
     def __init__(
         self,
@@ -71,7 +77,7 @@ class BusyRoundDriver(RoundDriver):
     ) -> None:
         super().__init__(state, calls, serve, time, partitions)
         self._notes = notes
-        self._keys: list[bytes] = []
+        self._busy_keys: list[bytes] = []
         self._after_pause: Callable[[], list[Effect]] = self._ask_to_settle
 
     def start(self) -> list[Effect]:
@@ -100,7 +106,7 @@ class BusyRoundDriver(RoundDriver):
             size = sum(map(len, keys)) + KEY_COST_BYTES * len(keys)
             if size <= room:
                 room -= size
-                self._keys += keys
+                self._busy_keys += keys
             else:
                 self.left.remove(partition)
         # ``super()._settled`` begins ``CONFIRM``. Its fences are set before the owners are known to
@@ -108,7 +114,7 @@ class BusyRoundDriver(RoundDriver):
         return self._pause(super()._settled) if self.left else self.give_up()
 
     def _present_roots(self) -> dict[int, bytes]:
-        return self._notes.roots_below(self.time, self.left, self._keys)
+        return self._notes.roots_below(self.time, self.left, self._busy_keys)
 
     def _round(
         self, id: int, step: RoundStep, target: NodeId, partitions: set[int]
@@ -121,7 +127,7 @@ class BusyRoundDriver(RoundDriver):
         if step == RoundStep.SETTLE:
             return BusyRound(id, self.epoch, step, self.time, sorted(partitions), [], [])
         owned = {p for p in partitions if target in self.state.ring.owners[p]}
-        keys = [key for key in self._keys if partition_of(key) in owned]
+        keys = [key for key in self._busy_keys if partition_of(key) in owned]
         asked = sorted(owned)
         return BusyRound(
             id, self.epoch, step, self.time, asked, [self._roots[p] for p in asked], keys

@@ -20,7 +20,8 @@ answer is sent, or a ``WriteBarrier`` event brings the message back to ``on_writ
 answer, ``Agreed``, lists the partitions for which the round may go on. The driver performs each
 step too, as its own ``peer``.
 
-An *epoch* is a version of the ring's topology. At ``ring.members_epoch``, the members last changed.
+Times are those of the hybrid logical clock. ``state.horizons`` keeps the promise, the fences and
+the horizons. ``ring.members_epoch`` is the epoch at which the ring's members last changed.
 """
 
 from __future__ import annotations
@@ -65,11 +66,11 @@ class TombstoneCollector(Mechanism):
         self.gossip = HorizonGossip(state, self.sweeper, self.resync)
         self._notes = ChangeNotes(state)
         # The partitions for which a plain round has failed, with their roots at its end.
-        self._dropped: dict[int, bytes | None] = {}
+        self._failed_roots: dict[int, bytes | None] = {}
         self._barrier = ReadBarrier(reads, state.new_id)
         self._calls = RpcCaller(state.calls, self._on_outcome)
-        self._driver: RoundDriver | None = None
-        self._moving: set[int] = set()
+        self._driver: RoundDriver | None = None  # the round that this member drives, if any
+        self._moving: set[int] = set()  # the partitions that move, as of the last topology
         self._round_at = self._gossip_at = 0.0
         self.handlers = {Agreed: self.on_agreed, Horizons: self.gossip.on_horizons}
         # The node passes ``gated`` messages on only if their sender agrees with it on the owners.
@@ -94,7 +95,7 @@ class TombstoneCollector(Mechanism):
         effects: list[Effect] = []
         driver = self._driver
         if isinstance(driver, BusyRoundDriver) and now >= driver.due:
-            effects += self._after(driver.resume())
+            effects += self._after_step(driver.resume())
         grace = self.state.settings.tombstone_grace
         if now >= self._round_at:
             self._round_at = now + min(limits.COLLECT_SECONDS, grace)
@@ -158,7 +159,7 @@ class TombstoneCollector(Mechanism):
             self._driver = BusyRoundDriver(state, self._notes, *arguments)
         else:
             self._driver = RoundDriver(state, *arguments)
-        return self._after(self._driver.start())
+        return self._after_step(self._driver.start())
 
     def _is_busy(self, partitions: list[int]) -> bool:
         """Whether a plain round has failed for one of these, and it has been written since.
@@ -166,7 +167,7 @@ class TombstoneCollector(Mechanism):
         Then the next is a busy round, which tolerates writes. The two kinds take turns, because a
         plain round may succeed between two bursts that are too large for a busy one.
         """
-        earlier = {p: self._dropped.pop(p) for p in partitions if p in self._dropped}
+        earlier = {p: self._failed_roots.pop(p) for p in partitions if p in self._failed_roots}
         return any(self.state.trees.root(p) != root for p, root in earlier.items())
 
     def _collectable(self, time: int) -> list[int]:
@@ -194,11 +195,11 @@ class TombstoneCollector(Mechanism):
         wanted = [p for p, above in state.horizons.wanted.items() if above < time]
         return [p for p in wanted if ring.owners[p][0] == state.node_id and not ring.is_moving(p)]
 
-    def _after(self, effects: list[Effect]) -> list[Effect]:
+    def _after_step(self, effects: list[Effect]) -> list[Effect]:
         """Forget the driver if its last step has ended the round. Returns the effects unchanged."""
         if self._driver is not None and self._driver.done:
             if type(self._driver) is RoundDriver:
-                self._dropped |= {p: self.state.trees.root(p) for p in self._driver.dropped}
+                self._failed_roots |= {p: self.state.trees.root(p) for p in self._driver.dropped}
             self._driver = None
             self._calls.cancel_all()
         return effects
@@ -209,7 +210,7 @@ class TombstoneCollector(Mechanism):
 
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
         assert self._driver is not None
-        return self._after(self._driver.on_agreed(call, answer))
+        return self._after_step(self._driver.on_agreed(call, answer))
 
     # --- answering rounds -------------------------------------------------------------------------
 
@@ -268,13 +269,16 @@ class TombstoneCollector(Mechanism):
             return [e.Write(e.NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
         is_busy, asked = type(message) is BusyRound, message.partitions
         same = asked if is_busy else self._same(peer, message, asked)
-        # This member may have an acknowledged write that no owner has, and a horizon would refuse.
+        # ``custody.holds``: this member has hints of the partition, or rows from when it owned it.
+        # They may hold an acknowledged write that no owner has, and that a horizon would refuse.
         free = [p for p in same if not state.custody.holds(p)]
         if state.node_id in state.ring.departing:
-            free = []  # It may have passed hints to a member that had agreed before.
+            # This member is leaving, and may have passed hints to one that had agreed before.
+            free = []
         rows = state.horizons.promise(message.time)
         done = agreed(state, peer, Agreed(message.id, free))
         if is_busy:
+            # The answer has to wait until the notes have begun, in ``on_write_barrier``.
             done = e.WriteBarrier(peer, message._replace(partitions=free))
         return [e.Write(state.reader.stage(rows), done, synced=True)]
 
@@ -343,7 +347,7 @@ class TombstoneCollector(Mechanism):
         fenced = [p for p in message.partitions if horizons.is_fenced(p, time, peer, drawn)]
         if peer == self.state.node_id:
             # The driver confirms first. ``on_fenced`` then sends its roots to the other owners.
-            return self._after(self._driver.on_fenced(message, fenced)) if self._driver else []
+            return self._after_step(self._driver.on_fenced(message, fenced)) if self._driver else []
         same = self._same(peer, message, fenced)
         for partition in set(fenced) - set(same):
             horizons.lift(partition, time, peer)

@@ -9,8 +9,9 @@ catch up. A *statement*, the message ``Horizons``, has the sender's Merkle roots
 A member whose horizon is behind adopts the peer's if both hold the same records. Otherwise it may
 hold deleted values, which ``Resync`` removes first.
 
-A statement describes its sender at the time of sending. So it stays true even if the sender has
-lost data since.
+The tombstone collector sends a statement over each new connection, and now and then to a random
+member. Its lists are parallel, with one entry for each partition. A statement describes its sender
+at the time of sending. So it stays true even if the sender has lost data since.
 """
 
 from __future__ import annotations
@@ -73,11 +74,13 @@ class HorizonGossip:
         if state.health.holds_off_writes:
             return []  # Statements are repeated, and each would queue a write for a stalled disk.
         horizons.heard.add(peer)  # A move copies only from owners whose watermark is known.
-        rows = self._watermark(message.watermark, max(message.horizons, default=0))
+        rows = self._adopt_watermark(message.watermark, max(message.horizons, default=0))
         effects: list[Effect] = []
-        same = self._same(peer, message)
+        # ``same``: the indexes of the partitions whose horizons this member may be able to adopt.
+        same = self._fence_or_resync(peer, message)
         if rows or same:
-            # ``on_write_barrier`` continues when all queued writes are applied.
+            # The event ``WriteBarrier`` brings that part of the statement to ``on_write_barrier``,
+            # when all queued writes are applied.
             then = WriteBarrier(peer, _part(message, same), horizons.drawn) if same else None
             effects.append(Write(self.state.reader.stage(rows), then, synced=bool(rows)))
         ours = horizons.adopted
@@ -95,7 +98,7 @@ class HorizonGossip:
         effects += self.collect(equal)
         return effects + ([Send(peer, self._statement(ahead))] if ahead else [])
 
-    def _watermark(self, watermark: int, agreed: int) -> list[Row]:
+    def _adopt_watermark(self, watermark: int, agreed: int) -> list[Row]:
         """Adopt a peer's write watermark, or at least the horizon that all have ``agreed`` upon.
         Returns the rows to write."""
         state = self.state
@@ -116,7 +119,7 @@ class HorizonGossip:
             state.counters["promises_recalled"] += 1
         return state.horizons.promise(watermark)
 
-    def _same(self, peer: bytes, message: Horizons) -> list[int]:
+    def _fence_or_resync(self, peer: bytes, message: Horizons) -> list[int]:
         """Handle the partitions whose horizons are behind the peer's: fence those with the same
         records, and resynchronize the others. Returns the fenced ones' indexes in the message."""
         ring = self.state.ring
@@ -163,8 +166,7 @@ class HorizonGossip:
         """All owners have these horizons, by partition. Sweep the rows that are dead below them."""
         rows: list[Row] = []
         for partition, time in times.items():
-            risen = self.state.horizons.collect(partition, time)
-            if risen:
+            if risen := self.state.horizons.collect(partition, time):
                 rows += risen
                 self.sweeper.begin(partition)
         return [Write(self.state.reader.stage(rows))] if rows else []
@@ -176,6 +178,7 @@ class HorizonGossip:
 
 def _part(message: Horizons, indexes: list[int]) -> Horizons:
     """The statement, reduced to the partitions at these indexes."""
+    # The parallel lists: partitions, horizons, collected times and Merkle roots.
     lists: tuple[list[Any], ...] = message[2:]
     parts = ([items[at] for at in indexes] for items in lists)
     return Horizons(message.epoch, message.watermark, *parts)

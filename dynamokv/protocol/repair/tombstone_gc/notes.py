@@ -5,7 +5,8 @@ Under constant writes their present roots never agree. So in a *busy round* of t
 each owner's tree keeps *notes*: the keys that change, each with its record before the first change.
 The leader of the round names the keys that have changed in its own copy, the *busy keys*.
 
-The *root below C* is the root at the start of the notes, in which the record of each busy key is
+Each owner calls ``begin`` early in the round, and ``roots_below`` once it has the busy keys. The
+*root below C* is the root at the start of the notes, in which the record of each busy key is
 replaced by the part of its present record that is older than C.
 """
 
@@ -72,6 +73,7 @@ class ChangeNotes:
         # The notes are lost if the tree was dropped or replaced, as after a damaged row.
         if tree is None or (noted := tree.notes()) is None:
             return None
+        # Give up if a record would have to be fetched from the disk.
         if not self._state.reader.working_set.has([*noted, *sorted(busy)], heads=True):
             return None  # They have just been written, so this is rare.
         for key, earlier in noted.items():

@@ -5,9 +5,11 @@ A read merges answers of different moments. Without the barrier, one answer coul
 deletion had not reached its owner yet. Another could come from after the tombstone was dropped.
 Merged, they return the deleted value.
 
-So the tombstone collector passes its last answer, ``Agreed``, through this barrier. Tombstones are
-dropped only in the partitions that every member's answer lists. Safety depends on no clock: a read
-may take any time, and a member that is paused does not answer.
+One member leads a collection, and asks all members to agree before any tombstone is dropped. Each
+member's tombstone collector passes its last answer, ``Agreed``, through this barrier: it calls
+``hold``, and then ``release`` on its ticks. Tombstones are dropped only in the partitions that
+every member's answer lists. Safety depends on no clock: a read may take any time, and a member that
+is paused does not answer.
 """
 
 from __future__ import annotations
@@ -28,7 +30,8 @@ class PendingReads(Protocol):
 
 
 class _HeldAnswer(NamedTuple):
-    """An answer to ``peer`` that waits for the reads with ids below ``before``."""
+    """An answer to ``peer`` that waits for the reads with ids below ``before``, at most ``until``
+    that monotonic time."""
 
     peer: bytes
     answer: Agreed

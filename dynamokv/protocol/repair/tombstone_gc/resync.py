@@ -41,7 +41,9 @@ BUDGET_MS = round(ANSWER_SECONDS * 1000)
 class Resync(BackgroundTask):
     """The resynchronization of one member, one partition at a time.
 
-    Horizon gossip calls ``begin``, and the tombstone collector calls ``tick`` on its ticks.
+    Horizon gossip calls ``begin``. The base class calls ``step`` between ``wake`` and ``sleep``.
+    Its ``has_turn`` asks the rate limit of background work, and its ``scan`` reads one page of
+    rows. Each request's answer or timeout goes to ``_on_outcome``.
     """
 
     name = "resync"
@@ -51,11 +53,11 @@ class Resync(BackgroundTask):
         self._calls = RpcCaller(state.calls, self._on_outcome, require=self._require)
         # The queue: by partition, the peer to ask and its horizon.
         self._waiting: dict[int, tuple[bytes, int]] = {}
-        self._peer = b""
-        self._partition = 0
-        self._horizon = 0
-        self._cursor = b""
-        # The keys of the page in progress, and the peer's records of them (``b""`` for none).
+        # The partition in progress, with its peer and that peer's horizon.
+        self._partition, self._peer, self._horizon = 0, b"", 0
+        self._cursor = b""  # the first key of the next page; empty after the last page
+        # The keys of the page in progress, and the peer's records of them: ``b""`` for none, and
+        # ``SAME`` for one that equals this member's.
         self._keys: list[bytes] = []
         self._found: list[bytes] = []
 
@@ -73,8 +75,7 @@ class Resync(BackgroundTask):
             self._next()
 
     def _next(self) -> None:
-        partition = next(iter(self._waiting))
-        self._partition = partition
+        self._partition = partition = next(iter(self._waiting))
         self._peer, self._horizon = self._waiting.pop(partition)
         self._cursor = row_keys.partition_range(partition)[0]
         self.wake()
@@ -126,6 +127,8 @@ class Resync(BackgroundTask):
         self._waiting = {p: it for p, it in self._waiting.items() if it[0] != peer}
 
     def _require(self, _: Rpc[int], message: RpcResult) -> None:
+        """Before ``_on_outcome``: read the rows that it will update. If they have to be fetched
+        from the disk, this raises ``WouldBlock``, and the answer comes again."""
         if type(message) is Agreed:
             self.state.reader.working_set.require(self._keys)
 

@@ -4,8 +4,10 @@ that tombstones below C can be dropped.
 This is the side of the *driver*, the member that leads the round. ``TombstoneCollector`` starts it,
 passes it the answers, and performs the steps on each member, the driver included.
 
-A *root* is that of a partition's Merkle tree. An owner's *fence* refuses unknown writes below C
-during the round, and its *horizon* does so for good.
+A member answers the first three steps with ``Agreed``, which lists the partitions for which the
+round may go on. It has *settled* once it has answered ``SETTLE``. A *root* is that of a partition's
+Merkle tree. An owner's *fence* refuses unknown writes below C during the round, and its *horizon*
+does so for good.
 
 ::
 
@@ -158,7 +160,7 @@ class RoundDriver:
                 return self._settled()
             case RoundStep.CONFIRM:
                 return self._adopt()
-            case _:
+            case _:  # ``ADOPT``
                 return self._collect()
 
     def _ask_to_settle(self) -> list[Effect]:

@@ -25,7 +25,12 @@ from dynamokv.wire.stored.keys import partition_of
 
 
 class TombstoneSweeper(BackgroundTask):
-    """The sweeps of one node."""
+    """The sweeps of one node.
+
+    The base class calls ``step`` between ``wake`` and ``sleep``. Its ``has_turn`` asks the rate
+    limit of background work. Its ``scan`` and ``look_up`` read one page of rows, or return ``None``
+    while the rows are fetched from the disk, or after ``on_damage``.
+    """
 
     name = "sweeping"
 
@@ -40,10 +45,12 @@ class TombstoneSweeper(BackgroundTask):
         return index is not None and index.has_dead(horizon)
 
     def wants(self, partition: int, horizon: int) -> bool:
-        """Whether to raise the horizon to this time. A costly scan postpones the round, and not
-        the sweep: owners that kept different dead rows would have different Merkle trees."""
+        """Whether the owners should agree to raise the horizon to this time. A scan that would find
+        few dead rows postpones that agreement, and not the sweep: owners that kept different dead
+        rows would have different Merkle trees."""
         state, index = self.state, self.state.trees.expiry_index(partition)
         lacks_room = state.peers.full or state.health.memory_full
+        # Such a scan waits for a multiple of ``grace``, and not at all if a member is full.
         grace = 0 if lacks_room else state.settings.tombstone_grace
         is_costly = index is not None and not index.is_worth_sweeping(horizon, grace)
         return self.has_dead(partition, horizon) and not is_costly
@@ -124,7 +131,8 @@ class TombstoneSweeper(BackgroundTask):
     def _dead_in_page(
         self, index: ExpiryIndex, page: list[tuple[bytes, bytes]], horizon: int
     ) -> list[bytes]:
-        """The dead rows of a scan. Those that can be collected later are added to the index."""
+        """The dead rows of a scan. Those that can be collected later are added to the index.
+        ``collectable_at`` is the horizon at which a row is dead, or ``None`` if it never is."""
         dead, staged = [], self.state.reader.staged
         for key, record in page:
             at = collectable_at(record)

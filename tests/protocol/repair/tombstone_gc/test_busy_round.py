@@ -103,7 +103,7 @@ class BusyCouncil(Council):
         """Until the driver of the present round has listed the busy keys."""
         driver = self.driver.collector._driver
         assert isinstance(driver, busy_round.BusyRoundDriver)
-        while not driver._keys:
+        while not driver._busy_keys:
             self.step()
 
     def collects(self, seconds: float = 1.6) -> bool:
