@@ -1,16 +1,18 @@
 """The request coordinator: runs puts and gets against the *owners* of a key, the N members that
 store it (sections 4.5 and 4.6 of the Dynamo paper). Begin with ``put`` and ``get``.
 
-- A put: ``put``, with ``new_versions``, ``write_set``, ``sloppy_quorum`` and ``visibility``.
-  ``write_path`` has the steps that it shares with other writes.
-- A get: ``get``, with ``read_set`` and ``read_repair``. Both count answers with ``quorum``.
+- A put: ``put``, with ``new_versions``, ``counters``, ``write_set``, ``sloppy_quorum`` and
+  ``visibility``. What the paper leaves out is in ``put_special_cases``. ``write_path`` has the
+  steps that it shares with other writes.
+- A get: ``get``, with ``read_order``, ``own_copy``, ``read_set`` and ``read_repair``. Both count
+  answers with ``quorum``.
 - Both at the sloppy levels, which need no owner: ``sloppy_put`` and ``sloppy_get``.
 - The way to a coordinator: ``batch`` groups keys, ``routing`` and ``nearest_owner`` choose an
-  owner, and ``forward`` asks it.
+  owner, and ``forward`` or ``delegated_get`` asks it.
 - Requests in progress: ``pending`` drives each ``operation``. Its messages pass ``flow_control``,
-  and cross regions through a ``relay``.
+  and cross regions through a ``relay``. One for large values may be ``waiting`` for memory.
 - After a failure: ``retransmission``, ``retries`` and ``lost_write``. Before a stop:
   ``request_drain``.
-- Other requests: ``touch``, ``inspection``, and ``scan`` with ``agreed_pages``, ``undecided_rows``
-  and ``older_clients``.
+- Other requests: ``touch``, ``inspection``, ``range_listing``, ``upgraded_forward``, and ``scan``
+  with ``agreed_pages``, ``undecided_rows`` and ``older_clients``.
 """

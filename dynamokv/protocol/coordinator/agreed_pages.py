@@ -49,7 +49,7 @@ class Comparison:
     def __init__(self, state: NodeState, roots: dict[int, bytes]) -> None:
         self._state = state
         self._roots = roots
-        self._asked: dict[NodeId, list[int]] = {}
+        self._asked: dict[NodeId, list[int]] = {}  # by peer, the partitions that it compares
         self._differing: set[int] = set()
 
     def question(self, peer: NodeId, id: int) -> CompareRoots:
@@ -77,6 +77,7 @@ class Comparison:
         if partition not in trees.by_partition:
             return True
         first, end = prefix_range(partition, prefix)
+        # Atomic keys sort last, so this leaves only their part of the range.
         first = max(first, row_key(partition, atomic_name(b"", b"")))
         if first >= end or not self._asked:
             return False
@@ -84,7 +85,7 @@ class Comparison:
             return True
         if trees.root(partition) == self._roots[partition]:
             return False
-        try:
+        try:  # Something was written since. That matters only if there are atomic keys.
             return reader.working_set.attempt(lambda: any(reader.scan_heads(first, end)))
         except StorageError:
             return True
@@ -100,7 +101,7 @@ class Comparison:
 def read(state: NodeState, scan: Scan, content: int | None) -> tuple[Scanned, int]:
     """The first rows of partitions that have a tree, and the number of deleted rows that were left
     out. ``content`` is None for a listing of keys. Raises ``StorageError``."""
-    filled = filter(state.trees.rows, scan.partitions)
+    filled = filter(state.trees.rows, scan.partitions)  # A tree knows if its partition is empty.
     pages = state.load.background_rate.part_of(PAGES_AT_ONCE)
     whole = content == Content.RECORDS
     # A listing leaves out deleted keys: it is merged with no other copy, in which they would have

@@ -4,9 +4,9 @@ peer.
 Grouping is pure and runs in the caller's process, where the topology is known. Each group succeeds
 or fails on its own, and one invalid key fails alone.
 
-A *name* is a key with its bucket. Its *owners* are the N members that store it. A process that is
-not among them forwards its puts to one of them. Below a majority, that has to be each key's first
-owner, so those puts are also grouped by it.
+A process that does not own a key forwards its puts to an owner. If write quorums overlap, any owner
+will do (``any_owner_levels``). At lower levels it has to be each key's first owner, or a later put
+could miss an earlier one. So those puts are also grouped by their first owner.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def common_owners(state: ProcessState, name: bytes, put_level: int | None = None
     both. It is ``None`` if all names can."""
     any_owner_will_do = put_level is None or put_level in state.requests.any_owner_levels
     if state.ring.owns_all or (any_owner_will_do and state.ring.shared_owners is not None):
-        return None
+        return None  # All partitions have the same owners.
     owners = state.ring.locate(name)[1]
     if any_owner_will_do or state.node_id in owners:
         return owners
@@ -65,6 +65,7 @@ def group(
 
 def _cut(positions: list[int], sizes: Sequence[int]) -> Iterator[list[int]]:
     """The longest runs of these positions that fit into a message. Each has one at least."""
+    # ``totals`` are the running sums of the sizes, in which each run's end is found by bisection.
     totals, start = [*accumulate(map(sizes.__getitem__, positions))], 0
     while start < len(positions):
         room = totals[start] - sizes[positions[start]] + limits.BATCH_GROUP_BYTES

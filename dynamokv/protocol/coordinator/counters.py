@@ -1,15 +1,26 @@
-"""The writes of a counter that merges: increments, resets, and the folding of old shares.
+"""The writes of a PN-counter, a number whose concurrent increments add up: increments, resets, and
+the compaction of old increments. The coordinator of a put calls them to make its new record.
 
-They are puts whose context names the change, so they take every path of a put. Only their records
-are made here. ``wire/stored/counters.py`` explains shares, bases and resets. A partition's
-*horizon* is a time below which this owner holds every write, and no more are made.
+A counter is an ordinary record. Its siblings are its *parts*, and a read adds them up:
+
+- A *share* is the running total of one *actor*, a member's id in vector clocks. A share that no
+  increment has changed for its ``rest_ms`` *closes* for ever, and the actor *opens* a new one.
+- A *base* is the sum of all shares that closed before a time, its *cut*. To *fold* is to replace
+  closed shares with a base, so that the record stays small.
+- A *reset* replaces all parts that it has seen, and notes each actor's total as an *offset*. If a
+  share of 100 is reset while its actor raises it to 105, the count is 105 - 100.
+
+``CounterParts`` sorts a record's siblings into these. All times are those of the hybrid logical
+clock. A partition's *horizon* is a time below which this owner holds every write, and no more are
+made. A version's *dot* is its actor and time.
 
 Rules:
     - An increment replaces only the latest share of its own actor. A member that may have lost a
       write takes a new actor id, so a forgotten total never replaces a larger one.
     - Only shares that closed before the horizon are folded. An open one could be replaced
       meanwhile, and would count twice. Both times are hybrid, so clock skew cannot break this.
-    - Nothing is folded until the horizon has passed every cut, or the new base would not count.
+    - Nothing is folded until the horizon has passed every cut. Only the base with the latest cut
+      counts, and none from before a reset, so the new base would not.
     - An offset stays until its share has closed before the horizon. A reset expires no earlier, so
       that it is not collected while the old total can still return.
     - An increment joins the counter's present expiry. The coordinator's copy may lack a creation or
@@ -67,23 +78,25 @@ class SentIncrement(NamedTuple):
             return None  # A later increment has opened another share, or has corrected this one.
         is_new, offset = opened == sent.dot.time, parts.offsets.get(actor)
         was_reset = offset and offset != self.parts.offsets.get(actor) and opened <= offset.time
+        # Go on only if this increment is all that counts of the share: it has opened the share, or
+        # a reset that the coordinator had missed cancels the earlier ones.
         if not (is_new or (was_reset and parts.offset_of(held) == total - self.amount)):
             return None
         if others := CounterParts({*merged.versions} - {held}).count(wall_ms):
-            expires_ms = others.expires_ms
+            expires_ms = others.expires_ms  # The counter exists, so the increment joins it.
         elif is_new and not self.parts.sums(self.parts.shares.keys() - {sent}):
             return None  # It has created the counter, and rightly so.
         else:
-            expires_ms = self.expires_ms
+            expires_ms = self.expires_ms  # The counter was gone, so the increment creates it.
         return held._replace(expires_ms=expires_ms) if expires_ms != held.expires_ms else None
 
 
 class CounterWrite:
-    """Changes the ``state`` of one counter.
+    """Changes ``state``, the versions and the vector clock of one counter, as this ``actor``.
 
     Args:
         tick: returns a new hybrid time above the given one.
-        horizon: 0 if there is none, as at a fallback replica.
+        horizon: 0 if there is none, as at a fallback member.
     """
 
     def __init__(
@@ -97,13 +110,14 @@ class CounterWrite:
         count = parts.count(wall_ms)
         expires_ms = count.expires_ms if count else expires_ms
         own = [it for it in parts.shares if it.dot.actor == self._actor and it.alive(wall_ms)]
+        # Expired parts go. A reset stays, because its offsets count even after its expiry.
         self._drop({it for it in self.state.versions if not it.alive(wall_ms)} - {*parts.resets})
         self._fold()
         time = self._next_time()
         share = Share(time, REST_MIN_MS, 0)
         for last in own[-1:]:
             if time < parts.closes(last) and last.expires_ms == expires_ms:
-                share = parts.shares[last]
+                share = parts.shares[last]  # It is still open, so its total goes on.
                 self._drop([last])
             else:
                 # No shorter than before, so that an actor's shares close, and fold, in order.
@@ -140,6 +154,7 @@ class CounterWrite:
         if horizon <= max([parts.cut, *(it.cut for it in parts.bases.values())]):
             return
         closed = {it for it in parts.shares if parts.closes(it) < horizon}
+        # ``sums`` adds these shares to the bases that count, by expiry. Other bases are outdated.
         if closed or len(parts.bases) > len(parts.sums(())):
             self._drop({*closed, *parts.bases})
             for expires_ms, total in sorted(parts.sums(closed).items()):

@@ -4,8 +4,10 @@ That owner, the *delegate*, answers alone if it holds a read lease, and otherwis
 with a second one. Without it, R owners would send all records, and this member would check and
 merge them. A single key is not worth the second round trip.
 
-The delegate is only a short cut. If it is late, the usual hedge asks the other owners for their
-records. After any failure, the get starts again as an ordinary one.
+The delegate is only a short cut in the ordinary quorum read, ``GetOp``. That read sends its first
+questions in ``_ask_first``, and keeps the owners that it has asked in ``waiting``, and the others
+in ``spare``. If the delegate has not answered after ``backoff`` seconds, ``_hedge`` asks spare
+owners for their records. After any failure, the get starts again without a delegate.
 """
 
 from __future__ import annotations
@@ -20,7 +22,9 @@ from dynamokv.wire.messages import GetDone, GetRequest, Message
 
 
 def may_delegate(state: NodeState, request: GetRequest) -> bool:
-    """Whether a batch needs a majority of near owners, and this member is none."""
+    """Whether the router should delegate a batch: it needs a majority of the owners, this member is
+    none of them, and the ring has no old releases (``earlier``), far members or regions. Nor may
+    the partition be moving (``JointOwners``)."""
     if request.level not in MAJORITIES or state.features.earlier:
         return False
     owners = state.ring.locate(request.names[0])[1]
@@ -41,13 +45,14 @@ class DelegatedGet(GetOp):
 
     def _ask_first(self, state: NodeState, peers: list[NodeId], now: float) -> list[Effect]:
         load, has_tried, self._has_tried = state.load, self._has_tried, True
-        if has_tried or self.reads.is_split:
+        if has_tried or self.reads.is_split:  # If the keys have moved apart, no owner has them all.
             return super()._ask_first(state, peers, now)
         # This hedge repeats the whole read, so only the slowest answers of coordinators get one.
         tail = min(load.answer_times.gets.tail, limits.FORWARD_LATE_SECONDS)
         self.backoff = max(load.hedging.delay, tail)
         late, slow = now - self.backoff, state.peers.slow
         order = state.read_order(peers, self.id, now)
+        # Owners that owe answers from before ``late`` come last, after those known to be slow.
         order.sort(key=lambda it: (load.credit.is_behind(it, late, now), it in slow))
         self.delegate, *self.spare = order
         self.waiting, self.turn = [self.delegate], now + self.backoff
@@ -74,5 +79,6 @@ class DelegatedGet(GetOp):
     def _hedge(self, state: NodeState, now: float) -> list[Effect]:
         if self.delegate is None:
             return super()._hedge(state, now)
+        # Later reads avoid the late delegate. With no spare owner left, start again without it.
         state.load.credit.note_late_read(self.delegate, self.id)
         return super()._hedge(state, now) if self.spare else self.start(state)

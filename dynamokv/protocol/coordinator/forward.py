@@ -10,7 +10,7 @@ owner after any failure. A put does so only if it certainly was not applied. A l
 *hedged*: it is sent to the next owner too, and the first answer counts.
 
 At the sloppy consistency levels, a request that no owner takes goes on along the key's preference
-list. A member that reaches itself there coordinates it as a fallback replica.
+list. A member that reaches itself there coordinates it as a fallback member.
 
 Other requests that come here are a ``Touch``, which extends an expiry, and those for *atomic* keys,
 which are decided by Paxos. The table of pending requests calls ``start`` and the ``on_`` methods;
@@ -55,13 +55,14 @@ early."""
 _LOST: Final = "the connection to the coordinator was lost before it answered"
 
 _FOR_ANY_MEMBER: Final = having(Trait.FOR_ANY_MEMBER)
-_AWAY: Final = FailedCode.UNAVAILABLE, FailedCode.READ_FAILED
+_AWAY: Final = FailedCode.UNAVAILABLE, FailedCode.READ_FAILED  # It could not reach a quorum.
 _NOT_DONE: Final = *_AWAY, FailedCode.OVERLOADED, FailedCode.RATE_LIMITED
 """The answers of an owner that has changed nothing."""
 
 
 def is_too_new(state: ProcessState, put: Any, coordinator: bytes) -> bool:
-    """Whether a put has to be split for this coordinator's release."""
+    """Whether a put has to be split: it writes a key twice, which this coordinator's release
+    cannot do in one request."""
     return put.repeats_a_name and not state.features.supports(coordinator, Feature.HOT_KEYS)
 
 
@@ -77,7 +78,7 @@ class ForwardStage(Enum):
 
     HOLD = "it is not sent yet: it waits for a link to an owner, or for earlier puts of its keys"
     ASK = "it tries the owners in turn"
-    FALL_BACK = "no owner has taken it, so it tries the fallback replicas in turn"
+    FALL_BACK = "no owner has taken it, so it tries the fallback members in turn"
 
 
 HOLD, ASK, FALL_BACK = ForwardStage
@@ -143,7 +144,7 @@ class ForwardOp(PendingOperation[ProcessState]):
     def start(self, state: ProcessState) -> list[Effect]:
         """Send the request to an owner that is up. It is called again if the owners change."""
         request, requests, now = self.request, state.requests, state.clock.monotonic()
-        if state.features.strict and is_sloppy(request):
+        if state.features.strict and is_sloppy(request):  # Some member is too old for this level.
             return self._end(state, FailedCode.UNSUPPORTED, "", state.upgrade_needed(0))
         owners = self._candidates(state)
         if state.peers.connecting and (until := self._link_due(state, owners)) > now:
@@ -178,7 +179,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             # The level is ``LOCAL_QUORUM``, and this region has no owner.
             text = no_copies_in(state.ring.topology, state.ring.region)
             return self._end(state, FailedCode.UNAVAILABLE, text)
-        if ahead is not None:
+        if ahead is not None:  # Try the owners in the order of the earlier puts.
             followed = filter(self.untried.__contains__, chain(*ahead.values()))
             self.untried = [*dict.fromkeys(chain(followed, self.untried))]
             if self.untried[0] != usual:
@@ -301,7 +302,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         owners. ``None`` stands for a put to wait for: it is not sent yet, or could replace this."""
         names, credit, cancelled = set(put.names), state.load.credit, state.requests.cancelled_puts
         routes: dict[NodeId | None, list[NodeId]] = {}
-        for _ in range(len(cancelled)):
+        for _ in range(len(cancelled)):  # A cancelled put may be applied until it is answered.
             id, owner, written = cancelled.popleft()
             if credit.is_unanswered(owner, id):
                 cancelled.append((id, owner, written))
@@ -380,10 +381,8 @@ class ForwardOp(PendingOperation[ProcessState]):
             return self._end(state, FailedCode.READ_FAILED, "")
         if self.short:
             return self._end(state, *state.overloaded(state.load.credit.refusal(self.short)))
-        text, level = (
-            "no owner of this key accepted the request",
-            getattr(self.request, "level", None),
-        )
+        text = "no owner of this key accepted the request"
+        level = getattr(self.request, "level", None)
         return self._end(state, FailedCode.UNAVAILABLE, within_region(state.ring, level, text))
 
     def _fall_back(self, state: ProcessState, now: float) -> list[Effect]:
@@ -395,7 +394,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             return []
         owners = state.ring.locate(request.names[0])[1]
         may_stand_in = state.can_store() or (state.node_id and not is_write(request))
-        # A peer has chosen this member as the fallback replica, after trying the earlier ones.
+        # A peer has chosen this member as the fallback member, after trying the earlier ones.
         if self.stage is ASK and not self.origin.peer:
             listed = state.preference_list(request.level, owners)
             ahead = takewhile(state.node_id.__ne__, listed) if may_stand_in else listed
@@ -403,6 +402,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             return self._next(state, now)
         if not may_stand_in:
             return []
+        # It is this member's turn. The event ``StandIn`` makes it coordinate the request itself.
         self.done, budget_ms = True, round((self.deadline - now) * 1000)
         return [Requeue(StandIn(self.origin, request._replace(budget_ms=budget_ms)))]
 

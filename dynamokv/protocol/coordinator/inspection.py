@@ -1,7 +1,8 @@
 """Forwarding of an ``Inspect``, an operator's question about the state of one member.
 
 It goes to the member that it names. It is neither retried nor sent elsewhere: that the member is
-down is an answer too.
+down is an answer too. Members and clients call ``inspect``, and the table of pending requests then
+drives the operation.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ Reads show only durable writes. So the worker also sends a *barrier*: a delete o
 the same partition. Each owner commits in order, so its acknowledgement shows that all writes which
 it had received before are durable.
 
-No read shows a copy of the put that is still in the network, or that only a fallback replica has.
+No read shows a copy of the put that is still in the network, or that only a fallback member has.
 """
 
 from __future__ import annotations

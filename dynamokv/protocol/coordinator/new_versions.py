@@ -6,8 +6,10 @@ it replaces (section 4.4 of the Dynamo paper, with dotted version vectors).
 - A *record* is the encoded state of a key: its versions, and their version vector, the *context*.
 - A *token* is a context as clients hold it, sealed with a checksum that ties it to its key.
 
-A put with a context replaces the versions that the context covers, and keeps all others as
-siblings. A put without one replaces all versions that this node holds.
+The coordinator of a put calls ``make_all``. A put with a context replaces the versions that the
+context covers, and keeps all others as siblings. A put without one replaces all versions that this
+node holds. For that it reads only the *head* of the stored record: its first bytes, which have the
+context. The write of a counter is a put whose token begins with the kind of change.
 
 The time of a new dot comes from ``hybrid.tick(wall_ms, above)``, where ``above`` is the actor's
 latest known time. ``dots.mint`` is the same call, but looks ``above`` up in decoded contexts.
@@ -56,7 +58,7 @@ from dynamokv.wire.stored.keys import partition_of
 from dynamokv.wire.stored.record import ENTRY_COUNT, SHORT
 
 CONTEXT_ENTRIES_MAX: Final = 4096
-"""A longer context gets no entry for a fallback replica's actor id, or for the write of a receipt.
+"""A longer context gets no entry for a fallback member's actor id, or for the write of a receipt.
 A record can encode only 65,535. The rest is room for merging the writes of other coordinators."""
 
 
@@ -168,6 +170,7 @@ def _make_counter(
     wall_ms, actor = state.clock.wall_ms(), fallback or state.dots.actor
     amount, read = value[: counters.AMOUNT_BYTES], value[counters.AMOUNT_BYTES :]
     if held and token == counters.INCREMENT and not counters.is_long(held):
+        # The usual increment raises this actor's total in the encoded record, without decoding it.
         time = state.hybrid.tick(wall_ms, records.time_of(held, actor))
         if record := counters.with_raised_share(held, actor, time, amount, wall_ms):
             return NewVersion(record, token=b"")
@@ -261,7 +264,7 @@ def make_plain(
         record = records.encode_over(
             held, actor, time, kept, tombstone=tombstone, expires_ms=expires_ms
         )
-        if record[ENTRY_COUNT] > SHORT:
+        if record[ENTRY_COUNT] > SHORT:  # The version vector has many entries.
             record = with_floor(state, key, record)
         token = sealed_context(records.context_bytes(record), key, context_key)
         made.append(tuple.__new__(NewVersion, (record, token)))  # saves a call for each row

@@ -2,7 +2,9 @@
 
 Clients up to 0.5.0 would list, count and clear them with their bucket, and export them in a form
 that cannot be imported. Their requests look like those of later clients, so the member has to know
-each client's feature level.
+each client's feature level. The coordinator of a listing or a backup (``scan.py``) passes each
+finished *page* of rows to ``deliver``. ``Scan`` asks for a page of keys, and ``ReadPage`` for one
+of a backup or an export. A ``Refresh`` tells a client that there is a later topology.
 
 Rules:
     - For such a client, a bucket's listing has only ordinary keys. A page of a backup or an export
@@ -67,6 +69,7 @@ def page_for(
 
 
 def _depends_on_level(request: PageRequest, reply: PageReply) -> bool:
+    """Whether the page may have counters or items: their keys contain ``SEPARATOR``."""
     lists_buckets = type(request) is Scan and not request.prefix
     return not lists_buckets and SEPARATOR in b"".join(reply.keys)
 
@@ -85,10 +88,10 @@ class OlderClients(Mechanism):
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._levels: dict[bytes, int] = {}
+        self._levels: dict[bytes, int] = {}  # by client, once it has named its level
         self._held: list[_HeldPage] = []
-        self._deaf_until: dict[bytes, float] = {}
-        self._behind: list[bytes] = []
+        self._deaf_until: dict[bytes, float] = {}  # by client, how long it may ignore a Refresh
+        self._behind: list[bytes] = []  # those of them that have yet to hear of a new topology
 
     def __len__(self) -> int:
         return len(self._held)

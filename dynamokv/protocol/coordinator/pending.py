@@ -15,6 +15,11 @@ A request's ``origin`` is who waits for its reply: a peer, or, if ``origin.peer`
 application in this process, which names its requests by *tickets*. An operation's ``turn`` is the
 time of its next timer. Each message to a peer takes flow-control *credit*, which its answer gives
 back. The ring's *epoch* rises with each change of its topology.
+
+``state.load`` has the limits of this process. ``admission`` bounds the number and the bytes of
+pending requests, ``large_records`` the memory of the stored records that they hold, and
+``background_rate`` slows background work down when requests take long. A read that has replied and
+only waits to repair is *trailing*, and is dropped first under load.
 """
 
 from __future__ import annotations
@@ -447,8 +452,7 @@ class PendingRequests(Generic[State]):
 
     def _all(self) -> list[PendingOperation[State]]:
         """All requests as full operations, in the order of their ids."""
-        found = [self.full_operation(id) for id in list(self.operations)]
-        return [operation for operation in found if operation is not None]
+        return [*filter(None, map(self.full_operation, list(self.operations)))]
 
     def end(self, id: int, now: float) -> None:
         """Remove a request and its ticket, and release what it held."""
@@ -461,6 +465,6 @@ class PendingRequests(Generic[State]):
         else:
             self.timers[:] = [_NEVER]
         if id in load.large_records.held and (first := load.large_records.leave(id)):
-            self._set_timer(now, first)
+            self._set_timer(now, first)  # The first request that waits for memory may have room.
         if (began := load.admission.leave(id)) is not None:
             load.background_rate.answered(now - began)

@@ -1,7 +1,7 @@
 """Quorum counting: collects the answers to one request, until R or W is reached or out of reach.
 
 A key's *owners* are the N members that store it, and a request's consistency *level* says how many
-of them must answer. In a sloppy quorum, a *fallback replica* answers for an unreachable owner.
+of them must answer. In a sloppy quorum, a *fallback member* answers for an unreachable owner.
 
 Some requests need a quorum in each of several *groups*. With regions, a level may ask for one in
 each region. While a partition moves, it is needed among both the old and the new owners, as in
@@ -48,11 +48,11 @@ class Quorum:
 
     Attributes:
         groups: all groups, if there are several. ``owners`` are then the members of any of them.
-        yes: owners that acknowledged, or whose fallback replica did.
+        yes: owners that acknowledged, or whose fallback member did.
         failed: by owner, why it will not answer.
-        fallbacks: by owner, the fallback replica that acknowledged in its place.
-        unreachable: owners that are not asked, because a fallback replica is asked instead.
-        prefer_owners: do not count fallback replicas while the owners alone may still reach the
+        fallbacks: by owner, the fallback member that acknowledged in its place.
+        unreachable: owners that are not asked, because a fallback member is asked instead.
+        prefer_owners: do not count fallback members while the owners alone may still reach the
             level.
         short: owners that are not asked because they have too many unanswered requests of this
             node: their flow-control *credit* is used up.
@@ -89,7 +89,7 @@ class Quorum:
                 self.failed.pop(owner, None)
 
     def add_fallback(self, owner: NodeId, fallback: NodeId) -> None:
-        """Count the acknowledgement of a fallback replica for this owner."""
+        """Count the acknowledgement of a fallback member for this owner."""
         if owner in self.owners and owner not in self.yes:
             self.add(owner)
             self.fallbacks[owner] = fallback
@@ -119,7 +119,7 @@ class Quorum:
     def result(self) -> QuorumResult:
         """Won with ``needed`` answers; lost when too few owners are left to reach that number.
 
-        While ``prefer_owners`` is set, fallback replicas count only if the owners alone cannot
+        While ``prefer_owners`` is set, fallback members count only if the owners alone cannot
         reach it.
         """
         # The usual case is spelled out, because each answer comes here.
@@ -164,11 +164,11 @@ class Quorum:
 
     @property
     def sloppy(self) -> bool:
-        """Whether fallback replicas have answered, and the owners' own answers are too few."""
+        """Whether fallback members have answered, and the owners' own answers are too few."""
         return bool(self.fallbacks) and not self._is_met({*self.yes}.difference(self.fallbacks))
 
     def replicas(self) -> list[bytes]:
-        """The replicas that acknowledged; fallback replicas only if the quorum depends on them."""
+        """The replicas that acknowledged; fallback members only if the quorum depends on them."""
         if not self.fallbacks:
             return list(self.yes)
         if self.sloppy:
@@ -188,7 +188,7 @@ class Quorum:
         ]
         needed, got = max(counts, key=lambda count: count[0] - count[1])
         if code is FailedCode.NO_COPY:
-            needed, got = 1, 0  # However many fallback replicas have answered, one owner must.
+            needed, got = 1, 0  # However many fallback members have answered, one owner must.
         return Failed(id, code, needed, got, self.failures(), detail)
 
     def why_not(self, state: NodeState) -> tuple[FailedCode, str]:

@@ -1,12 +1,16 @@
-"""The first step of a page of an ordered bucket: R owners list the sort keys of a range.
+"""A quorum read of a range of keys: the first step of reading a page of an ordered bucket.
 
-The result has each key that has a value at any of them, so an owner that has missed a delete adds
-one too many. The caller therefore reads these keys (``api/ordered/ranges.py``). That read merges
-and repairs, so nothing of that is needed here.
+In such a bucket, the *items* under one partition key have the same owners, and are ordered by their
+*sort keys*. The coordinator asks R owners for the sort keys in a range, and replies with their
+union. An owner that has missed a delete adds a key too many. So the caller then reads these keys
+(``api/ordered/ranges.py``). That read merges and repairs, so nothing of that is needed here.
+
+Each answer has ``sort_keys``, a ``cursor`` after which the range goes on (empty at its end), and
+the ``doubtful`` keys, whose existence only a read can tell.
 
 Rules:
-    - Owners are chosen, hedged and counted as for a get, also with regions and during a move. But
-      no fallback member stands in, because it cannot know which keys it lacks.
+    - Owners are chosen, hedged and counted as for a get, whose classes these extend. But no
+      fallback member stands in, because it cannot know which keys it lacks.
     - The result ends where the shortest answer ends. No quorum has looked beyond that, so items
       would be skipped.
 """
@@ -34,7 +38,8 @@ from dynamokv.wire.stored.keys import is_atomic_row
 
 
 class RangeAnswers(ReadSet):
-    """The answers to one attempt of a listing. They hold no records, so none is repaired."""
+    """The answers to one attempt of a listing. ``keys`` has one entry: the prefix of the items'
+    rows. The answers hold no records, so none is repaired."""
 
     def __init__(self, keys: list[bytes], quorum: Quorum, request: ListRange) -> None:
         super().__init__(keys, quorum, is_split=False)
@@ -67,6 +72,8 @@ class RangeAnswers(ReadSet):
         reverse, limit = self._request.reverse, self._request.limit
         listed = {key for page in self._pages for key in page.sort_keys}
         if is_atomic_row(self.keys[0]):
+            # For atomic items, an owner's ``doubtful`` are its deleted rows, each as its sort key
+            # and a digest. Paxos may not have chosen a delete that only some have, so list its key.
             deletes = [{*page.doubtful} for page in self._pages]
             chosen = set.intersection(*deletes)
             listed |= {it[:-DIGEST_BYTES] for it in set.union(*deletes) - chosen}
@@ -79,7 +86,7 @@ class RangeAnswers(ReadSet):
 
 
 class RangeOp(GetOp):
-    """One ``ListRange``."""
+    """One ``ListRange``: a get that collects ``RangeAnswers``, and needs no read repair."""
 
     request: ListRange  # type: ignore[assignment]
     reads: RangeAnswers
@@ -88,7 +95,7 @@ class RangeOp(GetOp):
         return RangeAnswers(keys, quorum, self.request)
 
     def _lose(self, state: NodeState, code: FailedCode, detail: str) -> list[Effect]:
-        """Name the lower levels only if they would work: unlike a get, they need an owner."""
+        """R is out of reach. The error suggests a lower level, if an owner is left to serve it."""
         owners = state.ring.locate(self.request.names[0])[1]
         lowest = quorum_of(state, Consistency.ONE, owners, is_read=True)
         left = {*self.quorum.owners}.difference(self.quorum.failed)
@@ -102,7 +109,8 @@ class RangeOp(GetOp):
 
 
 def list_alone(state: NodeState, origin: Origin, request: ListRange) -> list[Effect]:
-    """Answer from the own copy, which is known to be current. No effects if it cannot be read."""
+    """Answer from the own copy, which the caller knows to be current, as under a read lease. No
+    effects if it cannot be read."""
     try:
         page = read_range(state, state.ring.locate(request.names[0])[0], request)
     except StorageError:

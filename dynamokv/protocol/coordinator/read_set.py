@@ -6,6 +6,7 @@ versions that neither has replaced (the Dynamo paper's syntactic reconciliation)
 A merge must not bring back a deleted value whose tombstone has been collected. Each partition has a
 *horizon*, a time below which this node has seen every write. If another owner answers with an older
 version that the local copy lacks, that version was deleted, and is dropped.
+``horizons.believe`` does that, and ``horizons.raised`` counts how often any horizon has risen.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from dynamokv.wire.stored.keys import partition_of
 
 
 class ReadSet:
-    """The answers to one attempt of a get. Each usable one is counted in ``quorum``.
+    """The answers to one attempt of a get (``get.py``). Each usable one is counted in ``quorum``.
 
     Args:
         is_split: the keys have different owners, because the ring has changed.
@@ -73,7 +74,7 @@ class ReadSet:
         self._quorum.add(node_id)
 
     def question(self, id: int, version: int, budget_ms: int) -> Message:
-        """What the other owners are asked."""
+        """The message that asks an owner for its records, unless they match the local digests."""
         digests = records.digests(self.local or ())
         return Fetch(id, version, budget_ms, self.keys[: len(digests) or None], digests)
 

@@ -2,7 +2,8 @@
 on to the others. ``ring.abroad`` are the members of other regions.
 
 Operations know nothing of this. They address each owner, and each owner answers the coordinator
-itself. A relay only carries the message.
+itself. A relay only carries the message. The table of pending requests passes the effects of each
+step through ``note_writes`` and ``through_relays``.
 
 If answers are late, or the link to a relay breaks, the coordinator retransmits the write directly.
 A write that a relay cannot pass on is left to anti-entropy, which is told to hurry.
@@ -28,6 +29,7 @@ def through_relays(state: ProcessState, effects: list[Effect], now: float) -> li
     another region become one send to a relay, with the list of the others (``onward``)."""
     assert state.ring.topology is not None
     region_of, kept = state.ring.topology.region_of, list[Effect]()
+    # By the identity of a write and a region, its receivers there; and the writes by identity.
     crossing: dict[tuple[int, str], list[NodeId]] = defaultdict(list)
     writes: dict[int, Any] = {}
     for effect in effects:

@@ -37,7 +37,7 @@ class Retransmission(Mechanism):
     def __init__(self, pending: PendingRequests[MemberState]) -> None:
         self._pending = pending
         self._seen: set[int] = set()  # the requests that were pending at the last upkeep
-        self._without_relay: set[NodeId] = set()
+        self._without_relay: set[NodeId] = set()  # members whose region's relay may be gone
 
     def on_peer_down(self, peer: NodeId) -> None:
         state = self._pending.state

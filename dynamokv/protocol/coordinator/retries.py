@@ -98,6 +98,7 @@ def _needs_of(state: ProcessState, request: Any) -> list[Group]:
 
 
 def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:
+    """The partitions that a request of any type reads or writes."""
     if type(request) in (m.Scan, m.ReadPage):
         return range(partition_of(request.start), min(request.until, len(state.ring.owners)))
     if type(request) is RaiseLevel:

@@ -19,10 +19,7 @@ from dynamokv.protocol.coordinator.nearest_owner import atomic_route
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import LOCAL_MAJORITIES, OVERLAPPING, SINGLES, Consistency, NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.schema import (
-    Trait,
-    having,
-)
+from dynamokv.wire.schema import Trait, having
 from dynamokv.wire.stored.keys import partition_of
 
 PUT_LAG_SECONDS: Final = 0.002
@@ -35,6 +32,8 @@ LOCAL_LEVELS: Final = SINGLES | LOCAL_MAJORITIES
 ATOMIC: Final = having(Trait.ATOMIC)
 _TO_FIRST_OWNER: Final = having(Trait.FOR_FIRST_OWNER)
 HEDGED: Final = having(Trait.HEDGED)
+"""Sets of message types: the requests for atomic keys, those that go to the first owner, and those
+that may be sent to a second owner while the first has not answered."""
 
 
 def within_region(ring: RingMap, level: int | None, why: str) -> str:
@@ -89,6 +88,7 @@ def route(
     turn = owners.index(first)
     order = [*owners[turn:], *owners[:turn]]
     lags = None
+    # If write quorums overlap, a coordinator learns from its quorum of the writes that it missed.
     any_owner_will_do = kind is m.PutRequest and request.level in OVERLAPPING
     if any_owner_will_do and answer_times.lags:
         # Lagging owners go last. The others keep their order, so that all senders choose alike.

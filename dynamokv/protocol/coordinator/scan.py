@@ -87,6 +87,7 @@ class _Page:
         id: the request id in the messages of this attempt; 0 before the first attempt.
         version: the version of the ring under which this attempt chose its owners.
         due: when the next attempt begins, in the clock's monotonic seconds.
+        timeout: for how many seconds the next attempt waits for its answers.
         quorum: the owners of this attempt.
         waiting: the chosen owners that have not answered. If this node is one of them, it stays
             in the list, because it reads its own rows last.
@@ -114,7 +115,8 @@ class _Page:
 
 class Scans(Mechanism):
     """The pages that one member coordinates. The node passes it the messages listed in ``gated``,
-    and calls ``tick`` when the time ``due`` has come."""
+    and calls ``tick`` when the time ``due`` has come. Finished pages go out through ``clients``,
+    which hides from old clients the keys that they would misread."""
 
     def __init__(self, state: NodeState, clients: OlderClients) -> None:
         self._state, self._clients = state, clients
@@ -275,11 +277,10 @@ class Scans(Mechanism):
                 page.quorum.fail(late, "no answer in time")
             page.failed.update(page.waiting)
             return self._ask(page, self._state.clock.monotonic())
-        if page.comparison and type(message) is SameRoots:
-            page.comparison.on_answer(owner, message)
-        elif (
-            not page.comparison and type(message) is Scanned and message.following > page.scan.start
-        ):
+        comparison = page.comparison
+        if comparison and type(message) is SameRoots:
+            comparison.on_answer(owner, message)
+        elif not comparison and type(message) is Scanned and message.following > page.scan.start:
             page.answers[owner] = message
         else:
             self._retry(page, owner)

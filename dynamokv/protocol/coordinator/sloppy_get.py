@@ -2,11 +2,16 @@
 
 It is an ordinary get while the key's *owners*, the N members that store it, can reach the level. If
 they cannot, it *spreads*: it asks the first N reachable members of the key's preference list. Those
-that are no owners are *fallback replicas*, and answer with what their hints hold. A member that
+that are no owners are *fallback members*, and answer with what their hints hold. A member that
 fails or is silent is passed over, and the next one takes its place.
 
-A fallback replica knows only the writes since the owners went away. So the get waits for all whom
+A fallback member knows only the writes since the owners went away. So the get waits for all whom
 it has asked, and not only for R of them. And without an owner's answer, it calls no key missing.
+
+``SloppyGet`` extends the ordinary get, ``GetOp``. That get keeps the answers in ``reads``, and
+counts them in ``quorum``, whose ``owners`` are all members that are asked; ``waiting`` are those
+that have yet to answer. It calls ``_advance`` after each answer, ``_hedge`` when one is late, and
+``_lose`` if R is out of reach. Its stage is ``COLLECT`` until it has replied.
 """
 
 from __future__ import annotations
@@ -44,10 +49,10 @@ class SloppyGet(GetOp):
     """One ``GetRequest`` that needs no owner.
 
     Attributes:
-        owners: the key's owners, once the get spreads.
+        owners: the key's owners, once the get spreads. While this is empty, it is an ordinary get.
         passed_over: the members that have failed this get, and why.
         impatient_at: when those that have not answered count as silent; 0 before the first timer.
-        needs_owner: the fallback replicas lack a key, so silent members are awaited.
+        needs_owner: the fallback members lack a key, so silent members are awaited.
     """
 
     owners: tuple[NodeId, ...] = ()
@@ -58,7 +63,7 @@ class SloppyGet(GetOp):
         """Begin with the owners. It is called again when they have changed."""
         self.owners, self.passed_over, self.impatient_at = (), {}, 0.0
         if state.peers.full and self.stage is COLLECT and self._are_owners_full(state):
-            # They still answer reads, but the latest writes have gone to fallback replicas.
+            # They still answer reads, but the latest writes have gone to fallback members.
             return self._spread(state, {})
         return super().start(state)
 
@@ -99,6 +104,7 @@ class SloppyGet(GetOp):
         return [*asks, *self._advance(state)]
 
     def _read_here(self, state: NodeState) -> None:
+        """Count this node's own answer: its hints, or its copy if it is an owner."""
         reads, me = self.reads, state.node_id
         if me not in replicas_of(self.owners):
             try:
@@ -147,7 +153,7 @@ class SloppyGet(GetOp):
         return self._spread(state, {})
 
     def _knows_all(self) -> bool:
-        """Whether an owner has answered, or the fallback replicas have each of the keys."""
+        """Whether an owner has answered, or the fallback members have each of the keys."""
         return any(it in self.owners for it in self.quorum.yes) or all(self.reads.merged())
 
     def _reply(self, state: NodeState) -> list[Effect]:
@@ -159,8 +165,9 @@ class SloppyGet(GetOp):
             merged = records.fitting(merged)
         state.counters["sloppy_reads"] += len(merged)
         seals = seals_of(state, self.reads.keys, merged) if self.request.sealed else []
-        # The next owners of a moving key may lack it still, so they count as fallback replicas.
+        # The next owners of a moving key may lack it still, so they count as fallback members.
         owners = [it for it in quorum.yes if it in self.owners]
+        # The reply lists who has answered: the owners, a separator, and then the others.
         replicas = [*owners, m.FALLBACKS_FOLLOW, *(it for it in quorum.yes if it not in owners)]
         done = m.GetDone(self.origin.id, self.epoch, quorum.needed, replicas, merged, seals)
         return [answer(self.origin, done)]

@@ -2,14 +2,19 @@
 
 It is an ordinary put while the key's *owners*, the N members that store it, can reach the level. If
 they cannot, it *spreads*: it writes to the first N reachable members of the key's preference list,
-and counts them alike. Those that are no owners are *fallback replicas*, and store the record as a
+and counts them alike. Those that are no owners are *fallback members*, and store the record as a
 hint. A member that fails or is silent is passed over, and the next one takes its place.
 
-If no owner can coordinate, a fallback replica does. Three rules keep causality exact:
+If no owner can coordinate, a fallback member does. Three rules keep causality exact:
 
 1. It builds the new version on the merge of all its hints for the key, and stores it as a hint.
-2. It writes under an actor id that it drops when it deletes a hint (``HintStore.actors``).
+2. It writes under an *actor* id (its name in vector clocks) that it drops when it deletes a hint.
 3. Tombstone collection passes no undelivered hint (``repair/tombstone_gc/collector.py``).
+
+``SloppyPut`` extends the ordinary put, ``PutOp``. That put keeps its new records in ``writes``, and
+counts acknowledgements in ``quorum``, whose ``owners`` are all members that are asked. ``stored``
+says that the local write is durable. After each answer, ``_advance`` calls ``_reply`` if W is
+reached, and ``_lose`` if it is out of reach. A *token* is a context as the application passes it.
 """
 
 from __future__ import annotations
@@ -113,9 +118,9 @@ class SloppyPut(PutOp):
         return effects
 
     def _stand_in(self, state: NodeState, keys: list[bytes]) -> list[Effect]:
-        """Create the new versions as a fallback replica, and spread them."""
+        """Create the new versions as a fallback member, and spread them."""
         request = self.request
-        if request.repeats_a_name:
+        if request.repeats_a_name:  # Here, a key's second write could not build on its first.
             return self._end(SPLIT_BATCH, ONE_BY_ONE)
         tokens = request.contexts or [b""] * len(keys)
         for key, token in zip(keys, tokens, strict=True):
@@ -127,7 +132,7 @@ class SloppyPut(PutOp):
         return self._spread(state) if self.writes.keys else self._refuse(state)
 
     def _why_owner_needed(self, state: NodeState, key: bytes, token: bytes) -> str:
-        """Why a fallback replica must not write this key; empty if it may."""
+        """Why a fallback member must not write this key; empty if it may."""
         try:
             seen = open_token(token or NOTHING_SEEN, key, state.ring.record.context_key)
         except ValueError:
@@ -159,7 +164,7 @@ class SloppyPut(PutOp):
         others = [it for it in replicas_of(owner_sets[0]) if it != state.node_id]
         away = [it for it in others if it in quorum.failed]
         rows = self._local_rows(state, away)
-        if rows is None:
+        if rows is None:  # This fallback member takes no more hints: it is full, or is leaving.
             self.cause, is_sent = m.NO_ROOM, self.stage is not CREATE
             code = FailedCode.INDETERMINATE if is_sent else FailedCode.UNAVAILABLE
             if state.node_id in state.ring.departing:
@@ -170,7 +175,7 @@ class SloppyPut(PutOp):
         self.turn = self.impatient_at = silent_at(state, self.deadline, quorum.owners)
         write = self._message(state, self.writes.keys, self.writes.records)
         effects = replicate(state, self.id, rows, write, [it for it in others if it not in away])
-        # Each fallback replica keeps its copy for another owner, those of this region first.
+        # Each fallback member keeps its copy for another owner, those of this region first.
         away.sort(key=state.ring.abroad.__contains__)
         fallbacks = [it for it in quorum.owners if it not in (state.node_id, *others)]
         return effects + [
@@ -179,7 +184,7 @@ class SloppyPut(PutOp):
         ]
 
     def _send_hint(self, state: NodeState, fallback: NodeId, hint: m.Hint) -> Send:
-        """The message that asks a fallback replica to keep the records."""
+        """The message that asks a fallback member to keep the records."""
         return Send(fallback, hint)
 
     def _local_rows(self, state: NodeState, away: list[NodeId]) -> list[Row] | None:
@@ -191,8 +196,9 @@ class SloppyPut(PutOp):
             rows += zip(writes.keys, writes.records, strict=True)
         elif is_owner:
             rows += writes.merge_locally(state, abstained=False)
+        # An owner's hint only refers to its own copy. A fallback member's hint holds the record.
         add = hints.add_reference if is_owner else hints.add_data
-        # The hints of a fallback replica are its copy, so it needs one even if no owner is away.
+        # The hints of a fallback member are its copy, so it needs one even if no owner is away.
         targets = away if away or is_owner else owners[:1]
         added = {it: add(it, writes.keys, writes.records) or [] for it in targets}
         self.hinted = tuple([it for it in targets if added[it]])

@@ -1,9 +1,9 @@
 """The sloppy quorum and hinted handoff at a coordinator, as in section 4.6 of the Dynamo paper.
 
 If one of a key's N owners is unreachable, the next healthy member of the ring stands in for it.
-This *fallback replica* stores the record with a hint, and hands it to the owner when that returns.
+This *fallback member* stores the record with a hint, and hands it to the owner when that returns.
 The coordinator keeps a hint of its own too. If the request allows a sloppy quorum, the fallback
-replica's acknowledgement counts in place of the owner's.
+member's acknowledgement counts in place of the owner's.
 
 At the strict levels, an owner coordinates each put, and reads ask owners alone. The levels
 ``SLOPPY_QUORUM`` and ``ANY`` go further if the owners cannot reach them: ``sloppy_put`` and
@@ -36,14 +36,14 @@ SILENT: Final = "no answer in time"
 
 
 class Fallbacks:
-    """The fallback replicas of one attempt of a put. The put calls ``stand_in`` when it chooses its
+    """The fallback members of one attempt of a put. The put calls ``stand_in`` when it chooses its
     replicas, and ``local_hints`` and ``send_hints`` when it writes.
 
     Attributes:
         unreachable: the owners that are not asked, and why.
-        owner_of: by fallback replica, the owner that it stands in for. Some owners may have none.
-        count: whether the acknowledgements of fallback replicas count towards W.
-        hinted: the owners for which a hint is stored, here or at a fallback replica.
+        owner_of: by fallback member, the owner that it stands in for. Some owners may have none.
+        count: whether the acknowledgements of fallback members count towards W.
+        hinted: the owners for which a hint is stored, here or at a fallback member.
     """
 
     def __init__(
@@ -67,12 +67,12 @@ class Fallbacks:
         owner_of = fallback_replicas(state, key, unreachable) if len(owner_sets) == 1 else {}
         is_sloppy = put.sloppy and put.level != Consistency.ALL
         # If the key has moved away from this node, those who acknowledge must also invalidate
-        # cached copies of it. Fallback replicas cannot do that.
+        # cached copies of it. Fallback members cannot do that.
         needs_owners = must_invalidate(state.ring, put.level, owner_sets)
         return cls(unreachable, owner_of, count=is_sloppy and not needs_owners)
 
     def stand_in(self, quorum: Quorum) -> bool:
-        """Tell the quorum which unreachable owners have a fallback replica that counts, and that
+        """Tell the quorum which unreachable owners have a fallback member that counts, and that
         the others have failed. Returns whether any has one."""
         quorum.unreachable = covered = self.owner_of.values() if self.count else ()
         for owner, why_not in self.unreachable.items():
@@ -94,7 +94,7 @@ class Fallbacks:
         return rows
 
     def send_hints(self, ring: RingMap, quorum: Quorum, write: Replicate) -> list[Effect]:
-        """Send the records of this write to the fallback replicas."""
+        """Send the records of this write to the fallback members."""
         sends: list[Effect] = []
         for fallback, owner in self.owner_of.items():
             # An owner that was removed from the ring never returns, so its hints would later be
@@ -109,7 +109,7 @@ class Fallbacks:
         return hints
 
     def on_acknowledged(self, quorum: Quorum, fallback: NodeId) -> None:
-        """A fallback replica has stored its hint."""
+        """A fallback member has stored its hint."""
         if (owner := self.owner_of[fallback]) not in self.hinted:
             self.hinted.append(owner)
         if self.count:
@@ -121,7 +121,7 @@ NO_FALLBACKS: Final = Fallbacks({}, {}, count=False)
 
 
 def hint_of(write: Replicate, owner: NodeId) -> Hint:
-    """The message that asks a fallback replica to keep this write for ``owner``."""
+    """The message that asks a fallback member to keep this write for ``owner``."""
     return Hint(write.id, write.version, write.budget_ms, owner, write.keys, write.records)
 
 
@@ -144,14 +144,16 @@ def first_reachable(
     list that can be asked. ``passed_over`` has those that have failed the request, and why.
     ``extra`` is how many further members are asked."""
     listed, replicas = state.preference_list(level, owners), replicas_of(owners)
-    # A member that has yet to name its release might not know what a fallback replica is asked.
+    # A member that has yet to name its release might not know what a fallback member is asked.
     unfit = {*passed_over, *state.features.awaited.difference(replicas)}
+    # Nor is a member asked that has *withdrawn*, because its disk has stalled.
     unfit |= (withdrawn := state.peers.withdrawn - {state.node_id})
     able = [it for it in listed if it in state.peers.up and it not in unfit]
     # During a move, more than N members take the writes. A region that owns nothing has no N.
     n = min(state.ring.record.n, sum([it in listed for it in owners]))
     count = n and max(n, sum([it in replicas for it in able])) + extra
     quorum = Quorum(able[:count], replicas_needed(level, n), (), state.ring.address_of)
+    # The owners that are not asked count as failed: errors name them, and a put keeps hints.
     quorum.failed |= {it: NotAsked.STALLED.value for it in replicas if it in withdrawn}
     quorum.failed |= {it: NotAsked.DOWN.value for it in replicas if it not in state.peers.up}
     quorum.failed |= passed_over

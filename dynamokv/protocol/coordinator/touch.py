@@ -4,7 +4,7 @@ It is a quorum get, and then a put of the very record that the get has found, wi
 Replicas that hold the same version keep the later of two expiries. Because no version is made, a
 touch never hides a concurrent write, any owner may coordinate it, and it may be applied twice.
 
-At the sloppy levels, one owner is enough: fallback replicas stand in for the others in both steps.
+At the sloppy levels, one owner is enough: fallback members stand in for the others in both steps.
 They refuse a hint of an old version, whose tombstone may have been collected. So they get a
 ``Renewal``, which says when the version was found alive. The owners still refuse it on delivery if
 it was deleted or collected since.
@@ -43,8 +43,9 @@ _HERE: Final = Origin(LOCAL, 0)
 
 
 class TouchWrite(PutOp):
-    """The write of a touch. It answers the caller itself, because its answer may have to wait
-    until cached copies are invalidated, after the operation has ended."""
+    """The write of a touch: a put that makes no version, but replicates the given record. It
+    answers the caller itself, because its answer may have to wait until cached copies are
+    invalidated, after the operation has ended. ``read_at`` is when the record was found alive."""
 
     stage = REPLICATE  # Its record exists already.
 
@@ -67,7 +68,8 @@ class TouchWrite(PutOp):
 
 
 class SloppyTouchWrite(TouchWrite, SloppyPut):
-    """The write of a touch at a sloppy level. It spreads if too few owners acknowledge it."""
+    """The write of a touch at a sloppy level. If too few owners acknowledge it, it goes on to
+    fallback members. Those of earlier releases know no ``Renewal``, and get a plain hint."""
 
     def _send_hint(self, state: NodeState, fallback: NodeId, hint: Hint) -> Send:
         is_known = state.features.supports(fallback, Feature.CUSTODY)

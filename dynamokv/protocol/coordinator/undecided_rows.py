@@ -1,9 +1,11 @@
-"""Marks the atomic keys of a listing whose state Paxos may not have chosen.
+"""Marks the atomic keys in a listing whose state Paxos may not have chosen.
 
-A merge of copies shows the latest proposal, which may be on one owner only and never take effect.
-So a row on which the owners differ gets a further sibling, the *mark*. The caller reads each atomic
-key that is listed with siblings, and that read decides it (``api/listing.py``). Stored siblings
-need the same read, because their ballots rank them, and a listing shows no ballots.
+The coordinator of a key listing or a backup (``scan.py``) merges the rows of a quorum of owners,
+and calls ``marked`` before it replies. For an atomic key, such a merge shows the latest proposal,
+which may be on one owner only and never take effect. So a row on which the owners differ gets a
+further, made-up sibling: the *mark*. The caller makes a Paxos read of each atomic key that is
+listed with siblings, and that read decides it (``api/listing.py``). Stored siblings need the same
+read, because their ballots rank them, and a listing shows no ballots.
 
 Rules:
     - Clients up to 0.6.0 make no such read for a listing of keys. There, the mark is the oldest
@@ -27,7 +29,7 @@ from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_atomic_row, partition_of
 
 _NOBODY: Final = Actor(bytes(ACTOR_BYTES))
-"""It sorts before all other actors."""
+"""The mark's writer in the vector clock. It sorts before all real ones."""
 
 
 def marked(
@@ -38,7 +40,7 @@ def marked(
     for_backup: bool,
 ) -> dict[bytes, bytes]:
     """The atomic rows of a merged page that one of their owners has answered otherwise, each with
-    the mark."""
+    the mark. ``merged`` has the page's records by key, and ``answers`` what each member sent."""
     atomic, undecided = [*filter(is_atomic_row, merged)], set[bytes]()
     for member, answer in answers.items():
         copies = dict(zip(answer.keys, answer.records, strict=True))
@@ -49,7 +51,7 @@ def marked(
             and member in state.ring.owners_of(partition_of(key))
         )
     time, expires_ms = (state.clock.wall_ms(), 0) if for_backup else (1, records.LONG_AGO_MS)
-    mark = Version(Dot(_NOBODY, time), b"", False, expires_ms)
+    mark = Version(Dot(_NOBODY, time), b"", tombstone=False, expires_ms=expires_ms)
     return {key: _beside(mark, merged[key]) for key in undecided}
 
 

@@ -1,4 +1,10 @@
-"""Forwarding of a request of a later release, to a member that is known to understand it."""
+"""Forwarding during a rolling upgrade: a request goes only to members that understand it.
+
+A client forwards each request to a member, and ``ForwardOp`` tries its ``_candidates`` in turn. But
+a member of an earlier release drops a type of request that it does not know. ``LATER_REQUESTS``
+maps each such type to a pair: the feature that a member needs for it, and the text of the error if
+no member has that feature.
+"""
 
 from __future__ import annotations
 

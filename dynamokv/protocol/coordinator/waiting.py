@@ -1,9 +1,18 @@
-"""Backpressure at the coordinator: a request for large records waits until there is memory for
-them (``overload/large_records.py``).
+"""Backpressure at the coordinator: a request for large records waits until they fit into memory.
 
-At its turn, it is routed anew, because the ring and this member may have changed meanwhile. Later
-requests for its keys wait behind it, so that the writes of a key keep their order. A barrier
-(``lost_write.py``) stays behind all deferred writes, or a worker could repeat one of them.
+A small request can hold much memory: a put with a context keeps the key's siblings, and a round of
+Paxos keeps the old value. ``state.load.large_records`` bounds that, as a semaphore of bytes with a
+queue. Its ``waiting`` are the queued requests, its ``turns`` those that have left the queue with a
+reservation, and ``merges`` counts the large writes of peers that are only partly stored.
+
+While that semaphore is busy, a write passes ``in_turn`` before it starts, which may put a
+``WaitingOp`` in its place. At its turn, the request is routed anew, because the ring and this
+member may have changed meanwhile. Later requests for its keys wait behind it, so that the writes of
+a key keep their order.
+
+A *barrier* is a write by which a worker learns that all earlier writes are durable, before it
+repeats a put whose answer was lost. So it stays behind all waiting writes, or the worker could
+repeat one of them.
 """
 
 from __future__ import annotations
@@ -23,10 +32,11 @@ from dynamokv.wire.stored.keys import is_barrier_row
 from dynamokv.wire.stored.record import size_of
 
 WAITING_SHARE: Final = 0.8
-"""Of a request's timeout. A write that began later might time out, and be indeterminate."""
+"""The share of its timeout for which a request may wait. A write that began later might time out,
+and its outcome be unknown."""
 
 POLL_SECONDS: Final = 0.005
-"""How often the first request looks for room. Those before it may end without being charged."""
+"""How often the first request looks for room. Not every request that ends wakes it up."""
 
 _TOO_LATE: Final = Refusal(
     "overloaded_bytes",
@@ -39,9 +49,10 @@ def in_turn(
     operation: PendingOperation[MemberState],
     on_turn: Callable[[], object] = tuple,
 ) -> PendingOperation[MemberState]:
-    """What to start while the member is busy: this put or round of Paxos, or its wait."""
+    """What to start while the member is busy: this put or round of Paxos, or a ``WaitingOp``."""
     large, origin, request = state.load.large_records, operation.origin, operation.request
     if origin in large.turns or origin.id < BACKGROUND_TICKETS:
+        # It has waited already, or is one of the member's own background requests.
         operation.is_paced = True
         return operation
     large.release(origin, operation.began)  # Expired turns must not keep the fast path closed.
@@ -67,7 +78,8 @@ def _is_barrier(keys: list[bytes]) -> bool:
 
 
 class WaitingOp(PendingOperation[NodeState]):
-    """A request that has not begun. ``on_turn`` is called before it is routed again."""
+    """A request in the queue, whose stored records have ``size_bytes``. ``on_turn`` is called
+    before it is routed again."""
 
     is_paced = True
 
@@ -85,6 +97,7 @@ class WaitingOp(PendingOperation[NodeState]):
         """Join the queue. After a restart, the request keeps its place."""
         large = state.load.large_records
         if self.id not in large.waiting:
+            # The first in the queue looks for room at once. The table wakes the others later.
             self.turn = self.turn if large.waiting else self.began
             large.wait(self.id, self.request.names)
         return []

@@ -43,7 +43,7 @@ class WriteSet:
     """The records that one put replicates.
 
     Args:
-        made: for each key, its new version, or why it was refused.
+        made: for each key, its new record with the context for its writer, or why it was refused.
         given: the contexts that the writer gave, if any. ``None``: never reissue this write.
 
     Attributes:
@@ -133,6 +133,7 @@ class WriteSet:
             self._note(at, context)
 
     def _note(self, at: int, siblings: bytes) -> None:
+        """``siblings`` is their encoded context, or for an increment the whole record."""
         if not siblings or self._given is None:
             return
         if (token := self._token(at)) == INCREMENT:
@@ -144,6 +145,7 @@ class WriteSet:
             self.missed[at] = join_contexts(self.missed.get(at, {}), context)
 
     def _token(self, at: int) -> bytes:
+        """The context that the writer gave for this record; ``INCREMENT`` for that of a counter."""
         return self._given[self._positions[at]] if self._given else b""
 
     def note_wrong_expiries(self, state: NodeState, request: PutRequest) -> None:
@@ -156,7 +158,8 @@ class WriteSet:
                     self.missed[at] = merged.context
 
     def take_finished(self) -> WriteSet:
-        """Move the keys that have missed nothing to a write set with a reply of its own."""
+        """Move the keys that have missed nothing to a write set with a reply of its own. In each
+        of the two replies, the keys of the other one have the code ``ELSEWHERE``."""
         finished, missed, count = copy(self), self.missed, len(self.contexts)
         finished._keep([at for at in range(len(self.keys)) if at not in missed])
         self._keep(missed)

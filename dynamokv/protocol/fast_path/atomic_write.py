@@ -44,6 +44,8 @@ class FastAtomicWrite(FastWrite):
     ) -> list[e.Effect] | None:
         """Compute the new records, log them, and send them to the other owners."""
         state, request = pending.state, self.request
+        # ``updater`` applies the calls to this member's values, unless a key needs a Prepare. An
+        # *outcome* is what one call returns to its caller.
         if (proposed := updater.apply_without_prepare(self.keys, calls_of(request))) is None:
             return None
         ballots, keys, made, self.outcomes = proposed  # ``made``: the new record of each key

@@ -21,6 +21,7 @@ from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import Fetch, GetDone, GetRequest
 from dynamokv.wire.stored.record import digests, fitting
 
+# Quicker constructors of these named tuples.
 _new_fetch = constructor(Fetch)
 _new_get_done = constructor(GetDone)
 _new_send = constructor(Send)

@@ -40,6 +40,7 @@ from dynamokv.wire.stored.keys import partition_of
 
 _RECORD, _CONTEXT = attrgetter("record"), attrgetter("token")
 
+# Quicker constructors of these named tuples.
 _new_acknowledged_records = constructor(AcknowledgedRecords)
 _new_put_done = constructor(PutDone)
 _new_replicate = constructor(Replicate)
@@ -60,13 +61,16 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
 
     put = FastPut(state, origin, request, keys, owners, size)
     if request.level in SLOPPY:
-        put.turn = silent_at(state, put.deadline, others)
+        put.turn = silent_at(state, put.deadline, others)  # Then fallback members are asked.
     # Each key's stored record is read. Its version is the record that replaces it, with the
     # causal context for the caller.
     if request.contexts:
+        # If the general path has to begin again, the logical clock is set back to this reading.
         clock = state.hybrid.last, state.hybrid.needs_ceiling
         put.versions, put.keeps_siblings = make_all(state, request, keys), all(request.contexts)
-        put.keeps_siblings &= request.contexts[0] != INCREMENT  # They decide its expiry.
+        # Siblings that an owner reports need no further round if each key has a context. But for
+        # the increment of a counter, they decide its expiry.
+        put.keeps_siblings &= request.contexts[0] != INCREMENT
         if NewVersion not in map(type, put.versions):
             state.hybrid.take_back(clock)
             return None  # each key or the batch is refused, which the general path reports

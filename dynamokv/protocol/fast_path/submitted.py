@@ -126,6 +126,7 @@ class SubmittedWrite(ForwardOp):
 
     Attributes:
         yes, no: the owners that have stored the proposal, and those that will not.
+        proposal: the coordinator's Accept, once it has arrived here.
         turn: when ``on_timer`` is called next.
     """
 
@@ -209,12 +210,9 @@ class SubmittedWrite(ForwardOp):
         if self.proposal is None:
             return self._repeat(state, _LOST)  # the coordinator sends it before its own answer
         if len(yes) < MAJORITY:
-            is_lost = {*self.no, self.coordinator}.issuperset(self.owners)
-            return (
-                self._repeat(state, "no majority of the owners accepted the write")
-                if is_lost
-                else []
-            )
+            if {*self.no, self.coordinator}.issuperset(self.owners):
+                return self._repeat(state, "no majority of the owners accepted the write")
+            return []
         if me not in yes and me not in self.no and state.leases.leased:
             self.turn = min(self.turn, state.clock.monotonic() + OWN_DISK_SECONDS)
             return []
