@@ -50,7 +50,7 @@ _seen: Final[WeakKeyDictionary[Clock, dict[bytes, float]]] = WeakKeyDictionary()
 
 def is_held(error: errors.DynamoKVError) -> bool:
     """Whether a request has failed because a transaction holds its key."""
-    return Cause.HELD in Cause(error.cause)
+    return bool(error.cause & Cause.HELD)
 
 
 class HeldKeys:

@@ -26,7 +26,6 @@ from dynamokv.api.client import CONNECT_SECONDS
 from dynamokv.cli.text import quoted
 from dynamokv.config import client_of, parsing, ring_addresses, setting
 from dynamokv.config.url import is_url, load, parse
-from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.util.addresses import split_address
 
 Store: TypeAlias = "dynamokv.Client | dynamokv.Node"
@@ -119,9 +118,8 @@ def connected(
         return _opened(ring, settings, waits=waits, any_site=any_site)
     except (dynamokv.ConfigError, dynamokv.JoinError) as error:
         meant = _misplaced_ring(arguments, ring)
-        if meant is None and RECOVER_ADVICE in str(error):
-            raise type(error)(with_ring(str(error), arguments, ring)) from None
         if meant is None:
+            error.args = (with_ring(str(error), arguments, ring),)
             raise
         raise type(error)(
             f"{error}. Are the arguments swapped? The ring comes first: put {meant} before "

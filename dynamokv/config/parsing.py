@@ -25,7 +25,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.errors import UsageError, repr_of
-from dynamokv.security.secret import NOT_OURS, SECRET_PREFIX, Secret
+from dynamokv.security.secret import SECRET_PREFIX, NotASecret, Secret
 from dynamokv.types import Consistency, Durability, RateLimit
 from dynamokv.util.addresses import is_only_for_binding, spelled, split_address, with_port
 from dynamokv.util.durations import in_seconds
@@ -482,7 +482,9 @@ def secrets_in(text: str) -> list[Secret]:
         return [Secret.parse(stripped(word)) for word in words if stripped(word)]
     except ValueError as error:
         raise_interrupt(error)
-        hint = ". To read the secret from a file, use secret_file" if str(error) == NOT_OURS else ""
+        hint = (
+            ". To read the secret from a file, use secret_file" if type(error) is NotASecret else ""
+        )
         raise ValueError(f"{error}{hint}") from None
 
 

@@ -19,8 +19,6 @@ from typing import Final
 SECRET_PREFIX: Final = "dynamokv-secret-"
 PUBLIC_PREFIX: Final = "dynamokv-public-"
 
-NOT_OURS: Final = "is not what 'python -m dynamokv keygen' prints"
-
 _SHOWN: Final = rf"(?i){SECRET_PREFIX}\w+"
 
 KEY_BYTES: Final = 32
@@ -28,6 +26,10 @@ CHECKSUM_BYTES: Final = 3
 """With the key, 35 bytes: 56 letters in Base32, without padding."""
 
 _LETTERS: Final = 56
+
+
+class NotASecret(ValueError):
+    """The text does not even begin like a secret. It may be the name of a file."""
 
 
 class Secret:
@@ -55,7 +57,7 @@ class Secret:
         if word.lower().startswith(PUBLIC_PREFIX):
             raise ValueError("is a public key: pass the secret that keygen printed before it")
         if not word.lower().startswith(SECRET_PREFIX):
-            raise ValueError(NOT_OURS)
+            raise NotASecret("is not what 'python -m dynamokv keygen' prints")
         return cls(decoded(word, SECRET_PREFIX))
 
     def reveal(self) -> str:

@@ -46,7 +46,6 @@ def charge(
     for effect in refused:
         if not operation.done:
             # The operation may ask other peers instead, and those messages need credit too.
-            why_not = NotAsked.NO_CREDIT.value
-            instead = operation.on_failure(state, effect.peer, why_not, untouched=True)
+            instead = operation.on_failure(state, effect.peer, NotAsked.NO_CREDIT, untouched=True)
             charged += charge(state, operation, instead, now)
     return charged

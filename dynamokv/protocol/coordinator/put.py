@@ -140,7 +140,7 @@ class QuorumPut(QuorumOperation[NodeState]):
     ) -> list[Effect]:
         """Note that a replica will not acknowledge. A fallback member fails for its owner."""
         if owner := self.fallbacks.owner_of.get(NodeId(peer)):
-            reason = f"down, and its fallback member failed: {reason}"
+            reason = self.fallbacks.why_owner_failed(reason)
         self.quorum.fail(owner or NodeId(peer), reason)
         if peer == state.node_id:
             return self._give_up(f"the coordinator's own disk failed: {reason}")

@@ -196,7 +196,7 @@ class PutOp(QuorumPut):
     def _lose(self, state: NodeState) -> list[Effect]:
         """W is out of reach. Pause if the missing owners are probably restarting, or else fail."""
         turn = next_attempt(state, self.request, self.deadline, has_waited=self.has_waited)
-        is_overload = any(NotAsked.NO_CREDIT.value in why for why in self.quorum.failed.values())
+        is_overload = self.quorum.has_failed_for(NotAsked.NO_CREDIT, NotAsked.FALLBACK_NO_CREDIT)
         if not turn or is_overload or not state.health.writable:
             return super()._lose(state)
         self.stage, self.turn, self.has_waited = PAUSE, turn, True

@@ -103,7 +103,11 @@ class Quorum:
         """Record that this owner is not asked at all."""
         if why_not is NotAsked.NO_CREDIT:
             self.short.append(owner)
-        self.fail(owner, why_not.value)
+        self.fail(owner, why_not)
+
+    def has_failed_for(self, *reasons: NotAsked) -> bool:
+        """Whether an owner has failed for one of these reasons."""
+        return any(why is it for why in self.failed.values() for it in reasons)
 
     def count_again(self, coordinator: NodeId) -> list[NodeId]:
         """Start a new count, in which the other owners that have acknowledged must answer once

@@ -77,7 +77,7 @@ class SloppyGet(GetOp):
     def _lose(self, state: NodeState, code: FailedCode, detail: str) -> list[Effect]:
         """The members that were asked cannot reach the level: go on without the failed ones."""
         # Owners that are merely overloaded are not replaced. Nor are those that a region lacks.
-        if NotAsked.NO_CREDIT.value in self.quorum.failed.values() or not self.quorum.failed:
+        if self.quorum.has_failed_for(NotAsked.NO_CREDIT) or not self.quorum.failed:
             return self._end(code, detail)
         return self._spread(state, self.quorum.failed)
 
@@ -143,7 +143,7 @@ class SloppyGet(GetOp):
             return self._lose(state, FailedCode.READ_FAILED, "")
         if self._knows_all():
             return self._reply(state) + self._repair(state)
-        silent = {it for it in self.owners if self.passed_over.get(it) == SILENT}
+        silent = {it for it in self.owners if self.passed_over.get(it) is SILENT}
         if silent.isdisjoint(state.peers.up):
             why = within_region(state.ring, self.request.level, UNKNOWN_KEY)
             return self._end(FailedCode.NO_COPY, why)

@@ -237,7 +237,7 @@ class SloppyPut(PutOp):
     def _lose(self, state: NodeState) -> list[Effect]:
         """The round has failed. Go on without its failed members, or else wait for them."""
         # Hints for owners that are merely overloaded would add to their load later.
-        is_overload = NotAsked.NO_CREDIT.value in self.quorum.failed.values()
+        is_overload = self.quorum.has_failed_for(NotAsked.NO_CREDIT)
         if not is_overload and state.health.writable and self._pass_over(state, {}):
             return self._spread(state)
         return super()._lose(state)

@@ -108,6 +108,11 @@ class Fallbacks:
         hints, self._deferred = self._deferred, []
         return hints
 
+    def why_owner_failed(self, reason: str) -> str:
+        """The reason to note for an owner, if its fallback replica has failed for this one."""
+        text = f"down, and its fallback member failed: {reason}"
+        return NotAsked.FALLBACK_NO_CREDIT if reason is NotAsked.NO_CREDIT else text
+
     def on_acknowledged(self, quorum: Quorum, fallback: NodeId) -> None:
         """A fallback member has stored its hint."""
         if (owner := self.owner_of[fallback]) not in self.hinted:

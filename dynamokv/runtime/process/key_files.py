@@ -141,8 +141,7 @@ def read_secrets(file: Path) -> tuple[Secret, ...]:
         try:
             found += secrets_in(word)
         except ValueError as error:
-            reason = str(error).partition(". The path")[0]
-            raise ConfigError(f"secret_file {file}, line {number} {reason}") from None
+            raise ConfigError(f"secret_file {file}, line {number} {error}") from None
     if not 0 < len(found) <= SECRETS_MAX:
         raise ConfigError(
             f"secret_file {file} has {len(found)} secrets, but must have 1 to {SECRETS_MAX}: "

@@ -24,12 +24,7 @@ from xxhash import xxh3_64_digest
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec
 from dynamokv.wire.declaration import Parallel, Trait, message
-from dynamokv.wire.fields import (
-    Cursor,
-    PartitionNumber,
-    Position,
-    RowKeys,
-)
+from dynamokv.wire.fields import Cursor, PartitionNumber, Position, RowKeys
 from dynamokv.wire.stored.keys import are_data_rows
 
 _CHECKSUM_BYTES: Final = 8

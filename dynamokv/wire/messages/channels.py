@@ -19,12 +19,7 @@ from typing import Annotated, Final
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Trait, message
-from dynamokv.wire.fields import (
-    ONE,
-    Duration,
-    Name,
-    Value,
-)
+from dynamokv.wire.fields import ONE, Duration, Name, Value
 
 SUBSCRIBED: Final = b"\x00"
 GAP: Final = b"\x01"

@@ -11,10 +11,7 @@ from typing import Annotated, Final, TypeAlias
 from dynamokv import limits
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Trait, message
-from dynamokv.wire.fields import (
-    Duration,
-    MemberId,
-)
+from dynamokv.wire.fields import Duration, MemberId
 from dynamokv.wire.stored.keys import is_atomic_name, is_lease_name
 
 CLEARED_MS: Final = 1

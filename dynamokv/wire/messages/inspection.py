@@ -10,12 +10,7 @@ from typing import Annotated, TypeAlias
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
-from dynamokv.wire.fields import (
-    AnyName,
-    Duration,
-    MemberId,
-    Position,
-)
+from dynamokv.wire.fields import AnyName, Duration, MemberId, Position
 
 
 class InspectTopic(IntEnum):

@@ -13,9 +13,7 @@ from typing import Annotated, Final
 from dynamokv.types import CLUSTER_ID_BYTES
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, message
-from dynamokv.wire.fields import (
-    MemberId,
-)
+from dynamokv.wire.fields import MemberId
 
 ASKS_INTRODUCTION: Final = 1 << 63
 """The id of an ``Identify`` that asks for an ``Introduction``. An earlier release takes it for an

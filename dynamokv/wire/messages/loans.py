@@ -10,10 +10,7 @@ from enum import IntEnum
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Parallel, Trait, message
-from dynamokv.wire.fields import (
-    AnyName,
-    Duration,
-)
+from dynamokv.wire.fields import AnyName, Duration
 
 
 @message(123, Trait.OPEN_TO_CLIENTS)

@@ -15,14 +15,7 @@ from typing import Annotated, Final, TypeAlias
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
-from dynamokv.wire.fields import (
-    Cursor,
-    Duration,
-    Label,
-    PartitionNumber,
-    Position,
-    RowKeys,
-)
+from dynamokv.wire.fields import Cursor, Duration, Label, PartitionNumber, Position, RowKeys
 from dynamokv.wire.stored.keys import partition_of
 
 FINGERPRINT_BYTES: Final = 16

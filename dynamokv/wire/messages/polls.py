@@ -13,12 +13,7 @@ from enum import IntEnum
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, Trait, message
-from dynamokv.wire.fields import (
-    AnyName,
-    Bulk,
-    Duration,
-    Label,
-)
+from dynamokv.wire.fields import AnyName, Bulk, Duration, Label
 
 
 class Feed(IntEnum):

@@ -15,10 +15,7 @@ from typing import Annotated, Final, TypeAlias
 from dynamokv import limits
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Parallel, message
-from dynamokv.wire.fields import (
-    Duration,
-    MemberId,
-)
+from dynamokv.wire.fields import Duration, MemberId
 
 BOOT_MS_MAX = (1 << 44) - 1
 """The milliseconds of a hybrid time have 44 bits."""

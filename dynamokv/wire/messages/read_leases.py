@@ -15,11 +15,7 @@ from enum import IntEnum
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Parallel, Trait, message
-from dynamokv.wire.fields import (
-    Duration,
-    MemberId,
-    RowKeys,
-)
+from dynamokv.wire.fields import Duration, MemberId, RowKeys
 from dynamokv.wire.messages.atomic import Ballots
 
 

@@ -7,9 +7,7 @@ from typing import Annotated
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, message
-from dynamokv.wire.fields import (
-    MemberId,
-)
+from dynamokv.wire.fields import MemberId
 
 
 @message(100)

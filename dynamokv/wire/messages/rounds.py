@@ -10,10 +10,7 @@ from enum import IntEnum
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, message
-from dynamokv.wire.fields import (
-    Bulk,
-    RowKeys,
-)
+from dynamokv.wire.fields import Bulk, RowKeys
 
 
 class RoundStep(IntEnum):

@@ -5,9 +5,7 @@ from __future__ import annotations
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import message
-from dynamokv.wire.fields import (
-    MemberId,
-)
+from dynamokv.wire.fields import MemberId
 
 
 @message(96)

@@ -12,9 +12,7 @@ from xxhash import xxh3_64_intdigest
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import message
-from dynamokv.wire.fields import (
-    RowKeys,
-)
+from dynamokv.wire.fields import RowKeys
 
 STAMP_BYTES: Final = 4
 STAMP_MASK: Final = (1 << 8 * STAMP_BYTES) - 1

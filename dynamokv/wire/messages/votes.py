@@ -12,9 +12,7 @@ from typing import Final, TypeAlias
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Trait, message
-from dynamokv.wire.fields import (
-    Label,
-)
+from dynamokv.wire.fields import Label
 
 NO_BALLOT: Final = b""
 

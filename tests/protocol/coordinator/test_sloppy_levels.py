@@ -327,9 +327,9 @@ def test_overloaded_owners_are_not_replaced():
     lone = Listed(0, [1])
     lone.put(level=SLOPPY)
     lone.connect(3)
-    assert failed(lone.refuses(1, NotAsked.NO_CREDIT.value)) == FailedCode.INDETERMINATE
+    assert failed(lone.refuses(1, NotAsked.NO_CREDIT)) == FailedCode.INDETERMINATE
     lone.get(level=SLOPPY)
-    assert failed(lone.refuses(1, NotAsked.NO_CREDIT.value)) == FailedCode.READ_FAILED
+    assert failed(lone.refuses(1, NotAsked.NO_CREDIT)) == FailedCode.READ_FAILED
     lone = Listed(3, [0])
     lone.put(level=ANY)
     busy = lone.answer(0, m.Failed, FailedCode.OVERLOADED, 0, 0, [], "busy")
