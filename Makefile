@@ -61,7 +61,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 .DEFAULT_GOAL := help
 .PHONY: help install demo examples test test-changed test-slow coverage test-all programs chaos
 .PHONY: everything check docs conformance mac newest lowest lowest-tests nogil nogil-tests
-.PHONY: sim mutants model nemesis fuzz bench scale format lock clean
+.PHONY: sim reworded mutants model nemesis fuzz bench scale format lock clean
 .NOTPARALLEL:
 
 help: ## this list
@@ -163,6 +163,9 @@ nogil-tests: $(PY)
 
 sim: $(HAS)-test ## whole rings under virtual time and faults: KIND=atomic, SEEDS=50, SEED=7, MINUTES=5
 	@$(PY) -m tests.simulation $(KIND) $(SEEDS:%=--seeds %) $(SEED:%=--seed %) $(MINUTES:%=--minutes %)
+
+reworded: $(HAS)-test ## the protocol's tests and 50 seeds, with every error text of the core changed
+	@$(PY) -m tests.rewording
 
 mutants: $(HAS)-test ## take safeguards out one at a time: a checker or a test must miss each
 	@$(PY) -m tests.simulation.mutants

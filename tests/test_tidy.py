@@ -42,6 +42,12 @@ POLLING_HOME: Final = "tests/waiting.py"
 
 CLOCKS_HOME: Final = "dynamokv/util/real_time.py"
 
+TEXTS_HOME: Final = "dynamokv/wire/implied_fields.py"
+ERROR_TEXT: Final = r"[\w.]+\.detail|error\.args"
+SEARCHES: Final = frozenset(
+    {"count", "endswith", "find", "match", "partition", "search", "split", "startswith"}
+)
+
 OWN_PROGRAMS: Final = ("dynamokv/cli/", "dynamokv/storage/lsm/compaction/worker.py")
 """Their threads do not run in an application's process."""
 
@@ -208,6 +214,23 @@ def stoppable_clock(source: Source) -> Iterator[Finding]:
             yield line, f"measure durations with the clocks of {CLOCKS_HOME}"
 
 
+def branch_on_text(source: Source) -> Iterator[Finding]:
+    """The text of a failure is for people. Rewording it must not change what a process does."""
+    if source.name == TEXTS_HOME:
+        return
+    for node in source.nodes:
+        if isinstance(node, ast.Compare):
+            texts = [node.left, *node.comparators]
+        elif isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
+            texts = [node.func.value, *node.args] if node.func.attr in SEARCHES else []
+        else:
+            continue
+        # ``seeker.py`` looks up an address: some answers have one as their detail.
+        is_address = ast.unparse(node).endswith(" in self.own")
+        if not is_address and any(re.fullmatch(ERROR_TEXT, ast.unparse(it)) for it in texts):
+            yield node.lineno, f"read its cause, and not its text: see {TEXTS_HOME}"
+
+
 def sleeping(source: Source) -> Iterator[Finding]:
     """A sleep is either too short on a busy machine or too long on every other."""
     if source.name == POLLING_HOME:
@@ -261,6 +284,7 @@ SIGNS: Final[dict[Rule, str]] = {
     foreign_assignment: r"(state|health)\.",
     unmasked_thread: r"\bThread\(",
     stoppable_clock: r"\b(import|from) time\b",
+    branch_on_text: ERROR_TEXT,
     sleeping: "sleep",
 }
 """What stands in the text of every file that breaks a rule: all others need not be parsed."""
@@ -278,6 +302,7 @@ RULES: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     (foreign_assignment, ("dynamokv",)),
     (unmasked_thread, ("dynamokv",)),
     (stoppable_clock, ("dynamokv",)),
+    (branch_on_text, ("dynamokv",)),
     (sleeping, ("tests",)),
 )
 
@@ -351,6 +376,9 @@ BAD_FILES: Final[tuple[tuple[Rule, str, str], ...]] = (
     (unmasked_thread, "dynamokv/contrib/x.py", "Thread(target=f).start()\n"),
     (stoppable_clock, "dynamokv/api/x.py", "import time\nnow = time.monotonic()\n"),
     (stoppable_clock, "dynamokv/api/x.py", "from time import perf_counter\n"),
+    (branch_on_text, "dynamokv/api/x.py", "is_held = reply.detail == HELD\n"),
+    (branch_on_text, "dynamokv/api/x.py", "is_held = HELD in error.args\n"),
+    (branch_on_text, "dynamokv/api/x.py", "member = reply.detail.partition(' runs ')[0]\n"),
     (sleeping, "tests/x.py", "import time\ntime.sleep(0.1)\n"),
     (sleeping, "tests/x.py", "import asyncio\nasync def f():\n    await asyncio.sleep(delay)\n"),
     (sleeping, "tests/x.py", "from time import sleep\nsleep(1)\n"),
@@ -373,6 +401,7 @@ GOOD_FILES: Final[tuple[tuple[Rule, str, str], ...]] = (
     (unmasked_thread, "dynamokv/cli/x.py", "threading.Thread(target=f).start()\n"),
     (sleeping, "tests/x.py", "import asyncio\nasync def f():\n    await asyncio.sleep(0)\n"),
     (stoppable_clock, "dynamokv/api/x.py", "import time\nnow = real_time.monotonic()\n"),
+    (branch_on_text, "dynamokv/api/x.py", "raise Overloaded(reply.detail)\n"),
     (sleeping, "tests/x.py", "clock.sleep(5)\n"),
     (sleeping, POLLING_HOME, "import time\ntime.sleep(0.01)\n"),
 )
