@@ -63,7 +63,7 @@ from dynamokv.protocol.repair.recovery.catching_up import CatchingUp
 from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
 from dynamokv.protocol.repair.recovery.stale_disk import StaleDiskDetection
 from dynamokv.protocol.repair.tombstone_gc.collector import TombstoneCollector
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.protocol.replica.requests import on_part_merged
 from dynamokv.protocol.router import RequestRouter
 from dynamokv.ring.record import RingRecord
@@ -369,7 +369,7 @@ class MemberNode:
         me, cause = self.state.node_id, m.NO_ROOM if event.no_room else m.NO_CAUSE
         return effects + self.pending.fail(event.id, me, reason, untouched=False, cause=cause)
 
-    def _on_loss(self, cause: Cause) -> list[Effect]:
+    def _on_loss(self, cause: DoubtCause) -> list[Effect]:
         """A peer remembers writes of this member that its store lacks. Nothing that relies on the
         store holds: its votes in quorums, its version counter, its Paxos promises, its leases."""
         state = self.state

@@ -24,7 +24,7 @@ from dynamokv.wire.stored.keys import DOUBT_ROW
 DOUBT_VERSION: Final = 1
 
 
-class Cause(IntEnum):
+class DoubtCause(IntEnum):
     """Why a member is in doubt. Append only."""
 
     DAMAGE = 1
@@ -33,9 +33,9 @@ class Cause(IntEnum):
 
 
 CAUSES: Final[dict[int, str]] = {
-    Cause.DAMAGE: "its store was damaged",
-    Cause.OLDER_COPY: "its data directory is older than another member remembers it",
-    Cause.LOST_OWNERS: "other owners of its partitions are gone",
+    DoubtCause.DAMAGE: "its store was damaged",
+    DoubtCause.OLDER_COPY: "its data directory is older than another member remembers it",
+    DoubtCause.LOST_OWNERS: "other owners of its partitions are gone",
 }
 
 
@@ -50,7 +50,7 @@ class PartitionsInDoubt:
 
     def __init__(self, reader: Reader) -> None:
         self.partitions: dict[int, set[NodeId]] = {}
-        self.cause = Cause.DAMAGE
+        self.cause = DoubtCause.DAMAGE
         self.has_news = False
         self._reader = reader
 
@@ -61,11 +61,11 @@ class PartitionsInDoubt:
         if damaged or (row is not None and not _is_valid(row)):
             # Any key may be affected, and a damaged row may have said anything. Partitions of other
             # owners are included, because the stored topology may be as old as the data.
-            self.begin(range(partitions), Cause.DAMAGE)
+            self.begin(range(partitions), DoubtCause.DAMAGE)
         elif row is not None:
-            self.begin([number for (number,) in iter_unpack(">H", row[2:])], Cause(row[1]))
+            self.begin([number for (number,) in iter_unpack(">H", row[2:])], DoubtCause(row[1]))
 
-    def begin(self, partitions: Iterable[int], cause: Cause) -> None:
+    def begin(self, partitions: Iterable[int], cause: DoubtCause) -> None:
         """Put partitions in doubt. Earlier comparisons do not count for them."""
         self.partitions.update({partition: set() for partition in partitions})
         self.cause, self.has_news = cause, True

@@ -18,7 +18,7 @@ from dynamokv.ports import Reader
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.replica import eligibility
-from dynamokv.protocol.replica.doubt import Cause, PartitionsInDoubt
+from dynamokv.protocol.replica.doubt import DoubtCause, PartitionsInDoubt
 from dynamokv.protocol.replica.eligibility import DAMAGED, MOVING, Condition, Use
 from dynamokv.protocol.replica.trees import MerkleTrees
 
@@ -182,9 +182,9 @@ class ReplicaHealth:
         """A write replaces a damaged record. Its key is readable again, but may be out of date."""
         self.on_failed_read([partition])
         if self._ring.other_owners(partition):
-            self.on_lost_writes([partition], Cause.DAMAGE)
+            self.on_lost_writes([partition], DoubtCause.DAMAGE)
 
-    def on_lost_writes(self, partitions: Iterable[int], cause: Cause) -> None:
+    def on_lost_writes(self, partitions: Iterable[int], cause: DoubtCause) -> None:
         """Put these partitions in doubt."""
         self.doubt.begin(partitions, cause)
         self._update_eligibility()

@@ -10,7 +10,7 @@ from dynamokv.errors import CorruptionError, Unavailable
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import ranges
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.testing import Ring
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -98,7 +98,7 @@ def test_a_copy_that_cannot_be_read_does_not_count():
 
 def test_a_copy_in_doubt_does_not_count():
     lone = SingleNode()
-    lone.node._on_loss(Cause.OLDER_COPY)
+    lone.node._on_loss(DoubtCause.OLDER_COPY)
     assert len(sent(FetchRange, ask(lone))) == 2
     assert "doubt" in only(m.Refused, fetch(lone)).detail
 

@@ -3,7 +3,7 @@
 import pytest
 
 from dynamokv.protocol.replica import eligibility
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.single_node import SingleNode
 
@@ -11,7 +11,7 @@ EVENTS = {
     "healthy": lambda *_: None,
     "started": lambda lone, _: lone.state.health.on_grace(begins=True),
     "read-only": lambda lone, _: lone.state.health.on_disk(takes_writes=False),
-    "doubt": lambda lone, at: lone.state.health.on_lost_writes([at], Cause.DAMAGE),
+    "doubt": lambda lone, at: lone.state.health.on_lost_writes([at], DoubtCause.DAMAGE),
     "unprepared": lambda lone, at: (
         lone.state.ring.unprepared.add(at) or lone.state.health._update_eligibility()
     ),

@@ -37,7 +37,7 @@ from dynamokv.protocol.base.effects import NO_ROWS, Effect, Received, Requeue, S
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
@@ -75,7 +75,7 @@ class StaleDiskDetection(Mechanism):
         self,
         state: NodeState,
         high_water: HighWaterTable,
-        on_loss: Callable[[Cause], list[Effect]],
+        on_loss: Callable[[DoubtCause], list[Effect]],
         on_heard: Callable[[], None],
     ) -> None:
         self.awaited: set[NodeId] = set()
@@ -261,7 +261,7 @@ class StaleDiskDetection(Mechanism):
             # The store has gone back in time.
             counters.told = message.mark
             is_damaged = state.health.store_damaged or counters.was_unreadable
-            effects += self._on_loss(Cause.DAMAGE if is_damaged else Cause.OLDER_COPY)
+            effects += self._on_loss(DoubtCause.DAMAGE if is_damaged else DoubtCause.OLDER_COPY)
         if message.epoch > state.ring.epoch and counters.confirmed is None:
             # The witness has a newer topology. Fetch that before its first answer counts;
             # ``upkeep`` then asks again.

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from dynamokv.protocol.base.ring_map import RingMap
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.protocol.replica.health import ReplicaHealth
 from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.ring.service import GroupService
@@ -46,4 +46,4 @@ def doubt_after_loss(
         if owners > {ring.node_id} and owners != set(proved):
             doubted.append(partition)
     if doubted:
-        health.on_lost_writes(doubted, Cause.LOST_OWNERS)
+        health.on_lost_writes(doubted, DoubtCause.LOST_OWNERS)

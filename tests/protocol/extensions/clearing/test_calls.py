@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Received
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.clears import AskVersion, ClearReply, StoredVersion, WantClear
@@ -198,7 +198,7 @@ def test_members_with_full_disks_or_in_doubt_make_no_mark() -> None:
     ring = CacheRing()
     caller, full, _ = ring.owners
     caller.state.peers.full.add(full.state.node_id)
-    caller.state.health.on_lost_writes([0], Cause.DAMAGE)
+    caller.state.health.on_lost_writes([0], DoubtCause.DAMAGE)
     assert caller.core.clearing.handlers[AskVersion](b"peer", AskVersion(1, 1)) == []
     assert ring.ask(caller, ASK).code == m.FailedCode.UNSUPPORTED
 

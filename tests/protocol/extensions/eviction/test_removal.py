@@ -7,7 +7,7 @@ import pytest
 from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.protocol.extensions.eviction.removal import POLL_SECONDS, Remover
 from dynamokv.protocol.membership.phase import Phase
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
@@ -164,7 +164,7 @@ def test_a_member_that_may_not_write_removes_nothing(why):
     cache.put("key")
     state = cache.first.state
     if why == "in doubt":
-        state.health.on_lost_writes(range(len(state.ring.owners)), Cause.DAMAGE)
+        state.health.on_lost_writes(range(len(state.ring.owners)), DoubtCause.DAMAGE)
     cache.first.core.life.phase = Phase.JOINING if why == "not ready" else Phase.SERVING
     state.health.on_disk(takes_writes=why != "no disk")
     assert remove(cache, judged(cache)) == 0

@@ -7,7 +7,7 @@ import pytest
 from dynamokv.merkle.tree import branch_of
 from dynamokv.protocol.extensions.leases.holder import comparison, settled
 from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.wire.messages.atomic import ballot_of
 from dynamokv.wire.messages.features import RELEASES
 from dynamokv.wire.messages.read_leases import (
@@ -128,7 +128,7 @@ def test_a_clear_mark_hides_its_values_and_no_others(lone):
 def test_a_new_generation_keeps_what_is_decided_and_a_loss_does_not(lone):
     lone.renew(generation=2)
     assert (is_local(lone), lone.state.leases.copies.settled.decided[0]) == (False, ALL_BRANCHES)
-    lone.node._on_loss(Cause.OLDER_COPY)
+    lone.node._on_loss(DoubtCause.OLDER_COPY)
     assert not lone.state.leases.copies.settled.decided
 
 
@@ -327,7 +327,7 @@ def test_branches_are_busy_while_they_are_recalled(is_total):
 
 
 def test_an_owner_in_doubt_proves_nothing(lone):
-    lone.node._on_loss(Cause.OLDER_COPY)
+    lone.node._on_loss(DoubtCause.OLDER_COPY)
     assert summary(lone)[1:4] == (b"", ALL_BRANCHES, 0)
 
 

@@ -5,7 +5,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.holder.holder import NOT_READ
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.ring.record import MemberState
 from dynamokv.types import Consistency
 from dynamokv.wire.messages.features import RELEASES
@@ -204,7 +204,7 @@ def test_a_member_with_a_short_timeout_holds_none():
 
 def test_a_member_that_finds_a_loss_drops_its_copies_and_returns_its_leases():
     lone = holding()
-    lone.node._on_loss(Cause.OLDER_COPY)
+    lone.node._on_loss(DoubtCause.OLDER_COPY)
     assert not lone.has_copy()
     assert set(sent(LeaseReturned, lone.after(TERM / 4))) == set(lone.peers)
 

@@ -10,7 +10,7 @@ from dynamokv.limits import REPLACE_SECONDS
 from dynamokv.protocol.membership.agreeing.progress import changes
 from dynamokv.protocol.membership.leaving.removals import RETURN_SECONDS
 from dynamokv.protocol.membership.phase import Phase
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.ring.record import MemberState
 from dynamokv.wire.messages import Management
 from dynamokv.wire.messages.stops import Absence
@@ -66,7 +66,7 @@ def overdue(ring, leader, away):
 
 def doubt(process):
     """It cannot catch up while an owner is away."""
-    process.state.health.on_lost_writes(range(len(process.state.ring.owners)), Cause.DAMAGE)
+    process.state.health.on_lost_writes(range(len(process.state.ring.owners)), DoubtCause.DAMAGE)
 
 
 # --- it is removed --------------------------------------------------------------------------------

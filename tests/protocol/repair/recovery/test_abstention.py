@@ -5,7 +5,7 @@ import pytest
 from dynamokv.merkle.messages import CompareRoot, CompareRoots, SameRoots
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.recovery.catching_up import doubt_status
-from dynamokv.protocol.replica.doubt import Cause, PartitionsInDoubt
+from dynamokv.protocol.replica.doubt import DoubtCause, PartitionsInDoubt
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Prepare
 from dynamokv.wire.stored import record as records
@@ -36,7 +36,7 @@ def in_doubt(count=3):
     lone = SingleNode(count)
     for _ in range(20):
         lone.after(0.01)
-    lone.state.health.on_lost_writes(range(8), Cause.DAMAGE)
+    lone.state.health.on_lost_writes(range(8), DoubtCause.DAMAGE)
     lone.after(0)
     lone.durable()
     return lone
@@ -101,7 +101,7 @@ def test_a_listing_under_way_does_not_use_its_rows():
     lone = SingleNode()
     asked = lone.step(e.Request(1, m.Scan(0, 1, 5000, False, b"\0\0\0", 8, b"")))
     [(peer, roots)] = sent(CompareRoots, asked).items()
-    lone.state.health.on_lost_writes(range(8), Cause.OLDER_COPY)
+    lone.state.health.on_lost_writes(range(8), DoubtCause.OLDER_COPY)
     assert not of(e.Reply, lone.receive(peer, SameRoots(roots.id, roots.partitions)))
     assert len(sent(m.Scan, lone.after(0.01))) == 2
 

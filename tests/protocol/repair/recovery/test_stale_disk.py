@@ -10,7 +10,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.get import RETRY_SECONDS
 from dynamokv.protocol.repair.recovery.catching_up import doubt_status
 from dynamokv.protocol.repair.recovery.stale_disk import GRACE_SECONDS
-from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
@@ -119,7 +119,7 @@ def test_no_request_overtakes_the_answer_of_a_witness():
     lone.after(GRACE_SECONDS)
     assert lone.fetch(lone.peers[0]) == []
     assert "in doubt" in only(m.Refused, lone.answer(lone.peers[0], mark=7)).detail
-    assert lone.state.health.doubt.cause is Cause.OLDER_COPY
+    assert lone.state.health.doubt.cause is DoubtCause.OLDER_COPY
 
 
 def test_an_own_read_begins_again_without_the_own_copy():
@@ -258,7 +258,7 @@ def test_a_damaged_mark_is_called_damage():
     lone.answer(lone.peers[0], mark=7)
     assert (len(lone.state.health.doubt.partitions), lone.state.health.doubt.cause) == (
         8,
-        Cause.DAMAGE,
+        DoubtCause.DAMAGE,
     )
 
 
