@@ -166,7 +166,7 @@ class RequestRouter:
             **dict.fromkeys(_KEY_REQUESTS, gated(self._coordinate_for)),
             # ``Submit`` wraps an atomic write for the fast path. Here it is an ordinary request.
             Submit: lambda peer, submit: self._dispatch(peer, request_of(submit)),
-            # A *barrier*, a write that probes for lost ones, must not pass writes that wait.
+            # A *barrier*, which flushes earlier writes, must not pass those that wait for memory.
             m.Replicate: gated(lambda *write: refuse_barrier(*write) or serve_replicate(*write)),
             m.Fetch: gated(serve_fetch),
             m.FetchRange: gated(serve_range),

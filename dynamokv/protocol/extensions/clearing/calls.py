@@ -1,12 +1,24 @@
-"""The coordinator of a ``ClearRequest``: a read of the ring's version, or a barrier behind a mark.
+"""The coordinator of a ``ClearRequest``, which empties a cache of any size by a range tombstone.
+
+That tombstone, a *mark*, is part of the topology. Adding it raises the ring's *version*, the latest
+version of any partition. It hides all values with a key prefix that were written under earlier
+versions. The caller sends two requests, so that a late duplicate clears nothing again:
+
+1. With ``after`` = 0, it reads the ring's version (``_version``).
+2. With that version as ``after``, it asks for a later mark. This member asks the leader to add one
+   (``WantClear``), and waits until it is in force. That wait is the *barrier* (``_barrier``).
+
+Both poll the members with ``AskVersion``, which each answers with the version on its disk. A reply
+that is not done tells the caller to ask again, with the version that it names.
 
 Rules:
     - The version comes from a majority of the owners of each partition. So no write was
       acknowledged under a later one, and any later mark will do, also that of another caller.
     - A mark is in force when such majorities have stored it, and their earlier read leases have
       ended. Then no request of an earlier version succeeds, and no holder shows a cleared value.
-    - The barrier also waits for every member that the mark does not name as absent
-      (``../cleared.py``). If one stays silent, the caller's next mark names it.
+    - The barrier also waits for every member that the mark does not name as ``absent``, because
+      only those are trusted to have taken no request under the old version afterwards. If one stays
+      silent, the caller's next mark names it.
     - A mark is made only if all members can read it. For one that is down, its last release counts.
 """
 
@@ -47,6 +59,7 @@ class _ClearCall:
         mark: the first one that does what the request asks for.
         versions: what each member has stored.
         sent: the epoch and the time of the last questions.
+        patient_until: when the barrier stops waiting for the members beyond its majorities.
     """
 
     origin: Origin
@@ -69,7 +82,7 @@ class ClearCalls:
         self.due = inf
         self._state, self._tell_leader = state, tell_leader
         self._calls: dict[int, _ClearCall] = {}
-        self._silent: set[NodeId] = set()
+        self._silent: set[NodeId] = set()  # the members for which a barrier has waited in vain
 
     def begin(self, origin: Origin, request: wire.ClearRequest) -> list[Effect]:
         self.due = now = self._state.clock.monotonic()
@@ -98,9 +111,13 @@ class ClearCalls:
         return effects
 
     def _outcome(self, call: _ClearCall, now: float) -> wire.ClearReply | Failed | None:
+        """The reply to a call; ``None`` while it has to wait. ``ClearReply`` has the fields id (set
+        by ``tick``), is_done and version."""
         state, after = self._state, call.request.after
         if now >= call.deadline or state.ring.topology is None:
             return Failed.because(0, FailedCode.INDETERMINATE, TOO_LATE)
+        # This member answers itself, unless it would keep a peer's question waiting, or may have
+        # lost writes.
         if not (has_to_wait(state, wire.AskVersion(0, 0)) or state.health.doubt.partitions):
             call.versions[state.node_id] = state.ring.version
         if not after:
@@ -109,9 +126,11 @@ class ClearCalls:
             call.mark = mark
         if call.mark is not None:
             return self._barrier(call, call.mark, now)
+        # No mark yet. If the ring has moved on without one, this request can no longer get it.
         return wire.ClearReply(0, False, state.ring.version) if state.ring.version > after else None
 
     def _version(self, call: _ClearCall) -> wire.ClearReply | Failed | None:
+        """Reply with this member's version, once majorities have reported no later one."""
         state = self._state
         if obstacle := self._obstacle(call.request):
             return Failed.because(0, FailedCode.UNSUPPORTED, obstacle)
@@ -121,6 +140,7 @@ class ClearCalls:
         )
 
     def _barrier(self, call: _ClearCall, mark: ClearMark, now: float) -> wire.ClearReply | None:
+        """Reply once majorities have stored the mark, and the others have too or are overdue."""
         state = self._state
         stored = [peer for peer, version in call.versions.items() if version >= mark.epoch]
         if not self._are_majorities(stored):
@@ -133,6 +153,7 @@ class ClearCalls:
         return wire.ClearReply(0, not missing, state.ring.version)
 
     def _ask(self, id: int, call: _ClearCall, now: float) -> list[Effect]:
+        """Ask the members for their versions, or the leader for a mark. Repeats now and then."""
         state, ring, request = self._state, self._state.ring, call.request
         if call.sent[0] == ring.epoch and now < call.sent[1] + state.patience(RESEND_SECONDS):
             return []
@@ -172,5 +193,6 @@ class ClearCalls:
         return fit if health.writable and not health.doubt.partitions else fit - {state.node_id}
 
     def _are_majorities(self, members: Collection[NodeId]) -> bool:
+        """Whether these members are a majority of the owners of every partition."""
         all_groups = set(map(self._state.ring.groups, range(len(self._state.ring.owners))))
         return all(is_majority(members, groups) for groups in all_groups)

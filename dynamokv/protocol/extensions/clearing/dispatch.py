@@ -1,4 +1,15 @@
-"""Dispatch of all events of clearing. A ring without clear marks has no timer here."""
+"""The mechanism that empties caches: connects its three parts with a member's ticks and messages.
+
+A cache is cleared by a range tombstone in the topology, a *mark*, which hides the values written
+before it. The messages, in the order of a clear::
+
+    ClearRequest     caller -> any member     ClearCalls coordinates the call
+    WantClear        that member -> leader    ClearProposals adds the mark to the topology
+    AskVersion       that member -> all       each says by StoredVersion that it has stored the mark
+    Swept            each member -> leader    ClearSweep has looked for hidden values to delete
+
+When no owner finds any, the leader removes the marks. A ring without marks has no timer here.
+"""
 
 from __future__ import annotations
 
@@ -24,6 +35,8 @@ class Clearing(Mechanism):
     """The clearing of one member.
 
     Args:
+        gate: wraps a handler, so that it runs only once this member has the sender's topology.
+        changes: proposes new topologies if this member is the leader.
         coordinate: begins a request.
         may_write: whether this member may make new versions now.
     """
@@ -59,6 +72,7 @@ class Clearing(Mechanism):
         effects = self.calls.tick(now)
         if now < self._sweep.due:
             return effects
+        # After a start, nothing is deleted until peers have confirmed that this disk is current.
         if self._state.health.in_grace or not self._may_write():
             self._sweep.due = now + limits.UPKEEP_SECONDS
             return effects

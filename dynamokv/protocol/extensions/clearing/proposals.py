@@ -1,4 +1,11 @@
-"""The leader's part: it adds clear marks to the ring record, and removes them after the sweep.
+"""The leader's part in emptying a cache: adds clear marks to the topology, and removes them again.
+
+A *mark* is a range tombstone: it hides the values with a key prefix that were written before it.
+The coordinator of a clear sends the leader its *wish* for one (``WantClear``). Each member then
+*sweeps*: in repeated passes it deletes the hidden values, and *reports* whether a pass was *clean*,
+that is, found none (``Swept``). A *round* ends when every owner has reported a clean pass.
+
+Whenever the leader has no other change to propose, it asks ``next_record``.
 
 Rules:
     - A wish or a report counts only for the record that follows its epoch. A late wish would clear
@@ -7,7 +14,7 @@ Rules:
       moves. One round is not enough, because repair may copy a value behind an owner's sweep.
     - A copy that comes later still cannot bring back a value that was acknowledged or read. A
       majority held that value, and each of them is clean only with a register that outranks it. So
-      every quorum sees such a register, until the horizon keeps the copy out (``tombstone_gc/``).
+      every quorum sees such a register, until tombstone collection refuses so old a copy.
 """
 
 from __future__ import annotations
@@ -34,10 +41,10 @@ class ClearProposals:
 
     def reset(self) -> None:
         """Another epoch begins."""
-        self._wanted: set[Selection] = set()
-        self._absent: set[bytes] = set()
-        self._clean: set[bytes] = set()
-        self._rounds = 0
+        self._wanted: set[Selection] = set()  # the marks to add, as (prefix, key lengths)
+        self._absent: set[bytes] = set()  # the members for which the clears will not wait
+        self._clean: set[bytes] = set()  # those with a clean pass in the present round
+        self._rounds = 0  # since the last pass that was not clean
 
     def on_want(self, _: bytes, want: WantClear) -> list[Effect]:
         wanted = self._wanted | {(want.prefix, tuple(want.lengths))}
@@ -58,6 +65,7 @@ class ClearProposals:
         return []
 
     def next_record(self, topology: RingRecord) -> RingRecord | None:
+        """The topology with the wanted marks, or without any once they are swept; else None."""
         if self._wanted:
             return topology.cleared(self._wanted, self._absent)
         if self._rounds >= CLEAN_ROUNDS and not any(topology.moves):

@@ -1,10 +1,20 @@
 """The background sweep, which turns cleared values into tombstones, and so frees their space.
 
+Clearing a cache only adds a *mark* to the topology: a range tombstone that hides the atomic keys
+with a prefix. Any Paxos round on such a key *decides* the clearing: it writes the key without its
+value. So while there are marks, each member scans their ranges in *passes*, and starts a round for
+each hidden value. It tells the leader whether a pass was *clean*, that is, found none. When all
+are, the leader removes the marks.
+
+The base class calls ``step``, which goes on only when the last step's requests have ended. A large
+entry is stored as a *head* that lists its *parts*, each under a key of its own.
+
 Rules:
     - A value goes by a delete whose condition never holds. That only has the clearing decided, and
       spares a value that was written meanwhile.
-    - A key that a transaction holds refuses deletes. It gets a release that names no intent, which
-      also only has the clearing decided. Otherwise a dead caller would keep the mark for ever.
+    - A key that a transaction holds refuses deletes. It gets a release that names no
+      transaction, which also only has the clearing decided. Otherwise a dead caller would keep the
+      mark for ever.
     - The first owner that is up deletes for all. The others only report what they still hold, and
       anti-entropy brings them level.
     - Watched keys come first, and do not wait for the background rate: a watcher reads its key
@@ -83,8 +93,10 @@ class ClearSweep(BackgroundTask):
         # The names of parts: by the row of a head that is being deleted, and those without a head.
         self._heads: dict[bytes, list[bytes]] = {}
         self._orphans: list[bytes] = []
-        self._tickets: list[int] = []
+        self._tickets: list[int] = []  # of the requests that were sent last
+        # The epoch under which the present pass began, and whether it has found nothing so far.
         self._epoch, self._is_clean = 0, False
+        # When the next pass begins, and when the watched keys are checked next.
         self._pass_at = self._watch_at = 0.0
 
     def reschedule(self) -> None:
@@ -102,9 +114,10 @@ class ClearSweep(BackgroundTask):
             return []
         if now >= self._watch_at and not self._deletes:
             self._watch_at = now + WATCH_SECONDS
-            keys = [*filter(self._is_marked, self.state.store.watched)]
+            keys = [*filter(self._is_own_to_sweep, self.state.store.watched)]
             starts = range(0, len(keys), ROWS_AT_ONCE)
             self._deletes = [(keys[at : at + ROWS_AT_ONCE], False) for at in starts]
+        # ``has`` says whether rows are in memory. If not, they are fetched for a later step.
         has = self.state.reader.working_set.has
         while self._deletes:
             if not has(self._deletes[-1][0]):
@@ -141,7 +154,8 @@ class ClearSweep(BackgroundTask):
         state.load.background_rate.spend(now, 0, 1 + len(keys))
         if keys or state.health.why_not(eligibility.LIST, [partition]):
             self._is_clean = False
-        # The first delete wins the ballot that a batch needs. A batch is refused as a whole.
+        # Taken from the end: one key alone, which wins the ballot that a batch needs; the batch;
+        # and singly whatever is left, because a batch is refused as a whole.
         self._deletes = [(keys, False), (keys, True), (keys[:1], False)] if keys else []
         return self._end_pass_if_done()
 
@@ -164,11 +178,11 @@ class ClearSweep(BackgroundTask):
         return [
             key
             for key in keys
-            if self._is_marked(key)
+            if self._is_own_to_sweep(key)
             and has_cleared_value(state.ring.clears, key, state.store.peek(key) or b"")
         ]
 
-    def _is_marked(self, key: bytes) -> bool:
+    def _is_own_to_sweep(self, key: bytes) -> bool:
         """Whether a clear covers this row, and this member coordinates it."""
         state, name = self.state, key[ROW_PREFIX_BYTES:]
         is_covered = any(mark.covers(name) for mark in state.ring.clears)
@@ -214,7 +228,9 @@ class ClearSweep(BackgroundTask):
         return AtomicRequest(0, 0, BUDGET_MS, [name], *call)
 
     def _request(self, name: bytes, expected: int = 0) -> AtomicRequest:
+        """A delete of the version ``expected``. With 0, its condition never holds."""
         state = self.state
         token = atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES))
+        # The fields: action, content, expected version, ttl_ms, keeps_expiry, token, again.
         call = (Action.WRITE, b"", expected, 0, False, token, False)
         return AtomicRequest(0, 0, BUDGET_MS, [name], *call)

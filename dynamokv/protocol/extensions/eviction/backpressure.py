@@ -1,10 +1,18 @@
-"""Backpressure at the bound: a write that does not fit waits while the evictor makes room.
+"""Backpressure in a nearly full store: a write that does not fit waits while eviction makes room.
+
+A *share* is a part of the store's size limit, its *bound*. A value is *marked* if the application
+has written it as a cache entry. Only those may be evicted before they expire. The ``Evictor``
+removes them in the background. Its ``has_hope`` is false once it has searched in vain, and waiting
+would then be useless.
+
+Near the bound, the router passes each write to ``hold`` first. Ticks call ``release``, which has
+the waiting writes routed again.
 
 Rules:
     - A write waits before any work is done for it, as if the network were slow. So waiting breaks
-      no rule of the protocol. Only a barrier (``lost_write.py``) relies on the order of writes, so
-      it waits behind the others.
-    - Whatever adds no data never waits (``overload/memory.py``). An eviction is such a write.
+      no rule of the protocol. Only a *barrier*, a dummy delete by which a worker waits for earlier
+      writes, relies on their order. So it waits behind the others.
+    - Whatever adds no data never waits. An eviction is such a write.
     - The last part of the room is for unmarked data. If nothing can be evicted, a coordinator
       refuses marked values early, so that a cache does not take the room of sessions.
     - Writes count while they are queued for the disk, and from their admission until the store has
@@ -64,10 +72,12 @@ class _Waiting(NamedTuple):
 
     @property
     def share_max(self) -> float:
+        """The share of the bound up to which this write fits."""
         return MARKED_MAX if self.is_marked else 1.0
 
     @property
     def until(self) -> float:
+        """When it stops waiting, in monotonic seconds."""
         budget_seconds: float = self.message.budget_ms / 1000
         return self.since + min(budget_seconds / 2, WAIT_SECONDS_MAX)
 
@@ -90,7 +100,10 @@ class WaitingWrites:
         self.due = inf
         self._state, self._store, self._evictor, self._pending = state, store, evictor, pending
         self._oversize = Oversize(state.ring, state.reader, state.read_budget, state.clock, store)
+        # The writes that have waited, and pass when they come to ``hold`` again.
         self._released: set[Origin] = set()
+        # The store's used share when it was last read, the bytes admitted since, which it does not
+        # show yet, and until when these count.
         self._share, self._admitted_bytes, self._counts_until = 0.0, 0, -inf
 
     @property
@@ -110,11 +123,12 @@ class WaitingWrites:
             if refusal is not None:
                 return refusal
         now = state.clock.monotonic()
+        # The usual case: even with this write, the store is too empty for eviction to start.
         if self._share_with(size_bytes, now) < evictor.start_share and not self.writes:
             self._admitted_bytes += size_bytes
             evictor.has_hope = True
             return None
-        is_growing = grows(state, message)  # first, because it may meet a cold row
+        is_growing = grows(state, message)  # first, because it may raise ``WouldBlock``
         evictor.wake(now)
         if not is_growing:
             if not (self.writes and _is_barrier(message)):
@@ -159,6 +173,7 @@ class WaitingWrites:
             self._evictor.wake(now, is_urgent=True)
 
     def _share_with(self, size_bytes: int, now: float) -> float:
+        """The used share of the store, counting the writes on their way and this many bytes."""
         share, queued_bytes = self._store.used_share, self._state.reader.queued_bytes
         if share != self._share or (now >= self._counts_until and not queued_bytes):
             self._share, self._admitted_bytes = share, 0
@@ -174,11 +189,14 @@ class WaitingWrites:
         if self._share_with(write.size_bytes, now) < write.share_max:
             self._evictor.has_hope = True
             return False
+        # The write would fit without the admitted ones, and those may yet fail or replace values.
         is_uncertain = self._admitted_bytes > 0 and self._share < write.share_max
         return now < write.until and (self._evictor.has_hope or is_uncertain)
 
     def _admit(self, write: _Waiting) -> list[Effect] | None:
-        """The refusal of a marked write. ``None`` leaves it to the rules of a full member."""
+        """Count a write as admitted and return ``None``, or turn a marked one away for lack of
+        room. ``pass_on`` refuses a peer's write, and forwards the application's to the other
+        owners."""
         state, origin = self._state, write.origin
         if not write.is_marked or self._store.used_share < MARKED_MAX or state.health.closing:
             self._admitted_bytes += write.size_bytes
@@ -187,6 +205,7 @@ class WaitingWrites:
         return self._pending.pass_on(origin, write.message, full)
 
     def _refuse_oversized(self, origin: Origin, message: Any) -> list[Effect] | None:
+        """The refusal of a value for which no eviction could make room; else ``None``."""
         state, bound = self._state, self._store.bound
         if isinstance(message, _OF_REPLICAS) or state.ring.topology is None or state.health.closing:
             return None
@@ -194,6 +213,7 @@ class WaitingWrites:
             return None
         cure = f"no eviction makes room for an entry of {size_bytes:,} bytes, so {bound.cure}"
         full = memory_full(state.settings.address, bound._replace(cure=cure))
+        # A large cache entry is written as several keys, its *parts*.
         is_part = type(message) is atomic.AtomicRequest and parts_beside(message.names[0])
         if is_part and _is_marked(message):
             # No other owner is tried after this code. Its copy would empty this member's cache.

@@ -1,8 +1,12 @@
-"""The eviction budget: the bound that a member evicts for, and when it is passed over instead.
+"""The size at which a member starts to evict cache entries, on a volume that other programs share.
 
-An eviction removes a value from all owners. So a member whose volume other programs have crowded
-(``storage/volume.py``) would empty the others. It evicts nothing while a majority of the owners of
-each of its partitions has more room. It is then full, and they take the writes without it.
+That size is its *bound*. The volume is *crowded* if other programs have made the bound small. An
+eviction removes a value from all owners, so a crowded member would empty the caches of the others.
+It therefore *abstains* from eviction while a majority of the owners of each of its partitions has
+more room. Once it is full, it is *passed over*: the others take the writes without it.
+
+The evictor sees the store only through ``EvictionBudget``. Without a shared volume, that gives the
+store's own figures.
 
 Rules:
     - A member that has used half of its bound tells the other owners that bound. So members on
@@ -46,6 +50,8 @@ class EvictionBudget:
         # By member: the bytes for each partition, and when they were heard or told.
         self._heard: dict[bytes, tuple[float, float]] = {}
         self._told: dict[bytes, tuple[float, float]] = {}
+        # The other owners of each partition of this member, and the number of those partitions, as
+        # of ``_epoch``.
         self._others: set[frozenset[bytes]] = set()
         self._partitions, self._epoch = 1, -1
 
@@ -55,14 +61,15 @@ class EvictionBudget:
 
     @property
     def used_share(self) -> float:
-        """0 while the member abstains."""
+        """The used part of the bound; 0 while the member abstains, so that nothing is evicted."""
         if self._volume is None:
             return self._store.used_share
         bound = self._volume.cache_bound  # once, because another thread replaces it
         return 0.0 if self._abstains(bound) else self._volume.data_bytes / bound.bytes
 
     def measure(self) -> None:
-        """Raises ``WouldBlock``, because an estimate reads samples of the tables."""
+        """Update the store's estimate of its size. That reads the disk, so it is done off the event
+        loop, and this raises ``WouldBlock`` meanwhile."""
         self._state.reader.working_set.off_loop(self._store.measure)
 
     @property
@@ -86,6 +93,7 @@ class EvictionBudget:
         self._follow_owners()
         enough_bytes = MORE_ROOM * bound.bytes / self._partitions
         short = {peer for peer, (room, _) in self._heard.items() if room < enough_bytes}
+        # With this member, a partition has ``len(others) + 1`` owners.
         return all(2 * len(others - short) > len(others) + 1 for others in self._others)
 
     def _follow_owners(self) -> None:
@@ -95,6 +103,7 @@ class EvictionBudget:
             self._others, self._partitions, self._epoch = set(own), len(own) or 1, state.ring.epoch
 
     def on_room(self, peer: bytes, message: CacheRoom) -> None:
+        """Another owner has told its bound, divided by the number of its partitions."""
         self._heard[peer] = message.partition_bytes, self._state.clock.monotonic()
 
     def upkeep(self, now: float) -> list[Effect]:
@@ -114,6 +123,7 @@ class EvictionBudget:
             return []
         self._follow_owners()
         room = int(limit_bytes / self._partitions)
+        # Those that have not been told lately, or were told a clearly different bound.
         peers = [
             peer
             for peer in sorted(state.peers.up & set[bytes]().union(*self._others))

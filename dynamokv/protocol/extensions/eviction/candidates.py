@@ -1,4 +1,8 @@
-"""Candidates for eviction: which rows hold a value that is marked, or that expires.
+"""Candidates for eviction: decides whether a stored row holds a value that may be removed.
+
+That is a value which has an expiry, or is *marked*: the application has written it as a cache
+entry, with a prefix that says so. Eviction and the sweep of expired values call ``candidate_of``
+for each row that they scan.
 
 Rules:
     - An ordinary key is marked only if all of its siblings are, and expires with the last of them.
@@ -28,7 +32,7 @@ class Candidate(NamedTuple):
     """A row with a value that can be removed, now or when it has expired.
 
     Attributes:
-        digest: of the record that was judged.
+        digest: of the record as it was scanned. The value is removed only if that is unchanged.
         version: of an atomic key; 0 for an ordinary one.
         expires_ms: 0 for never.
     """
@@ -60,6 +64,7 @@ def candidate_of(key: bytes, record: bytes) -> Candidate | None:
     found = _atomic(key, record) if is_atomic_row(key) else _ordinary(key, record)
     if found is None or found.is_marked:
         return found
+    # An unmarked value goes only once it has expired, and only if that frees enough.
     return found if found.expires_ms and not found.is_small else None
 
 
@@ -68,7 +73,7 @@ def _atomic(key: bytes, record: bytes) -> Candidate | None:
     if register is None or not register.content:
         return None
     _, version, expires_ms, _, _, content = register
-    # A touch leaves the version, and makes a new dot.
+    # The time of the last write is in its dot. Extending the expiry renews that, not the version.
     written_ms = wall_ms_of(max(dot.time for dot in records.dots_of(record)))
     is_marked = content.startswith(evictable.KINDS)
     digest = records.digest(record)

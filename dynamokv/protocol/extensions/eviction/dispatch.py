@@ -1,4 +1,21 @@
-"""Dispatch of all events of eviction. A member that is far from its bound pays nothing for it."""
+"""The mechanism of cache eviction: connects its parts with the member's ticks and messages.
+
+A store may have a *bound* on its size. Near it, the member removes expired values, and then the
+least useful of those that the application has marked as cache entries. The parts:
+
+- ``UseTimes`` notes which keys are read. Before an owner evicts, it asks the others for their reads
+  (``AskUses``, answered by ``Reads``, or by ``Uses`` in earlier releases).
+- ``Evictor`` chooses the values, and a ``Remover`` deletes them at all owners.
+- ``WaitingWrites`` holds back writes until there is room for them.
+- ``EvictionBudget`` has the bound. On a volume that other programs have filled, the member may
+  *abstain* from eviction. It is then *passed over*: the other owners take the writes.
+- ``ExpirySweep`` frees expired values while a member is down, and ``Shedding`` evicts to shorten
+  the hand-over of a member that leaves. These two need no bound.
+
+The evictor is made only once the store is near its bound, and the use times once that holds for
+this member or another. From then on, the router shows each request to ``see``. So a ring that is
+far from its bounds pays nothing.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +65,7 @@ class Eviction(Mechanism):
         leaving_since: when this member's hand-over began; None without one.
 
     Attributes:
-        handlers: of the messages, by their types.
+        uses: the reads of each key; ``None`` until they are needed.
     """
 
     def __init__(
@@ -63,9 +80,9 @@ class Eviction(Mechanism):
         self._shedding = Shedding(state, remover(), leaving_since)
         bounded = state.store.bounded
         self._budget = None if bounded is None else EvictionBudget(state, bounded)
-        self._near: tuple[Evictor, WaitingWrites] | None = None
+        self._near: tuple[Evictor, WaitingWrites] | None = None  # made by ``check_bound``
         self.uses: UseTimes | None = None
-        self._greeted: set[bytes] = set()
+        self._greeted: set[bytes] = set()  # the members that were told to note their reads
         self.handlers = {
             AskUses: self._on_ask,
             Reads: self._on_uses,
@@ -126,9 +143,9 @@ class Eviction(Mechanism):
             evictor, waiting = self._near
             was_due = evictor.due <= now
             effects += evictor.tick(now, waiting.size_bytes)
-            is_done = was_due and evictor.due == inf
+            is_done = was_due and evictor.due == inf  # it has just finished
             if waiting.writes and self._budget.abstains:
-                evictor.has_hope = False
+                evictor.has_hope = False  # no room will be made, so the writes stop waiting
             effects += waiting.release(now)
             if is_done:
                 # Writes that wait for a purge would wake it again at once, without end.
@@ -156,7 +173,7 @@ class Eviction(Mechanism):
         """Note a read, or let a write wait. ``None`` if the message goes on. ``id``: the ticket of
         a request of this process."""
         kind = type(message)
-        if kind is Submit:
+        if kind is Submit:  # an atomic write, wrapped for the fast path
             return self._hold(Origin(peer, message.id), request_of(message))
         if kind in WRITES and is_write(message):
             return self._hold(Origin(peer, message.id if id is None else id), message)
@@ -164,6 +181,7 @@ class Eviction(Mechanism):
         if kind in READS:
             self.uses.note(message.names)
         elif kind is PrepareAll or kind is Prepare or (kind is Fetch and message.purpose is CALL):
+            # Another coordinator reads this replica for a caller. These messages have row keys.
             self.uses.note([key[ROW_PREFIX_BYTES:] for key in message.keys])
         return None
 
@@ -179,7 +197,8 @@ class Eviction(Mechanism):
         return effects
 
     def _on_ask(self, peer: bytes, question: AskUses) -> list[Effect]:
-        """Another owner is near its bound."""
+        """Another owner is near its bound, and asks for this member's reads of some keys. A
+        question without keys only has it begin to note them."""
         names, features = [key[ROW_PREFIX_BYTES:] for key in question.keys], self._state.features
         reads = self._uses(inf).report(question.id, names)
         is_current = features.supports(peer, Feature.READ_COUNTS)
@@ -205,6 +224,8 @@ class Eviction(Mechanism):
         return [Send(peer, AskUses(0, [])) for peer in able]
 
     def _uses(self, room_bytes: float) -> UseTimes:
+        """The table of reads. The first call makes it, in a size that suits a store of this
+        room."""
         state = self._state
         if self.uses is None:
             slots = int(max(SLOTS_MIN, min(room_bytes / BYTES_PER_SLOT, SLOTS_MAX)))

@@ -5,6 +5,15 @@
     share of the room   TARGET 0.87     START 0.90      0.95                  1
                         eviction ends   it begins       marked writes wait    all new data waits
 
+The *bound*, or *room*, is the store's size limit, and a *share* is a part of it. A value is
+*marked* if the application has written it as a cache entry. Only those may be evicted before they
+expire. ``wake`` starts the evictor, and each ``tick`` takes one step of a round:
+
+1. Scan a ``Sample`` of rows. It lines up the *victims*: expired values, then the least used ones.
+2. Ask the other owners about their reads of the victims. A victim that has *risen* in rank by these
+   reads is *spared*.
+3. Have the ``Remover`` delete the others at all owners, and poll it until that has ended.
+
 Rules:
     - Each member draws the share at which it starts. Owners fill at the same pace, and would
       otherwise all evict the same values.
@@ -14,7 +23,8 @@ Rules:
       full.
     - In a store that is crowded with tombstones, small values go only for larger ones. For their
       like, they would free so little that the cache would end up empty.
-    - Busy values lose their protection only if nothing else keeps room for unmarked data.
+    - Often read values are protected from eviction. They lose that only as the *last resort*, if
+      nothing else keeps room for unmarked data.
     - If nothing can be removed, writes do not wait, and the evictor rests.
 """
 
@@ -40,7 +50,8 @@ START: Final = 0.90
 JITTER: Final = 0.02
 CLOSE_ENOUGH: Final = 0.01
 LAST_RESORT: Final = 0.99
-"""Shares of the room for data."""
+"""Shares of the room. Eviction begins up to ``JITTER`` above ``START``, and ends within
+``CLOSE_ENOUGH`` of ``TARGET``. From ``LAST_RESORT`` on, no marked value is protected."""
 
 ASK_SECONDS: Final = 0.5
 URGENT_ASK_SECONDS: Final = 0.05
@@ -61,7 +72,8 @@ LARGER_BYTES: Final = 2 * SMALL_BYTES
 
 
 class _Question:
-    """Victims about which the other owners are being asked."""
+    """Victims about which the other owners are being asked. ``asked`` has the owners that have yet
+    to answer, each with its victims."""
 
     def __init__(self, id: int, victims: list[Candidate], sample: Sample, began: float) -> None:
         self.id, self.victims, self.sample, self.began = id, victims, sample, began
@@ -88,8 +100,11 @@ class Evictor:
         self._scanner = RowScanner(state.ring, state.reader, state.read_budget)
         self._sample: Sample | None = None
         self._question: _Question | None = None
-        self._samples_in_vain = 0
+        self._samples_in_vain = 0  # in a row, without a removal
         self._rests_until = -inf
+        # Whether a write of larger values has come. Whether the last sample gave no victim although
+        # it had marked values (``_kept_any``), and small ones were left out of it
+        # (``_kept_small``).
         self._expects_larger = self._kept_small = self._kept_any = False
 
     def expect(self, key_bytes: float) -> None:
@@ -117,6 +132,7 @@ class Evictor:
             return []
         if self._question is not None:
             return self._remove(self._question, now)
+        # The remover has ``victims`` while it works. ``changed`` then counts those that are gone.
         if self._remover.victims:
             effects, self.due = self._remover.poll(now), now + POLL_SECONDS
             if self._remover.victims:
@@ -126,7 +142,8 @@ class Evictor:
             self._samples_in_vain, self.has_hope = 0, True
         sample = self._sample
         if sample is not None and not sample.is_complete:
-            # A rest is for the sake of requests, so there is none while writes wait for room.
+            # A scan that has waited for the disk pauses for the sake of requests, unless writes
+            # wait for room.
             if not waiting_bytes and self._state.load.background_rate.is_resting(now, "sampling"):
                 self.due = now + POLL_SECONDS
                 return []
@@ -134,6 +151,7 @@ class Evictor:
         return self._next_round(now, waiting_bytes)
 
     def _next_round(self, now: float, waiting_bytes: float) -> list[Effect]:
+        """Stop at the target. Otherwise take more victims from the sample, or begin a new one."""
         store, sample = self._store, self._sample
         try:
             store.measure()
@@ -155,14 +173,17 @@ class Evictor:
 
     @property
     def _spares(self) -> bool:
+        """Whether victims may still be spared for their reads."""
         return self._samples_in_vain <= SPARING_SAMPLES
 
     def _scan(self, sample: Sample, now: float) -> list[Effect]:
+        """Read a page of the sample. Once it is complete, line up its victims, or rest."""
         sample.step(now)
         self.due = now + STEP_SECONDS
         if not sample.is_complete:
             return []
         with_small = self._expects_larger or self._is_last_resort or not sample.is_crowded
+        # What the store may hold, as a multiple of what it does. With 0, nothing is protected.
         room = TARGET / max(self._store.used_share, CLOSE_ENOUGH)
         has_victims = sample.select(room, with_small=with_small) or (
             self._is_last_resort and sample.select(0.0, with_small=True)
@@ -172,6 +193,7 @@ class Evictor:
         return [] if has_victims else self._rest(now, now - sample.began)
 
     def _choose(self, sample: Sample, excess_bytes: float) -> list[Candidate]:
+        """The next victims: enough to free this many bytes, or as many as one removal takes."""
         victims: list[Candidate] = []
         for victim in sample.victims(spares=self._spares):
             victims.append(victim)
@@ -181,6 +203,7 @@ class Evictor:
         return victims
 
     def _ask(self, victims: list[Candidate], sample: Sample, now: float) -> list[Effect]:
+        """Ask the other owners about their reads of the victims. With nobody to ask, remove."""
         state = self._state
         question = _Question(state.new_id(), victims, sample, now)
         wall_ms = state.clock.wall_ms()
@@ -205,6 +228,7 @@ class Evictor:
             return
         # Otherwise a late answer would make a known read look like a new one.
         delay_ms = round((clock.monotonic() - question.began) * 1000)
+        # After its id, the answer has three parallel lists.
         reported = zip(question.asked.pop(peer, ()), *answer[1:], strict=False)
         for victim, age_ms, reads, span_ms in reported:
             self._uses.learn(victim.name, age_ms + delay_ms, reads, span_ms)

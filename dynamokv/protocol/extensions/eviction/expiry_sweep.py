@@ -3,12 +3,17 @@
 Tombstone collection needs all members. Without this sweep, the store of a cache would grow for as
 long as one is down.
 
+Each partition has an *expiry index*, which says where its expired rows are. It *lists* some by key,
+and knows others only by *spans*: key ranges that have to be scanned. The base class calls ``step``,
+which reads a few of those rows, or has the ``Remover`` turn the expired values among them into
+tombstones at all owners. The remover has ``victims`` until that has ended.
+
 Rules:
     - A value is freed ``tombstone_grace`` after its expiry, as collection would do.
     - Of the owners that are up, the first one frees it for all.
-    - It reads only what the expiry index (``replica/expiry_index.py``) leads to. The rows stay in
-      the index until they are collected, so a listed one is read by the first sweep after it died,
-      and again only if a removal has failed.
+    - The sweep reads only what the index leads to. The rows stay in the index until they are
+      collected, so a listed one is read by the first sweep after it expired, and again only if a
+      removal has failed.
     - The sweep gives way to requests, and rests far longer than it reads.
 """
 
@@ -49,14 +54,14 @@ class ExpirySweep(BackgroundTask):
         self._partition = 0
         # The time by which these rows have expired.
         self._before_ms = 0
-        # By partition, the horizon up to which its listed rows have been read.
+        # By partition, the expiry (a hybrid-clock time) up to which its listed rows have been read.
         self._read_up_to: dict[int, int] = {}
         # By row, because the index may lead to one twice: by its list, and by spans that overlap.
         self._expired: dict[bytes, Candidate] = {}
         self._began, self._next_at = 0.0, inf
 
     def begin_if_needed(self, now: float) -> None:
-        """Begin a sweep, if a member has been away for a while."""
+        """Begin a sweep, if a member has been away for a while. It is called once a second."""
         state = self.state
         if state.peers.up.issuperset(state.ring.member_ids) or self._next_at == inf:
             self._next_at = now + limits.COLLECT_SECONDS
@@ -85,6 +90,7 @@ class ExpirySweep(BackgroundTask):
         return super().on_damage(partition, error)
 
     def _poll(self, now: float) -> list[Effect]:
+        """Check the removal. If it has left some values, the next sweep reads their rows again."""
         remover, victims = self._remover, self._remover.victims
         effects = remover.poll(now)
         if not remover.victims and remover.changed < len(victims):
@@ -98,11 +104,13 @@ class ExpirySweep(BackgroundTask):
         while left > 0 and self._finds_rows() and (page := self._page(left)):
             left -= page.cost
             for key, record in page.rows:
+                # ``is_passing``: all its versions expire, or are tombstones. It decodes nothing.
                 it = candidate_of(key, record) if record and records.is_passing(record) else None
                 if it is not None and it.has_expired(self._before_ms) and not it.is_small:
                     self._expired[key] = it
 
     def _page(self, count: int) -> BorrowedPage | None:
+        """The next rows, listed ones first; ``None`` if they cannot be read now."""
         if self._keys:
             if page := self.look_up(self._partition, self._keys[:count], heads=False):
                 del self._keys[: len(page.rows)]

@@ -1,12 +1,18 @@
 """Admission by size: an entry that no eviction could make room for is refused before any begins.
 
+A store has a size limit, its *room*. Near it, eviction removes *marked* values, which the
+application has written as cache entries, and expired ones. All other data *stays*. A large entry is
+written as several keys, its *parts*, whose names tell the size of the whole.
+
+Before a large write waits for eviction, its coordinator asks ``refused_bytes``.
+
 Rules:
-    - A part is judged as its whole entry (``wire/stored/part_names.py``), or as much of that as
-      this member owns. Each part alone would fit, and the last would find the cache empty.
+    - A part is judged as its whole entry, or as much of that as this member owns. Each part alone
+      would fit, and the last would find the cache empty.
     - A marked entry has to fit beside the data that stays, below the share at which eviction ends.
       Otherwise it would evict all others, and then itself.
     - An unmarked one is refused only if it cannot be stored anyway, and others would go for it.
-    - The data that stays is estimated from a bounded scan, and rather too low than too high.
+    - The data that stays is estimated by a short scan, the *survey*: rather too low than too high.
 """
 
 from __future__ import annotations
@@ -58,7 +64,7 @@ class Oversize:
         self._ring, self._reader, self._clock, self._store = ring, reader, clock, store
         self._surveyed_at = -inf
         self._staying_bytes = self._removable_bytes = 0.0
-        self._staying: set[bytes] = set()
+        self._staying: set[bytes] = set()  # the names of the staying values that the survey saw
 
     def refused_bytes(self, request: Any) -> int:
         """The size of an entry of this request that cannot fit; 0 if there is none."""
@@ -67,12 +73,14 @@ class Oversize:
             parts = parts_beside(name) or {name: value_bytes}
             owned = {it: size for it, size in parts.items() if self._ring.owns(it)}
             share = sum(owned.values()) / store.limit_bytes
+            # Only a large entry that would start an eviction is worth a survey.
             is_crowding = share >= LARGE_SHARE and store.used_share + share >= START
             if is_crowding and not self._fits(owned, is_marked=is_marked):
                 return sum(parts.values())
         return 0
 
     def _fits(self, parts: dict[bytes, int], *, is_marked: bool) -> bool:
+        """Whether to admit an entry with these parts, given as sizes by name."""
         now, room = self._clock.monotonic(), self._store.limit_bytes
         if now >= self._surveyed_at + SURVEY_SECONDS:
             self._surveyed_at = now
@@ -86,6 +94,7 @@ class Oversize:
         return is_stored or not self._removable_bytes
 
     def _survey(self) -> None:
+        """Estimate the bytes that stay. ``scanner.turns`` is 1 once it has seen all rows."""
         scanner, wall_ms = RowScanner(self._ring, self._reader, self._budget), self._clock.wall_ms()
         rows = read = staying = removable = 0
         self._staying, sample, is_late = set(), bytearray(), False

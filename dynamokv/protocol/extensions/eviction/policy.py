@@ -3,6 +3,9 @@
 A value's priority is its rate of use, divided by the square root of its size. The whole size would
 give the most hits, but a large value also costs more to make again. The lowest priorities go first.
 
+The evictor calls ``rate`` for each *marked* value (a cache entry) in a sample of rows, and then
+``lowest`` for the victims. A value is *reused* after two uses, and *busy* after ``BUSY_USES``.
+
 Rules:
     - A single use counts little, so a scan mostly displaces itself.
     - Busy values are protected. Neither new values nor their tombstones take that room.
@@ -60,13 +63,15 @@ class Rated(NamedTuple):
 
 
 def rate(candidate: Candidate, size_bytes: int, reads: History, wall_ms: int) -> Rated:
-    """Judge a value as of this time. Its write is a use, unless it follows a read: that was the
-    miss which has caused it."""
+    """Judge a value as of this time. ``reads``: their number, and the times of the first and the
+    last. The write is a use too, unless it follows a read: that was the miss which has caused
+    it."""
     uses, first_ms, last_ms = reads
     if not uses or candidate.written_ms < first_ms:
         uses += 1
         first_ms = candidate.written_ms if uses <= BUSY_USES else first_ms
     idle_ms = max(1, wall_ms - max(last_ms, candidate.written_ms))
+    # Uses per millisecond: the frequency since the first use, plus a term for the last one alone.
     per_ms = (uses - 1) / max(1, wall_ms - first_ms) + RECENCY / idle_ms
     is_busy = uses >= BUSY_USES and wall_ms - last_ms < BUSY_MS
     due_ms = last_ms + (last_ms - first_ms) // 2 if is_busy else 0
@@ -76,8 +81,9 @@ def rate(candidate: Candidate, size_bytes: int, reads: History, wall_ms: int) ->
 def lowest(values: Sequence[Rated], room_bytes: float) -> list[Rated]:
     """Those of these values that may go, in that order, if all of them share this much room."""
     demand_ms = _latest_demand_ms(values, room_bytes * DEMAND_SHARE)
+    # A busy value is protected, unless it was due to be read before the newer demand arose.
     busy_bytes = sum(it.size_bytes for it in values if it.due_ms > demand_ms)
-    surplus_bytes = busy_bytes - room_bytes * PROTECTED_SHARE
+    surplus_bytes = busy_bytes - room_bytes * PROTECTED_SHARE  # so many may go all the same
     left_bytes = sum(it.size_bytes for it in values) * LOWEST_SHARE
     found: list[Rated] = []
     for it in sorted(values):

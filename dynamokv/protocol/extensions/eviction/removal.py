@@ -1,4 +1,12 @@
-"""Removal of values from all owners, by requests that this member makes for itself.
+"""Removal of evicted and expired values from all owners, by requests that a member makes itself.
+
+Eviction chooses the *victims*: values that have expired, or are *marked* as cache entries. Each is
+*judged* as it was at that moment, and has to stay if it is written meanwhile. The caller passes
+them to ``begin``, and calls ``poll`` until ``victims`` is empty.
+
+A *dot* is the writer and time that identify a version, and a record's *context* is its vector
+clock. A *touch* extends a value's expiry. The *horizon* is the time below which tombstones are
+collected.
 
 Rules:
     - An atomic key gets a conditional delete of the judged version, through its coordinator. For an
@@ -72,12 +80,15 @@ class Remover:
         self.changed = 0
         self._state, self._pending = state, pending
         self._coordinate, self._may_write = coordinate, may_write
+        # The tickets of the requests that were sent, and when the last of them times out.
         self._tickets: list[int] = []
         self._deadline = 0.0
+        # Whether atomic deletes may be repeated one by one, and whether ``begin`` has to be
+        # repeated because the victims' rows were not in memory.
         self._may_retry = self._is_cold = False
 
     def begin(self, victims: Sequence[Candidate], now: float) -> list[Effect]:
-        """Send the requests, in batches."""
+        """Send the requests, in batches. A victim with a ``version`` is an atomic key."""
         self.victims, self._may_retry = victims, self._may_write()
         self._is_cold = not self._has_rows()
         if not self._may_retry or self._is_cold:
@@ -117,6 +128,7 @@ class Remover:
         return []
 
     def _has_rows(self) -> bool:
+        """Whether the victims' rows are in memory. If not, they are fetched."""
         return self._state.reader.working_set.has([it.key for it in self.victims])
 
     def _groups(self, victims: list[Candidate]) -> list[list[Candidate]]:
@@ -128,24 +140,29 @@ class Remover:
         return [*groups.values()]
 
     def _origin(self, now: float) -> Origin:
+        """The origin of one more request, with a ticket that no caller waits for."""
         self._deadline = now + BUDGET_MS / 1000
         self._tickets.append(BACKGROUND_TICKETS - self._state.new_id())
         return Origin(LOCAL, self._tickets[-1])
 
     def _delete(self, victim: Candidate) -> AtomicRequest:
+        """The conditional delete of an atomic key. The condition 0 asks for a key without value."""
         state = self._state
         token = atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES))
         expected = victim.version if victim.is_marked else 0
+        # The fields: action, content, expected version, ttl_ms, keeps_expiry, token, again.
         call = (Action.WRITE, b"", expected, 0, False, token, False)
         return AtomicRequest(0, 0, BUDGET_MS, [victim.name], *call)
 
     def _free(self, victims: list[Candidate], now: float) -> list[Effect]:
+        """Turn the values of ordinary keys with the same owners into tombstones."""
         state, names = self._state, [it.name for it in victims]
         if state.health.why_not(eligibility.COORDINATE, [partition_of(it.key) for it in victims]):
             return []
         owners = state.ring.locate(names[0])[1]
         has_majority = 2 * len(state.peers.up.intersection(owners)) > len(owners)
         level = Consistency.QUORUM if has_majority else Consistency.ONE
+        # A delete without contexts. The fields after the level: sloppy, delete, ttl_ms.
         request = PutRequest(0, 0, BUDGET_MS, level, True, True, 0, names, [b""] * len(names), [])
         operation = FreeOp(state.new_id(), self._origin(now), request, now)
         operation.victims = victims
@@ -153,7 +170,8 @@ class Remover:
 
 
 class FreeOp(PutOp):
-    """The write that turns the values of ordinary keys into tombstones. It is never reissued."""
+    """The put that turns the values of ordinary keys into tombstones. Unlike other puts without a
+    context, it is never repeated to replace versions that other owners report."""
 
     victims: Sequence[Candidate] = ()
 

@@ -3,6 +3,14 @@
 The hash scatters the keys, so any run of rows is a random sample. A small store is one sample, and
 its order is exact. No index is kept, so memory does not grow with the number of keys.
 
+A *candidate* is a value that has expired, or is *marked*: the application has written it as a cache
+entry. The evictor calls ``Sample.step`` until the sample is complete, then ``select``, and then
+takes its ``victims``. The policy gives each marked value a priority by its reads, and the lowest
+go.
+
+A value is *cleared* if the application has emptied its cache, and the background sweep has yet to
+delete it. A large entry is stored as a *head* that lists its *parts*, each under a key of its own.
+
 Rules:
     - A sample is read in steps of a few milliseconds, between which requests are served.
     - A candidate is judged again when its turn comes. One that was written or read since is spared.
@@ -61,7 +69,8 @@ class RowScanner:
         self.turns = 0
         self._ring, self._reader, self._budget = ring, reader, budget
         self._cursor = partition_range(0)[0]
-        # Partitions in one scan of the store. Each has a price, and some engines copy its range.
+        # How many partitions one scan covers. Opening a scan is costly, so this grows while the
+        # partitions are small. It shrinks otherwise, because some engines copy the whole range.
         self._span = 1
 
     @property
@@ -92,6 +101,7 @@ class RowScanner:
         return [row for row in page.rows if self._ring.is_owner_of(partition_of(row[0]))]
 
     def _pass(self, partition: int) -> None:
+        """Go on with the partition after this one."""
         is_last = partition + 1 >= len(self._ring.owners)
         self.turns += is_last
         self._cursor = partition_range(0 if is_last else partition + 1)[0]
@@ -114,12 +124,13 @@ class Sample:
         self._ring, self._store, self._clock = ring, store, clock
         self._scanner, self._uses = scanner, uses
         self._began_ms, self._clears = clock.wall_ms(), ring.clears
-        self._end = scanner.turns + 1, scanner.position[1]
+        self._end = scanner.turns + 1, scanner.position[1]  # the scanner's position a turn later
+        # The bytes of all rows read, of those that only await collection, and of those that stay.
         self._read_bytes = self._dead_bytes = self._unmarked_bytes = 0
-        self._found: dict[bytes, Candidate] = {}
+        self._found: dict[bytes, Candidate] = {}  # the candidates not taken yet, by row
         self._cleared_parts: set[bytes] = set()
-        self._cutoff = 0.0
-        # The next to go is last in each.
+        self._cutoff = 0.0  # the highest priority among the victims
+        # The victims by expiry, and by priority. The next to go is last in each.
         self._expiring: list[Candidate] = []
         self._lowest: list[Candidate] = []
 
@@ -159,7 +170,8 @@ class Sample:
         if parts := parts_of(record):
             self._cleared_parts.update(parts)
         else:
-            # As unmarked, its delete spares whatever the key's coordinator finds alive.
+            # It counts as expired long ago. And as unmarked, so that its delete spares whatever the
+            # key's coordinator finds alive.
             self._found[it.key] = it._replace(expires_ms=CLEARED_MS, is_marked=False)
 
     def _rate(self, it: Candidate, size_bytes: int) -> policy.Rated:
@@ -198,6 +210,7 @@ class Sample:
         """Whether reads that the sample did not know take a marked value out of the victims."""
         before = self.marked[candidate.key]
         rated = self._rate(candidate, before.size_bytes)
+        # A later ``due_ms`` means that further reads have made or kept it busy, and so protected.
         return rated.priority > self._cutoff or rated.due_ms > before.due_ms
 
     def victims(self, *, spares: bool) -> Iterator[Candidate]:
@@ -212,7 +225,7 @@ class Sample:
                     continue
             else:
                 return
-            # The removal checks a cold one, when it has been fetched.
+            # A row that is not in memory is checked by the removal, once it has been fetched.
             if self._found.pop(it.key, None) and (
                 not self._store.has_head(it.key) or is_unchanged(self._store, it)
             ):

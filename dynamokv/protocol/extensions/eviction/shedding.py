@@ -1,8 +1,13 @@
 """Shedding: a hand-over that would not end in time evicts the cache entries that it has to copy.
 
-Only *orphans* need the data of a member that stops: partitions of which no owner stays. Without
-their large cache entries, what is left to copy is versions, tombstones, and values that cannot be
-evicted. These are ordinary evictions, so no older value returns.
+A member that leaves has a *grace period* until it is stopped, in which it hands its partitions
+over. Only *orphans* need its data: partitions of which no owner stays. Without their large cache
+entries, what is left to copy is versions, tombstones, and values that cannot be evicted. These are
+ordinary evictions, so no older value returns.
+
+``begin_if_needed`` is called once a second, and the base class then calls ``step``. Each step scans
+a page for *marked* values (cache entries), or polls the ``Remover`` that deletes them at all
+owners.
 
 Rules:
     - Only as many orphans are shed as would be late at the pace so far. It begins with the last,
@@ -50,9 +55,11 @@ class Shedding(BackgroundTask):
     ) -> None:
         super().__init__(state)
         self._remover, self._leaving_since = remover, leaving_since
+        # The orphans that have waited to be copied at some time, and those whose shedding has
+        # begun.
         self._seen: set[int] = set()
         self._shed: set[int] = set()
-        self._cursor = b""
+        self._cursor = b""  # the next row to scan; empty between two partitions
 
     def begin_if_needed(self, now: float) -> None:
         if self._leaving_since() is not None:
@@ -73,12 +80,15 @@ class Shedding(BackgroundTask):
         return super().on_damage(partition, error)
 
     def _late_orphan(self, now: float) -> int | None:
+        """The orphan to shed next; ``None`` if all would be copied in time, or it is too early to
+        tell."""
         began, grace = self._leaving_since(), self.state.settings.grace_period
         if began is None:
             return None
         waiting = self._orphans() - self._shed
         self._seen |= waiting
         copied, elapsed = len(self._seen - self._shed - waiting), now - began
+        # More are waiting than the pace so far, ``copied / elapsed``, gets done in the time left.
         is_late = len(waiting) * elapsed > copied * (FINISH_SHARE * grace - elapsed)
         return max(waiting, default=None) if is_late and elapsed >= START_SHARE * grace else None
 
@@ -105,6 +115,7 @@ class Shedding(BackgroundTask):
             return []
         large = (candidate_of(key, row) for key, row in page.rows if len(row) >= ENTRY_BYTES_MIN)
         marked = (it for it in large if it is not None and it.is_marked)
+        # If the page has more than one removal takes, the next page begins at the first one left.
         victims, spared = [*islice(marked, VICTIMS_MAX)], next(marked, None)
         self._cursor = page.following if spared is None else spared.key
         return victims

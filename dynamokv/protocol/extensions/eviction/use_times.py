@@ -3,6 +3,13 @@
 It costs the same for any number of keys. It also knows keys without a value, so a popular one is
 recognized as soon as it is written again.
 
+Cache eviction ranks values by it. The member calls ``note`` for each read, and ``history`` for each
+value that it ranks. Owners exchange their histories by ``report`` and ``learn``.
+
+As in a CPU's cache, the hash selects a *set* of ``WAYS`` slots, and its top bits are the *tag* that
+identifies the key there. A *stamp* is the low 32 bits of the wall clock's milliseconds. The *table
+of copies* holds the records that callers read under a read lease.
+
 Rules:
     - Reads in quick succession count once. They are the steps of one request.
     - A new key replaces the least read one of its set, so a scan does not erase the busy ones.
@@ -73,8 +80,10 @@ class UseTimes:
         tag, at, known = self._find(name, wall_ms)
         if self._table is not None and (stamp := self._table.last_use(name)):
             reads, first_ms, last_ms = known
+            # The low bits of that table's stamp count the reads since it was last asked.
             read_ms = wall_ms - age_of(stamp & ~COUNT_MASK, wall_ms)
-            # Another key of the same slot may have taken the count.
+            # A later stamp is at least one read, because another key of the same slot may have
+            # taken the count. A read within the last known burst is not counted again.
             more = max(stamp & COUNT_MASK, read_ms > last_ms) - (abs(read_ms - last_ms) < BURST_MS)
             if more > 0:
                 self._store(tag, at, reads + more, first_ms or read_ms, max(last_ms, read_ms))
@@ -90,7 +99,8 @@ class UseTimes:
         return Reads(id, ages_ms, [it.reads for it in found], spans_ms)
 
     def learn(self, name: bytes, age_ms: int, reads: int, span_ms: int) -> None:
-        """Merge what another owner has reported of a key."""
+        """Merge what another owner has reported of a key: the age of the last read, the number of
+        reads, and the time from the first to the last."""
         if age_ms < UNUSED_MS:
             wall_ms = self._clock.wall_ms()
             tag, at, (known, first_ms, last_ms) = self._find(name, wall_ms)
@@ -106,7 +116,7 @@ class UseTimes:
         hash = xxh3_64_intdigest(name)
         tag, start = (hash >> 40).to_bytes(3), hash % self._sets * _SET_BYTES
         at = self._slots.find(tag, start, start + _SET_BYTES)
-        if at < 0 or at % _SLOT.size:
+        if at < 0 or at % _SLOT.size:  # not found, or only within another field
             return tag, ~start, _UNREAD
         _, reads, span_ms, stamp = _SLOT.unpack_from(self._slots, at)
         last_ms = wall_ms - age_of(stamp, wall_ms)
