@@ -1,12 +1,26 @@
 """Copysets: gathers the partitions in few sets of owners, and keeps zones and loads as they are.
 
 Keys share a request only if they have the same set of owners. With few sets, it is also rare that
-members which fail together own the same key.
+members which fail together own the same key. The planner calls ``gather`` for each *round* of
+regrouping, and ``gather_at_once`` for a new ring.
 
 The sets are chosen greedily, the largest present one first. Each gets as many partitions as its
 members have room for, provided that the other partitions can still be placed. That fills a member,
 or makes a member or zone necessary in all further sets. So there are no more sets than members, and
 equal members form disjoint *teams* of n, of which the last one takes in those that are left over.
+
+For example, five members A to E own ten partitions with n = 2. So each is *due* four copies::
+
+    partition   0   1   2   3   4   5   6   7   8   9
+    before      AB  AB  AC  AD  BC  BE  CD  CE  DE  DE     8 sets
+    after       AB  AB  AB  AB  CD  CE  CD  CE  DE  DE     4 sets
+
+1. ``_sizes`` begins with the largest sets, AB and DE. AB gets four partitions, which fills A and B.
+DE gets only two of the other six, because C is due a copy in four. C shares those with D and E, two
+each. So the teams are AB and CDE.
+2. ``_assigned`` leaves six partitions as they are. Each of the other four keeps one owner.
+3. ``_pays`` finds half as many sets worth these moves. They are 4 of the 20 copies, which is few
+enough for one round.
 
 Rules:
     - The few sets that a join or removal adds are left alone, unless gathering them yields disjoint
@@ -102,6 +116,7 @@ def _sizes(table: OwnerTable, present: Sequence[Copyset]) -> Counter[Copyset]:
     known = _largest_first(Counter(present))
     draft = _largest_first(Unplaced(present, table.zones, Counter(chain(*present))).divide(known))
     order = deque(dict.fromkeys(chain(*draft, range(len(table.shares)))))
+    # Members are rounded up in this order. Those that fill no whole team come from its end.
     order.rotate(-sum([share // COPY for share in table.shares]) % len(present[0]))
     return Unplaced(present, table.zones, table.rounded_shares(order)).divide(draft + known)
 
@@ -115,13 +130,18 @@ class Unplaced:
 
     They can be placed as long as no member is due more copies than there are partitions, and each
     set gives each zone its due copies per partition, rounded down or up.
+
+    Args:
+        present: partition -> its present owners. Members are indices.
+        zones: member -> the number of its zone.
+        due: member -> the copies that it is to have.
     """
 
     def __init__(self, present: Sequence[Copyset], zones: Sequence[int], due: Counter[int]) -> None:
         self._replicas = len(present[0])
         self._partitions = len(present)
         self._zones = zones
-        self._due = +due
+        self._due = +due  # without the members that are due nothing
         self._zone_due = Counter([zones[member] for member in due.elements()])
         self._sets_of = _by_member(present)
 
@@ -167,6 +187,7 @@ class Unplaced:
 
     def _new_set(self) -> Copyset:
         """A set that has room, of members that share many partitions already."""
+        # A member that is due a copy of every partition has to be in the set.
         owners = [member for member, due in self._due.items() if due == self._partitions]
         while len(owners) < self._replicas:
             lacking = dict(self._zone_due)
@@ -174,6 +195,7 @@ class Unplaced:
             for member in owners:
                 lacking[self._zones[member]] -= self._partitions
                 shared.update(chain(*self._sets_of[member]))
+            # So has a zone that lacks as many. Otherwise any zone that lacks a copy will do.
             needed = self._partitions if max(lacking.values()) >= self._partitions else 1
             able = [m for m in self._due if lacking[self._zones[m]] >= needed and m not in owners]
             owners.append(max(able, key=lambda member: (shared.get(member, 0), self._due[member])))
@@ -191,6 +213,7 @@ def _by_member(sets: Iterable[Copyset]) -> defaultdict[int, list[Copyset]]:
 def _assigned(present: Sequence[Copyset], sizes: Counter[Copyset]) -> list[Copyset]:
     """A set for each partition. Those that can keep the most owners choose first."""
     sets_of = _by_member(sizes)
+    # The number of owners that would stay -> partition -> the sets that keep so many.
     fitting: defaultdict[int, dict[int, list[Copyset]]] = defaultdict(dict)
     for partition, owners in enumerate(present):
         overlapping = [it for member in owners for it in sets_of[member]]

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Sequence
 from random import Random
 
 import pytest
 
+from dynamokv.ring import copysets
+from dynamokv.ring.owner_table import OwnerTable
 from dynamokv.ring.planner import PlannedMember, PlannedState, plan
 from dynamokv.ring.record_plan import plan_moves
 from dynamokv.ring.regions import regions_in
@@ -158,3 +161,19 @@ def test_random_histories_keep_all_rules_and_a_replacement_moves_nothing_else(se
         ring = [member for member in ring if member.state is PlannedState.UP]
         owners = regrouped(ring, repaired, n)
         assert event != "replace" or owners == repaired
+
+
+def test_the_example_of_the_module_is_what_a_round_does() -> None:
+    def row(title: str) -> list[tuple[int, ...]]:
+        cells, count = re.search(rf"{title} +([A-E ]+) (\d) sets", copysets.__doc__).groups()
+        assert len(set(cells.split())) == int(count)
+        return [tuple(map("ABCDE".index, owners)) for owners in cells.split()]
+
+    before, after = row("before"), row("after")
+    table = OwnerTable(members(5), 2, list(map(list, before)), ())
+    leaders = [owners[0] for owners in before]
+    assert copysets.gather(table, leaders)
+    assert table.copysets() == after
+    kept = Counter(len({*old} & {*new}) for old, new in zip(before, after, strict=True))
+    assert kept == {2: 6, 1: 4}
+    assert not copysets.gather(table, leaders)
