@@ -1,5 +1,15 @@
 """How an adapter uses the shared member of its host: as a server, or as a guest.
 
+The processes of a host share one member, which one of them runs. A handle begins as a guest, and
+``contrib/boot.py`` makes it a server by ``keep_open``. Each ``HostState`` has a connection of its
+own::
+
+    GUEST ── the member to which it was attached stops ──> DETOUR
+      │                                                      │
+      └─────────────── keep_open ──> SERVER <── keep_open ───┘
+
+After ``keep_open``, a guest that is connected stays one until the member serves.
+
 Rules:
     - A *server* runs the member whenever no other process does. It starts it in the background, so
       it boots while the other hosts are down. Its calls wait for the member for ``timeout``.
@@ -15,6 +25,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Coroutine, Hashable
 from dataclasses import replace
+from enum import Enum, auto
 from functools import cached_property, partial
 from threading import Timer
 from typing import Any, Final, Literal
@@ -46,6 +57,28 @@ deployed much later, and need this member to found the ring."""
 GUEST_SECONDS: Final = 2.5
 """How long a guest waits for the member of its host, and then for the seeds. Either answers in
 milliseconds if it runs."""
+
+
+class HostState(Enum):
+    """Which connection the next call of a handle uses."""
+
+    GUEST = auto()
+    """It is attached to the member of its host. If that did not run, it has its ``Fallback``."""
+    DETOUR = auto()
+    """A guest that has lost the member uses its ``Fallback`` from then on."""
+    SERVER = auto()
+    """It uses the member, and runs it whenever no other process does."""
+
+
+class Fallback(Enum):
+    """What a guest does without the member of its host. The settings decide that."""
+
+    NONE = auto()
+    """It waits for the member, and then fails."""
+    SEEDS = auto()
+    """It is a client of the seeds."""
+    OWN_MEMBER = auto()
+    """It runs the member itself, because the ring has no other host."""
 
 
 def member_of_host(config: NodeConfig, timeout: float, *, last_resort: bool = False) -> Node:
@@ -114,36 +147,40 @@ class HostNode(Node):
 
 
 class HostPolicy(SharingPolicy):
-    """Chooses among three connections: the server's, which is ``current``; the guest's; and the
-    *detour*, which a guest takes once the member that it was attached to has stopped.
+    """Chooses the connection of each call by the ``HostState``. The server's connection is this
+    policy's own, ``current``. Each of the other two has a plain policy.
 
     Args:
+        timeout: how long a server's calls wait for the member.
         last_resort: a guest also runs the member if no seed answers. It may be a server that was
             not recognised, and the ring may have to be founded.
     """
 
     def __init__(self, config: NodeConfig, timeout: float, last_resort: bool) -> None:
-        self._serves_from = math.inf
+        self._serves_from = math.inf  # when it becomes a server, if ``serve_after`` has said so
         self._timer: Timer | None = None
         self._config, self._timeout, self._last_resort = config, timeout, last_resort
         self._brief = min(GUEST_SECONDS, timeout / 2)
-        self._is_alone = config.shared is True and _is_alone(config)
-        self._has_detour = self._is_alone or bool(config.seeds)
-        super().__init__(*self._way("server", partial(open_shared, config, JOIN_SECONDS)))
-        self._guest = self.interim = SharingPolicy(*self._way("guest", self._open_as_guest))
-        self._detour = SharingPolicy(*self._way("detour", self._open_without_member))
+        self._fallback = Fallback.SEEDS if config.seeds else Fallback.NONE
+        if config.shared is True and _is_alone(config):
+            self._fallback = Fallback.OWN_MEMBER
+        super().__init__(*self._way(HostState.SERVER, partial(open_shared, config, JOIN_SECONDS)))
+        self._guest = self.interim = SharingPolicy(*self._way(HostState.GUEST, self._open_as_guest))
+        self._detour = SharingPolicy(*self._way(HostState.DETOUR, self._open_without_member))
 
     def _way(
-        self, name: str, open_runtime: Callable[[Hooks], Coroutine[Any, Any, Runtime]]
+        self, state: HostState, open_runtime: Callable[[Hooks], Coroutine[Any, Any, Runtime]]
     ) -> tuple[Callable[[], RingConnection], str, Hashable]:
+        """The arguments of the ``SharingPolicy`` for the connection of this state."""
+        may_serve = state is HostState.SERVER or self._last_resort
         make = partial(
             RingConnection,
             open_runtime,
             "",
             switch_interval=self._config.switch_interval,
-            hands_over=may_hand_over(self._config) and (name == "server" or self._last_resort),
+            hands_over=may_hand_over(self._config) and may_serve,
         )
-        return make, THREAD_NAME, (name, key_of(self._config, self._timeout))
+        return make, THREAD_NAME, (state, key_of(self._config, self._timeout))
 
     def serve_after(self, timer: Timer) -> None:
         """This timer will call ``keep_open``. In a forked child, the next call after it does."""
@@ -183,18 +220,18 @@ class HostPolicy(SharingPolicy):
     # --- the connections of a guest ---------------------------------------------------------------
 
     async def _open_as_guest(self, hooks: Hooks) -> Runtime:
-        config = self._config
+        config, must_attach = self._config, self._fallback is Fallback.NONE
         try:
-            if not self._has_detour or _directory(config).is_taken():
+            if must_attach or _directory(config).is_taken():
                 return await open_shared(replace(config, shared="attach"), self._brief, hooks)
         except DynamoKVError as error:
-            if isinstance(error, UsageError) or not self._has_detour:
+            if isinstance(error, UsageError) or must_attach:
                 raise
         return await self._open_without_member(hooks)
 
     async def _open_without_member(self, hooks: Hooks) -> Runtime:
         config = self._config
-        if not self._is_alone:
+        if self._fallback is Fallback.SEEDS:
             await check_command(config, _directory(config).is_taken, self._brief / 2)
             try:
                 return await open_client(client_of(config), self._brief, hooks)
@@ -206,17 +243,22 @@ class HostPolicy(SharingPolicy):
                     ) from None
         return await open_shared(config, self._timeout, hooks)
 
-    def _of_guest(self) -> SharingPolicy | None:
-        """The connection for the next call, unless that is the server's. A new server keeps the
-        one that it had as a guest until its member serves."""
+    def _state(self) -> HostState:
+        """The state for the next call. It is read from the connections, and not stored: other
+        handles share them, and a fork ends them. ``_persists`` is set by ``keep_open``."""
         if not self._persists and monotonic() >= self._serves_from:
             self.keep_open()
-        guest = self._guest
-        if self._persists and (not guest.opened or super().open_soon().has_started):
+        if self._persists and (not self._guest.opened or super().open_soon().has_started):
+            return HostState.SERVER
+        may_detour = self._fallback is not Fallback.NONE
+        is_detoured = self._detour.opened or (may_detour and _has_lost_member(self._guest))
+        return HostState.DETOUR if is_detoured else HostState.GUEST
+
+    def _of_guest(self) -> SharingPolicy | None:
+        """The policy for the next call, unless that uses the server's connection."""
+        if (state := self._state()) is HostState.SERVER:
             return None
-        if self._detour.opened or (self._has_detour and _has_lost_member(guest)):
-            return self._detour
-        return guest
+        return self._detour if state is HostState.DETOUR else self._guest
 
     # --- calls ------------------------------------------------------------------------------------
 
