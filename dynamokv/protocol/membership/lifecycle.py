@@ -62,7 +62,7 @@ from dynamokv.protocol.membership.joining.meetings import Meetings
 from dynamokv.protocol.membership.joining.profile import Profile
 from dynamokv.protocol.membership.joining.record_check import RecordCheck, is_own_address
 from dynamokv.protocol.membership.joining.remembered import RememberedAddresses, words_in
-from dynamokv.protocol.membership.joining.seeker import Seeker, on_seed_resolved
+from dynamokv.protocol.membership.joining.seeker import SearchState, Seeker, on_seed_resolved
 from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.membership.leaving.hint_reports import warn_of_undelivered
 from dynamokv.protocol.membership.management import Manager
@@ -323,15 +323,8 @@ class Lifecycle(Mechanism):
         health = self.state.health
         if health.refusal or self.phase is Phase.CHECKING or not self.identity.is_durable:
             return self.manager, self.hand_over
-        return (
-            self.transfers,
-            self.ballots,
-            self.changes,
-            self.manager,
-            self.manager.drops,
-            self.hand_over,
-            self.recovery,
-        )
+        calls = self.manager, self.manager.drops, self.hand_over, self.recovery
+        return self.transfers, self.ballots, self.changes, *calls
 
     @property
     def due(self) -> float:
@@ -533,7 +526,7 @@ class Lifecycle(Mechanism):
         self.reach.adopt(state.ring.member_ids)
         new = addresses_of(topology)
         if self.seeker is not None:
-            is_back = self.seeker.is_member and state.ring.owns_data
+            is_back = self.seeker.search is SearchState.REFETCHING and state.ring.owns_data
             self.phase = Phase.RETURNING if is_back else Phase.JOINING
             effects += [e.Disconnect(link) for link in self.seeker.seeds]
             self.seeker = None
@@ -549,7 +542,7 @@ class Lifecycle(Mechanism):
         """A topology is durable. One that founds a ring is adopted and announced now."""
         if not event.epoch:
             if self.seeker is not None:
-                self.seeker.founding = False
+                self.seeker.on_write_refused()
             text = "cannot store a change of the topology: the disk refused the write"
             return [e.Report("ring", "ERROR", text), *self.reach.on_disk_refused()]
         self.state.ring.stored_epoch = max(self.state.ring.stored_epoch, event.epoch)

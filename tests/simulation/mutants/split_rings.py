@@ -104,8 +104,8 @@ SPLIT_RINGS = (
         "a host that has left founds a ring",
         Edit(
             "dynamokv.protocol.membership.joining.seeker:Seeker.__init__",
-            " or bool(settings.former_ring)",
-            "",
+            "if settings.former_ring",
+            "if False",
         ),
         "protocol/membership/joining/test_no_second_ring.py::"
         "test_hosts_that_have_left_wait_for_the_last_member",

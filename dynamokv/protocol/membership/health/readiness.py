@@ -7,7 +7,7 @@ from typing import Any
 from dynamokv.protocol.membership.agreeing.progress import filling
 from dynamokv.protocol.membership.health.alerts import with_cure
 from dynamokv.protocol.membership.joining import seeds
-from dynamokv.protocol.membership.joining.seeker import Seeker
+from dynamokv.protocol.membership.joining.seeker import SearchState, Seeker
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.node_state import NodeState
@@ -62,24 +62,24 @@ def _asked(seeker: Seeker) -> str:
 
 
 def _to_do(state: NodeState, seeker: Seeker) -> str:
-    if seeker.is_member:
+    if seeker.search is SearchState.REFETCHING:
         return (
             "This member's stored topology is damaged, so it needs that of another member: start "
             "the other members, and name them in seeds"
         )
-    if seeker.decider:
+    if seeker.leader:
         return (
-            f"The member at {seeker.decider} admits new members: check that it is up, and resolve "
+            f"The member at {seeker.leader} admits new members: check that it is up, and resolve "
             f"what its answer names; {GONE}"
         )
-    if state.settings.former_ring:
+    if seeker.search is SearchState.REJOINING:
         return (
             "This host was in a ring before, and waits for it: start its other hosts, last seen at "
             f"{', '.join(state.settings.former_ring)}, and name one in seeds; if they are gone "
             "with their disks, move the data directories of the hosts that wait aside, keep them, "
             "and restart these hosts to found an empty ring"
         )
-    if seeker.found_a_ring:
+    if seeker.knows_ring:
         return (
             f"A member of the ring told this process to wait: check that this member is up; {GONE}"
         )
@@ -95,13 +95,13 @@ def _to_do(state: NodeState, seeker: Seeker) -> str:
 
 def _founding(state: NodeState, seeker: Seeker, now: float) -> str:
     """What the founding of a new ring waits for."""
-    if seeker.election.winner and not seeker.founder:
+    if seeker.election.winner and not seeker.is_founder:
         return (
             f"The seeds have elected {seeker.election.winner} to found the ring: start that seed; "
             "if it is permanently gone, move the data directories of the other seeds aside, keep "
             "them, and restart these seeds"
         )
-    if not seeker.founder:
+    if not seeker.is_founder:
         return (
             f"The seed with the lowest address, {seeds.founding_addresses(state)[0]}, founds the "
             "ring: check that it is running and reachable from this host, and that all processes "

@@ -1,7 +1,15 @@
-"""Founding and joining: the search for a ring, by a process whose store has no topology.
+"""Bootstrap: a process without a topology joins the ring of its seeds, or founds a new one.
 
-It asks the seeds, and the members that they name, until a topology has this process.
-``join_server`` answers it.
+``Lifecycle`` makes a ``Seeker`` at the start, passes it ticks and messages, and drops it once a
+topology has this process. The seeker asks the seeds, and the members that they name, for a *place*:
+an entry in the topology. Members grant places in ``join_server.py``. If no seed knows a ring, one
+of them, the *founder*, writes the first topology. The states of the search::
+
+    FOUNDING <── it is the founder, ───  SEARCHING  ── a member tells of its ring ──> JOINING
+        │        and may found             ^   ^                                         │
+        └── the disk refuses the record ───┘   └──── all hosts of that ring are gone ────┘
+
+A process that was in a ring before is ``REJOINING`` or ``REFETCHING`` for the whole search.
 
 Rules:
     - The seed with the smallest address founds, whatever the order of the list (``seeds.py``),
@@ -37,6 +45,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Iterable
+from enum import Enum, auto
 from math import inf
 from typing import Final
 
@@ -64,6 +73,9 @@ _KEEP_ASKING = (
     *(m.JoinReason.NO_RING, m.JoinReason.BUSY, m.JoinReason.ASK),
     *(m.JoinReason.WAITING, m.JoinReason.ELECTED),
 )
+"""The refusals that are not final. ``NO_RING``: the seed knows no ring. ``BUSY``: a member says
+"not yet". ``ASK``: a member names the leader. ``WAITING``: hearsay of a ring. ``ELECTED``: the seed
+names the founder."""
 
 GONE_SECONDS: Final = 30.0
 """How long no member has spoken before its ring may count as thrown away."""
@@ -74,51 +86,66 @@ NOT_ITS_RING = (
 )
 
 
+class SearchState(Enum):
+    """Where the search for a ring stands."""
+
+    SEARCHING = auto()
+    """No ring is known. The founder asks the seeds for a topology, and the others for a place."""
+    FOUNDING = auto()
+    """The first topology is on its way to the disk. The process asks nothing meanwhile."""
+    JOINING = auto()
+    """A member has told of its ring. The process asks for a place, and founds no other ring."""
+    REJOINING = auto()
+    """The same on a host that was in a ring before. It never gives that ring up."""
+    REFETCHING = auto()
+    """The process is a member whose stored topology is damaged. It asks only for the topology."""
+
+
 class Seeker:
-    """The search for a ring, by a process whose store has no topology.
+    """The search of one process. Times are monotonic seconds.
+
+    Args:
+        ballots: runs Paxos, for the election of the founder.
+        is_member: this process has a place, and has lost the topology that says so.
 
     Attributes:
-        founder: this process founds the ring if there is none, and if it wins the election.
+        is_founder: this process founds the ring if there is none, and if it wins the election.
         own: its own address, and the seeds that turned out to be this process.
-        seeds: the addresses that it asks, which also name their connections.
+        seeds: the addresses that it asks, as an ordered set. They also name their connections.
         silent: seeds that have not answered yet.
         said: by seed, its last answer.
         refusing: seeds whose last answer was that the settings differ.
-        decider: the address of the member that decides about this process's place, if known.
+        leader: the address of the member that decides about this process's place, if known.
         grace_ends: from then on it need not wait for absent seeds.
-        changed_at: when it last learned something new of who the seeds are, or met a rival.
+        changed_at: when it last learned something new of who the seeds are, or met a *rival*:
+            another seed that takes itself for the founder.
         candidates: processes that ask the founder for a place, and when they last did.
         lowest_level: the lowest feature level that any of them has named.
-        founding: the first topology record is being written.
-        found_a_ring: a member has said that there is a ring. Processes that ask this one are told
-            so.
         hearsay_ends: until then, a founder waits because a process that waits itself was told of a
             ring.
-        is_member: this process has a place, and has lost the topology that says so.
     """
 
     def __init__(self, state: NodeState, ballots: Ballots, *, is_member: bool = False) -> None:
         settings, now = state.settings, state.clock.monotonic()
         self._state, self.election = state, FounderElection(state, ballots)
         self.own = {settings.address}
-        self.founder = seeds.founding_addresses(state)[0] in self.own
+        self.is_founder = seeds.founding_addresses(state)[0] in self.own
         self.seeds = dict.fromkeys(seeds.addresses(state))
         self.silent = set(self.seeds)
         self.said: dict[bytes, str] = {}
         self.refusing: set[bytes] = set()
-        self.decider = ""
+        self.leader = ""
         self.grace_ends = now + limits.FOUND_GRACE_SECONDS
         self.changed_at = self._connected_at = now
         self.candidates: dict[NodeId, tuple[RingMember, float]] = {}
-        self.founding = False
-        self.is_member = is_member
-        self.found_a_ring = self._had_a_place = is_member or bool(settings.former_ring)
+        first = SearchState.REJOINING if settings.former_ring else SearchState.SEARCHING
+        self.search = SearchState.REFETCHING if is_member else first
         self.hearsay_ends = now
         self._answered_at: dict[bytes, float] = {}
-        self._told_at = inf
+        self._told_at = inf  # when a member last told of its ring
         self.lowest_level = FEATURE_LEVEL
-        self._name_lists_members = False
-        self._with_region = bool(settings.region)
+        self._name_lists_members = False  # a DNS name among the seeds has led to a member
+        self._with_region = bool(settings.region)  # its requests have the form that names a region
         self.also_ask(state, settings.former_ring)
 
     @property
@@ -126,6 +153,13 @@ class Seeker:
         """The number of members with which it founds a ring."""
         others, settings = {*seeds.addresses(self._state).values()} - self.own, self._state.settings
         return settings.expect_members or min(2, settings.n, 1 + len(others))
+
+    @property
+    def knows_ring(self) -> bool:
+        """Whether a ring is known to exist. A member may also tell of one during ``FOUNDING``."""
+        if self.search is SearchState.FOUNDING:
+            return self._told_at < inf
+        return self.search is not SearchState.SEARCHING
 
     def connect(self) -> list[Effect]:
         """Connect to the seeds. Their connections are named by address until a topology names the
@@ -138,26 +172,34 @@ class Seeker:
         if self.seeds and self.refusing.issuperset(self.seeds):
             return [e.JoinFailed(m.JoinReason.MISMATCH, self.said[min(self.seeds)])]
         if self._ring_is_gone(state, now):
-            self.found_a_ring, self.decider, self._told_at = False, "", inf
-        self.founder |= self._follows_the_silent(state, now) or election.is_turn_of(self.own, now)
-        may_found = self.founder and not self.found_a_ring and not self.founding
+            self.leader, self._told_at = "", inf
+            if self.search is SearchState.JOINING:
+                self.search = SearchState.SEARCHING
+        if self._follows_the_silent(state, now) or election.is_turn_of(self.own, now):
+            self.is_founder = True
+        may_found = self.is_founder and self.search is SearchState.SEARCHING
         if may_found and self.has_settled(state, now) and self.asked_enough(now):
             others = self._still_asking(now)
             are_enough = len(others) >= self.expected - 1
             if are_enough and election.is_held and election.winner not in self.own:
                 effects = election.stand(self.own, self.seeds)
             elif are_enough:
-                self.founding = True
+                self.search = SearchState.FOUNDING
                 record = founding_topology(state, (this_member(state), *others), self.lowest_level)
                 done = e.TopologyStored(record.epoch, record)
                 rows = state.reader.stage([topology_row(record)])
                 return [e.Write(rows, done, e.TopologyStored(0, record), synced=True)]
         return effects + [effect for seed in self.seeds for effect in self.ask(state, seed)]
 
+    def on_write_refused(self) -> None:
+        """The disk has refused a topology. If that was to found the ring, the search goes on."""
+        if self.search is SearchState.FOUNDING:
+            self.search = SearchState.JOINING if self.knows_ring else SearchState.SEARCHING
+
     def on_elected(self, state: NodeState, winner: str) -> list[Effect]:
         """The seeds have chosen this one of them."""
         self.election.winner = winner
-        self.founder = winner in self.own
+        self.is_founder = winner in self.own
         return self.tick(state, state.clock.monotonic())
 
     def has_settled(self, state: NodeState, now: float) -> bool:
@@ -180,8 +222,11 @@ class Seeker:
 
     def _ring_is_gone(self, state: NodeState, now: float) -> bool:
         """Whether the hosts of the ring that this process was told of have all been thrown away."""
-        if self._had_a_place or not state.settings.leave_on_exit:
+        had_a_place = self.search in (SearchState.REJOINING, SearchState.REFETCHING)
+        if had_a_place or not state.settings.leave_on_exit:
             return False
+        # Each address has just answered, but no member has for long: empty processes are there.
+        # Once a DNS name has led to a member, only the addresses that it has now count.
         links = seeds.addresses(state) if self._name_lists_members else self.seeds
         since, lately = self._told_at + GONE_SECONDS, now - limits.FOUND_GRACE_SECONDS
         others = (link for link in links if link in self.seeds)
@@ -212,16 +257,17 @@ class Seeker:
         if new:
             self._connected_at = self.changed_at
             self.grace_ends = self.changed_at + limits.FOUND_GRACE_SECONDS
-        self.founder = seeds.founding_addresses(state)[0] in self.own
+        self.is_founder = seeds.founding_addresses(state)[0] in self.own
         return [*map(e.Disconnect, gone), *(e.Connect(link, found[link]) for link in new)]
 
     def ask(self, state: NodeState, seed: bytes) -> list[Effect]:
         """The request to a seed: for the topology, or for a place in the ring."""
-        if self.founding:
+        if self.search is SearchState.FOUNDING:
             return []
-        if self.is_member or (self.founder and not self.found_a_ring):
+        if self.search is SearchState.REFETCHING or (self.is_founder and not self.knows_ring):
             return [Send(seed, state.features.topology_request)]
         request = join_request(state, with_region=self._with_region)
+        # The id carries this process's feature level.
         return [Send(seed, request._replace(id=ASKS_FEATURES + state.named_level))]
 
     def on_answer(self, state: NodeState, peer: bytes, message: m.JoinAnswer) -> list[Effect]:
@@ -229,10 +275,12 @@ class Seeker:
         if message.reason == m.JoinReason.MISMATCH:
             self.refusing.add(peer)
             self.said[peer] = message.detail
+            # Its introduction will show whether it is of this site, or only has a seed's address.
             return [Send(peer, m.Identify(ASKS_INTRODUCTION))]
         self._heard(peer, message.detail)
         self._answered_at[peer] = state.clock.monotonic()
         if message.reason == m.JoinReason.REGIONS:
+            # The ring has regions, and wants the form of the request that names one.
             self._with_region = True
             self._told_of_ring(state, peer)
             return self.ask(state, peer)
@@ -246,7 +294,7 @@ class Seeker:
         if message.reason in (m.JoinReason.BUSY, m.JoinReason.ASK):
             self._told_of_ring(state, peer)
         if message.reason == m.JoinReason.ASK:
-            self.decider = message.detail
+            self.leader = message.detail
             self._heard(peer, f"the leader is {message.detail}")
             return self.also_ask(state, [message.detail])
         if message.reason == m.JoinReason.ELECTED:
@@ -256,12 +304,15 @@ class Seeker:
         return []
 
     def on_introduction(self, state: NodeState, peer: bytes, it: Introduction) -> list[Effect]:
-        """A seed that has refused this process says who it is."""
+        """A seed that has refused this process says who it is. The refusal is final if the table of
+        ``verdicts.py`` says ``STOP``, as for this site's ring with other settings."""
         is_final = peer in self.refusing and meet(as_newcomer(state), it) is STOP
         return [e.JoinFailed(m.JoinReason.MISMATCH, self.said[peer])] if is_final else []
 
     def _told_of_ring(self, state: NodeState, peer: bytes) -> None:
-        self.found_a_ring, self._told_at = True, state.clock.monotonic()
+        self._told_at = state.clock.monotonic()
+        if self.search is SearchState.SEARCHING:
+            self.search = SearchState.JOINING
         if seeds.shared_seed(state) and peer in seeds.addresses(state):
             self._name_lists_members = True
 
@@ -274,10 +325,11 @@ class Seeker:
 
     def on_topology(self, state: NodeState, topology: RingRecord, peer: bytes) -> list[Effect]:
         """There is a ring without this process: ask its voters for a place, too."""
+        # ``meet`` (``verdicts.py``) compares two processes. It ignores one of another cluster name.
         ring = newcomer(topology.cluster, topology.partitions, topology.n, b"", "", -1)
         if meet(as_newcomer(state), ring._replace(ring=topology.cluster_id)) is IGNORE:
             return []
-        if self.is_member:
+        if self.search is SearchState.REFETCHING:
             return [e.JoinFailed(m.JoinReason.REFUSED, NOT_ITS_RING)]
         self._heard(peer, "a ring exists")
         self._told_of_ring(state, peer)
@@ -293,22 +345,22 @@ class Seeker:
         self.silent.discard(peer)
         self.own.add(peer.decode())
         self.changed_at = state.clock.monotonic()
-        self.founder |= peer.decode() == seeds.founding_addresses(state)[0]
+        self.is_founder |= peer.decode() == seeds.founding_addresses(state)[0]
         return [e.Disconnect(peer), *self.tick(state, state.clock.monotonic())]
 
     def on_topology_request(self, state: NodeState, origin: Origin) -> list[Effect]:
         """Answer another process that looks for the ring: it may not found one if this process
         knows of one."""
-        if self.found_a_ring:
+        if self.knows_ring:
             return no(origin, m.JoinReason.WAITING, "is waiting to join the ring too")
-        if self.founding:
+        if self.search is SearchState.FOUNDING:
             return no(origin, m.JoinReason.WAITING, "is founding the ring")
-        if self.election.winner and not self.founder:
+        if self.election.winner and not self.is_founder:
             return no(origin, m.JoinReason.ELECTED, self.election.winner)
         # Only a founder sends this request. So if this process founds as well, the other must learn
         # of its rival before it counts the answer.
         no_ring = no(origin, m.JoinReason.NO_RING, "no ring here yet")
-        if not self.founder:
+        if not self.is_founder:
             return no_ring
         return [answer(origin, join_request(state, with_region=self._with_region)), *no_ring]
 
@@ -317,7 +369,7 @@ class Seeker:
         The smaller address founds."""
         self.changed_at = state.clock.monotonic()
         if address < state.settings.address:
-            self.founder = False
+            self.is_founder = False
         return []
 
     def on_join_request(
@@ -326,12 +378,14 @@ class Seeker:
         """Remember a process that asks the founder for a place. Other processes answer what they
         know of the ring."""
         if (request.node_id, request.address) == (state.node_id, state.settings.address):
+            # A seed has led this process to itself (see ``on_identified``).
             return [answer(origin, m.Identified(origin.id, state.node_id, state.ring.epoch))]
+        # A request on a connection that this process opened is a founder's answer to its own.
         if origin.peer in self.seeds:
             return self._on_rival(state, request.address)
-        if not self.founder or self.found_a_ring:
+        if not self.is_founder or self.knows_ring:
             return self.on_topology_request(state, origin)
-        if not self.founding:
+        if self.search is SearchState.SEARCHING:
             self._remember(state, member_of(request))
             self.lowest_level = min(self.lowest_level, level_named_by(request.id))
         # The reason is not ``BUSY``, which would say that the ring exists. The founder may still
@@ -350,6 +404,7 @@ class Seeker:
             self.candidates = {**others, asker.node_id: (asker, state.clock.monotonic())}
 
     def _still_asking(self, now: float) -> list[RingMember]:
+        """The candidates that have asked lately. The others are forgotten."""
         horizon = now - limits.FOUND_GRACE_SECONDS
         self.candidates = {
             node_id: entry for node_id, entry in self.candidates.items() if entry[1] > horizon

@@ -19,6 +19,7 @@ import pytest
 from dynamokv.limits import FOUND_GRACE_SECONDS, HEARSAY_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.joining.founding import SILENT_SECONDS
+from dynamokv.protocol.membership.joining.seeker import SearchState
 from dynamokv.runtime.process.readiness import all_linked
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
@@ -234,7 +235,7 @@ def founded_behind_a_cut():
     """n1 has won with the vote of n3, and has founded the ring. No other seed has heard of that."""
     cluster = plain_cluster()
     first, third = (cluster.member(name, **MOST) for name in ("n1", "n3"))
-    while not first.core.life.seeker.founding:
+    while first.core.life.seeker.search is not SearchState.FOUNDING:
         cluster.run(0.0001)
     cluster.network.partition(["n1:1"], ["n2:1", "n3:1"])
     cluster.run(0.5)
@@ -390,3 +391,18 @@ def test_a_founder_waits_for_a_seed_that_has_answered_and_stopped() -> None:
     founder.wait(60.0)
     assert not decided(founder.step(e.Tick()))
     assert "2 processes are running, and it has found 1" in founder.node.why_not_ready()
+
+
+@pytest.mark.parametrize(
+    ("reason", "after"),
+    [(JoinReason.NO_RING, SearchState.SEARCHING), (JoinReason.BUSY, SearchState.JOINING)],
+)
+def test_a_founder_whose_disk_refuses_the_record_goes_by_what_it_has_heard_meanwhile(reason, after):
+    founder = seeking(expect_members=1)
+    seeker = founder.node.life.seeker
+    founder.receive(LINK, m.JoinAnswer(0, JoinReason.NO_RING, ""))
+    seeker.tick(founder.state, founder.state.clock.monotonic())
+    founder.receive(LINK, m.JoinAnswer(0, reason, ""))
+    assert seeker.search is SearchState.FOUNDING
+    founder.step(e.TopologyStored(0))
+    assert seeker.search is after

@@ -263,7 +263,7 @@ def test_anything_else_is_asked_again(reason: JoinReason) -> None:
 def test_the_ring_of_another_site_does_not_keep_it_from_founding() -> None:
     bench = seeking(5)
     assert bench.learn(replace(ring_record(2), cluster="staging"), LINK) == []
-    assert not bench.node.life.seeker.found_a_ring
+    assert not bench.node.life.seeker.knows_ring
 
 
 def test_a_topology_without_secrets_is_no_place() -> None:

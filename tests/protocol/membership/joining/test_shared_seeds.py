@@ -102,9 +102,9 @@ def test_a_process_finds_itself_behind_the_name_though_its_own_address_is_a_name
     effects = bench.step(e.SeedResolved(SERVICE, (HERE, THERE)))
     assert of(e.Disconnect, effects) == [e.Disconnect(SERVICE.encode())]
     assert {effect.address for effect in of(e.Connect, effects)} == {HERE, THERE}
-    assert not bench.node.life.seeker.founder
+    assert not bench.node.life.seeker.is_founder
     bench.receive(HERE.encode(), m.Identified(0, rings.node_id(0), 0))
-    assert bench.node.life.seeker.founder
+    assert bench.node.life.seeker.is_founder
 
 
 @pytest.mark.unmeasured
