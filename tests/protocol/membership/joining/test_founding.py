@@ -19,7 +19,7 @@ import pytest
 from dynamokv.limits import FOUND_GRACE_SECONDS, HEARSAY_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.joining.founding import SILENT_SECONDS
-from dynamokv.protocol.membership.joining.seeker import SearchState
+from dynamokv.protocol.membership.joining.seeker import GONE_SECONDS, SearchState
 from dynamokv.runtime.process.readiness import all_linked
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
@@ -406,3 +406,22 @@ def test_a_founder_whose_disk_refuses_the_record_goes_by_what_it_has_heard_meanw
     assert seeker.search is SearchState.FOUNDING
     founder.step(e.TopologyStored(0))
     assert seeker.search is after
+
+
+def test_a_founder_whose_disk_hangs_gives_up_a_ring_that_is_gone_and_writes_no_second_record():
+    founder = seeking(expect_members=1, leave_on_exit=True)
+    seeker, no_ring = founder.node.life.seeker, m.JoinAnswer(0, JoinReason.NO_RING, "")
+    founder.receive(LINK, no_ring)
+    seeker.tick(founder.state, founder.state.clock.monotonic())
+    founder.receive(LINK, m.JoinAnswer(0, JoinReason.BUSY, ""))
+    assert seeker.knows_ring
+    founder.wait(GONE_SECONDS + 1)
+    founder.receive(LINK, no_ring)
+    assert seeker.tick(founder.state, founder.state.clock.monotonic()) == []
+    assert (seeker.search, seeker.knows_ring) == (SearchState.FOUNDING, False)
+
+
+def test_a_refused_write_does_not_let_a_former_member_found_a_ring():
+    host = seeking(former_ring=(THERE,))
+    host.step(e.TopologyStored(0))
+    assert host.node.life.seeker.search is SearchState.REJOINING
