@@ -116,7 +116,7 @@ def _sizes(table: OwnerTable, present: Sequence[Copyset]) -> Counter[Copyset]:
     known = _largest_first(Counter(present))
     draft = _largest_first(Unplaced(present, table.zones, Counter(chain(*present))).divide(known))
     order = deque(dict.fromkeys(chain(*draft, range(len(table.shares)))))
-    # Members are rounded up in this order. Those that fill no whole team come from its end.
+    # The first members are rounded up. Put the last ones first, one for each odd copy.
     order.rotate(-sum([share // COPY for share in table.shares]) % len(present[0]))
     return Unplaced(present, table.zones, table.rounded_shares(order)).divide(draft + known)
 
