@@ -1,19 +1,23 @@
 """Address change: a member that restarts at another address, or with another zone, region or
 weight, has its entry in the topology corrected.
 
+``Lifecycle`` calls ``tick`` about once a second. While the entry differs from the settings, the
+member sends a join request under its old id. The leader checks it (``join_server.py``), and has the
+voters choose a topology with the new entry.
+
 Rules:
     - The member first asks who runs at its old address, because its directory may be a copy
       (``meetings.py``).
     - It then asks all other members, also those that it has met at its seeds. If all members have
-      moved, these are the only current addresses. The one that decides connects to the new address
-      at once.
+      moved, these are the only current addresses. The leader connects to the new address at once.
     - Until the entry is corrected, it tells clients who it is. If most voters are lost, that takes
-      a recovery, for which a client has to reach it.
-    - It serves once the entry is corrected. During a cut, the voters may be out of reach. It then
-      serves once most other members of its region, and all that it reaches, have connected to it.
-      Each connects to one process of a member, and prefers the one that it has. So a copy does not
-      get their consent while they reach the original, or another copy.
-    - It serves while it awaits a new name of its region (``region_names.py``), with a warning.
+      a forced recovery (``recover()``), for which a client has to reach it.
+    - It serves once the entry is corrected. During a network partition, the voters may be out of
+      reach. It then serves once most other members of its region, and all that it reaches, have
+      connected to it. A peer keeps one connection for each node id, and prefers the one that it
+      has. So a copy does not get their consent while they reach the original, or another copy.
+    - A region gets a new name only when all its members ask for it (``region_names.py``). Until
+      then, the member serves under the old name, with a warning.
 """
 
 from __future__ import annotations
@@ -32,15 +36,26 @@ from dynamokv.wire import messages as m
 
 
 class AddressChange:
+    """The correction of one member's entry.
+
+    Args:
+        server: makes the correction, if this member is the leader itself.
+        meetings: asks at the old address and at the seeds. It ``is_waiting`` while an answer could
+            still show that this member must not serve. Its ``fellows`` are the connections on which
+            other members of this ring have answered.
+    """
+
     def __init__(self, server: JoinServer, meetings: Meetings) -> None:
         self.state, self._server, self._meetings = server.state, server, meetings
-        self._is_named = not self.state.settings.region
-        self._has_warned = self._is_accepted = False
+        # Settled: there is no other name of its region to ask for.
+        self._is_region_settled = not self.state.settings.region
+        # It has warned of serving under the region's old name; its peers have let it serve.
+        self._has_warned = self._has_consent = False
 
     @property
     def holds_back(self) -> bool:
         """Whether this member may not serve yet, because its entry is wrong."""
-        return not self._is_accepted and self.correction is not None
+        return not self._has_consent and self.correction is not None
 
     @property
     def correction(self) -> RingMember | None:
@@ -50,10 +65,11 @@ class AddressChange:
         if record is None or mine is None:
             return None
         entry = replace(this_member(self.state), state=mine.state)
+        # A valid new name for the whole region does not make the entry wrong.
         may_wait = region_names.renames(record, mine) and not region_names.why_not_moved(
             record, mine, entry.region
         )
-        if self._is_named or may_wait:
+        if self._is_region_settled or may_wait:
             entry = replace(entry, region=mine.region)
         return None if entry == mine else entry
 
@@ -64,24 +80,26 @@ class AddressChange:
         if record is None or mine is None:
             return []
         entry, named = self.correction, state.settings.region
-        self._is_named |= named == mine.region
+        self._is_region_settled |= named == mine.region
         effects: list[Effect] = []
-        if not self._is_named:
+        if not self._is_region_settled:
             if text := region_names.why_not_moved(record, mine, named):
                 # A second region may appear while it serves under the old name. It then keeps that.
-                self._is_named = self._has_warned
+                self._is_region_settled = self._has_warned
                 return [JoinFailed(m.JoinReason.MISMATCH, text)]
             if region_names.renames(record, mine) and not (
                 self._has_warned or self._meetings.is_waiting
             ):
                 self._has_warned = True
                 effects.append(Report("ring", "WARNING", region_names.why_not_renamed(mine, named)))
+            # The name is asked for only once all members run a release that has regions.
             if not region_names.why_not_yet(state.ring, state.features):
                 entry = replace(entry or mine, region=named)
+        # Nothing is wrong, or the change awaits its vote here, or this member may be a copy.
         if not entry or state.node_id in self._server.changes.wanted or self._meetings.is_waiting:
             return effects
-        if not GroupService(record, state.peers.up).can_decide():
-            self._is_accepted |= self._region_has_connected(record, mine.region)
+        if not GroupService(record, state.peers.up).can_decide():  # too few voters are up
+            self._has_consent |= self._region_has_connected(record, mine.region)
         elif state.leader() == state.node_id:
             return effects + self._server.correct(None, entry)
         known_members = *state.ring.member_ids, *self._meetings.fellows()
@@ -90,13 +108,16 @@ class AddressChange:
         return effects + [Send(peer, request) for peer in asked]
 
     def _region_has_connected(self, record: RingRecord, region: str) -> bool:
+        """Whether most other members of the region, and all members that this one reaches, have
+        opened their own connections to it (``greeted_by``)."""
         state = self.state
         reached = state.member_ids_up() - {state.node_id}
         others = region_names.members_of_region(record, region) - {state.node_id}
         return reached <= state.peers.greeted_by and 2 * len(others & reached) > len(others)
 
     def tell_client(self, peer: bytes) -> list[Effect]:
-        """What follows a topology that has this member elsewhere. A client has no node id."""
+        """Say who this member is, after a topology that has a wrong entry for it. Only a client is
+        told, whose name as a peer is no node id."""
         if len(peer) == len(self.state.node_id) or not self.correction:
             return []
         return [Send(peer, m.Identified(0, self.state.node_id, self.state.ring.epoch))]

@@ -43,7 +43,11 @@ class _Check(NamedTuple):
 
 
 class AddressChecks:
-    """The checks of one member."""
+    """The checks of one member. The ``JoinServer`` calls ``hold_back`` before it grants an address.
+
+    A *link* is the name of a connection, here of one that is opened only for a check. On it, the
+    leader sends ``Identify``, and the process there answers ``Identified`` with its node id.
+    """
 
     def __init__(self, state: ProcessState) -> None:
         self.state = state
@@ -63,9 +67,11 @@ class AddressChecks:
             "there, so check its advertise setting and the firewall"
         )
         effects = [*no(origin, JoinReason.BUSY, text), e.Connect(link, request.address)]
+        # A link that exists already does not come up again, so the question is repeated here.
         return effects if last is None or last.passed else effects + self.on_link_up(link)
 
     def on_link_up(self, link: bytes) -> list[Effect]:
+        """A process listens at an address: ask for its feature level, or at once for its id."""
         state, ring, check = self.state, self.state.ring, self._checks.get(link)
         if check is None:
             return []
@@ -81,6 +87,7 @@ class AddressChecks:
         return [Send(link, Identify(0))]
 
     def on_identified(self, link: bytes, message: Identified) -> list[Effect]:
+        """If the asker itself has answered, handle its request again, which now passes."""
         check = self._checks.get(link)
         if check is None or check.passed or message.node_id != check.request.node_id:
             return []
@@ -95,6 +102,7 @@ class AddressChecks:
 
     def _warn_if_unreached(self, now: float) -> list[Effect]:
         state = self.state
+        # A member has connected to this one, or no other is up that could.
         if state.peers.greeted_by or state.peers.up <= {state.node_id}:
             self._warn_at = None
             return []

@@ -1,13 +1,15 @@
 """Bootstrap of a ring: its first topology record, and the Paxos election of its founder.
 
-The election is held if ``expect_members`` asks for a majority of the seeds, but not for all. Then
-any such majority founds a ring, and two majorities never found one each. The seeds vote by address,
-in epoch 0 of the register that later chooses the records (``ballots``).
+The *founder* is the seed that writes the first record; ``seeker.py`` calls this module while no
+ring is known. Usually the seed with the lowest address founds. An election is held if the setting
+``expect_members`` asks for a majority of the seeds, but not for all. Then any such majority founds
+a ring, and two majorities never found one each. The seeds vote by address, in epoch 0 of the Paxos
+that later chooses the records (``agreeing/ballots.py``).
 
 Rules:
     - A ring begins at the lowest feature level that its founders name (``ring_level.py``), so that
       no call has to raise it later. Releases before 0.7 name none, and their ring begins without.
-    - Without that setting, all wait for the seed with the lowest address (``joining``). That seed
+    - Without ``expect_members``, all wait for the seed with the lowest address. That seed
       may be a ring of one that restarts with two new seeds, which cannot know of the ring.
     - The processes behind a shared DNS name hold no election, because their addresses change.
     - The elected value is the founder's seed, not its record. A record that another seed completed
@@ -62,6 +64,8 @@ def founding_topology(
         regions=(founder.region,) if any(member.region for member in members) else (),
         level=level if level >= Feature.RING_LEVELS else 0,
     )
+    # So far the founder owns everything, which only makes the record valid. Add the regions that
+    # have ``n`` members, and plan the real owners of each region from an empty table.
     ids = record.region_of.keys()
     record = replace(record, regions=(*record.regions, *due_regions(record, ids)))
     empty = ((),) * count
@@ -98,11 +102,13 @@ class FounderElection:
     def is_held(self) -> bool:
         """Whether the founder of these seeds is elected."""
         state = self._state
+        # ``state.seeds`` maps each seed to the addresses that its name stands for.
         is_fixed = all(addresses == (seed,) for seed, addresses in state.seeds.items())
         expected = state.settings.expect_members or 0
         return is_fixed and expected < len(state.seeds) < 2 * expected
 
     def heard(self, seed: bytes) -> None:
+        """This seed has answered."""
         self._heard_at[seed] = self._state.clock.monotonic()
 
     def is_turn_of(self, own: Collection[str], now: float) -> bool:
@@ -119,7 +125,8 @@ class FounderElection:
         return False
 
     def stand(self, own: set[str], others: Collection[bytes]) -> list[Effect]:
-        """Ask the other seeds for their votes, unless an attempt is in progress."""
+        """Ask the ``others`` for their votes, unless an attempt is in progress. ``own`` has this
+        process's addresses, and the least seed among them is proposed."""
         ballots = self._ballots
         if ballots.is_busy:
             return []

@@ -1,5 +1,11 @@
 """Join server: answers requests to join the ring, to replace a member, or to change an address.
 
+A process repeats its ``JoinRequest`` until a topology gives it a *place*, which is an entry among
+the members. Meanwhile it gets refusals (``no``), of which ``BUSY`` and ``ASK`` mean "ask again". To
+grant a request, the leader hands ``Changes`` a ``Wanted``: steps, each a function from one record
+to the next, which the voters then choose. A member's ``ChangeRequest``, to mark a member as leaving
+or as lost (removed), takes the same way.
+
 Rules:
     - Only the leader admits members. Other members answer with the leader's address.
     - A process gets an address only if it answers there (``address_check.py``).
@@ -62,7 +68,8 @@ ANOTHER_REPLACEMENT: Final = (
 
 
 class JoinServer:
-    """The requests for places in the ring of one member.
+    """One member's handling of these requests. In its methods, ``known`` is the asker's present
+    entry, and ``holder`` the member whose place a new process wants.
 
     Attributes:
         moved: members that are connected to at other addresses than the topology has.
@@ -75,15 +82,16 @@ class JoinServer:
         self.moved: dict[NodeId, str] = {}
         self._moved_at: dict[NodeId, float] = {}
         self._renames = region_names.RenameVotes()
-        self._successor = b""
+        self._successor = b""  # the last process that was granted the place of a durable member
         # The members whose places were granted, with their successors, until the voters agree.
         self._replacing: dict[RingMember, NodeId] = {}
-        self._granted: dict[str, NodeId] = {}
+        self._granted: dict[str, NodeId] = {}  # by address, the newcomers that await the vote
         # By the asker and the member whose place it wants: its first request, and its last.
         self._claims: dict[tuple[bytes, NodeId], tuple[float, float]] = {}
 
     def on_join_request(self, origin: Origin, request: m.AnyJoinRequest) -> list[Effect]:
-        """Grant a place to a process that the table does not turn away, or say why not."""
+        """Grant a place, or say why not. The caller has checked that the asker's settings fit the
+        ring."""
         topology = self.state.ring.record
         known = topology.member(NodeId(request.node_id))
         effects = self._follow_move(known, request) if known else []
@@ -94,6 +102,7 @@ class JoinServer:
     def _follow_move(self, known: RingMember, request: m.AnyJoinRequest) -> list[Effect]:
         """Connect to a member whose new address cannot be recorded, and pass that address on."""
         state, peer = self.state, known.node_id
+        # While the voters can choose a record, the new address spreads with that.
         if not state.ring.is_member(peer) or not why_undecidable(state):
             return []
         if peer not in state.peers.linked:
@@ -154,12 +163,12 @@ class JoinServer:
             return elsewhere
         if_spare = request.state == m.LEAVING_IF_SPARE
         if not if_spare and request.state not in [state.value for state in MemberState]:
-            text = (
-                f"this release does not know the member state {request.state}: upgrade all members"
-            )
-            return self.changes.tell(origin, m.JoinAnswer(origin.id, m.JoinReason.REFUSED, text))
+            why = f"this release does not know the member state {request.state}"
+            refusal = m.JoinAnswer(origin.id, m.JoinReason.REFUSED, f"{why}: upgrade all members")
+            return self.changes.tell(origin, refusal)
         node_id = NodeId(request.node_id)
         wanted = MemberState.LEAVING if if_spare else MemberState(request.state)
+        # The other members that may vote.
         able = set(voters_of(topology)) - {node_id}
         # Only a step may refuse: this may be the repeat of a request that is being voted on.
         steps: list[Step] = [lambda record: record.marked(node_id, wanted)]
@@ -174,7 +183,7 @@ class JoinServer:
             member = record.member(node_id)
             return member is None or member.state is wanted
 
-        asker = origin if origin.id else None
+        asker = origin if origin.id else None  # the id 0 wants no answer
         self.changes.want(request.node_id, Wanted(tuple(steps), is_done, asker))
         return []
 
@@ -207,10 +216,8 @@ class JoinServer:
 
     def _choosing(self, topology: RingRecord) -> str:
         """What a granted place waits for."""
-        voters = topology.voters
-        down = [
-            it.address for it in topology.members if it.node_id in {*voters} - self.state.peers.up
-        ]
+        voters, up = topology.voters, self.state.peers.up
+        down = [it.address for it in topology.members if it.node_id in {*voters} - up]
         if 2 * len(down) < len(voters):
             choosing = "the voters are agreeing on the topology that admits this process"
             return why_undecidable(self.state) or choosing
@@ -281,7 +288,8 @@ class JoinServer:
         self, origin: Origin, holder: RingMember, request: m.AnyJoinRequest
     ) -> list[Effect]:
         """A process without the data of a member asks for its place."""
-        # If it is this member, the table has turned away a process at its present address.
+        # If the holder is this member, it has moved: ``turn_away`` has refused any process that
+        # claims its present address.
         if holder.node_id in (self.state.node_id, *self.moved) and not request.replace:
             text = f"the member at {holder.address} has moved: waiting for its new address"
             return no(origin, m.JoinReason.BUSY, text)
@@ -318,6 +326,7 @@ class JoinServer:
         return effects
 
     def _grant(self, origin: Origin, request: m.AnyJoinRequest, before: list[Step]) -> list[Effect]:
+        """Admit a new member, after the steps that give up its predecessor, if it has one."""
         new = self._entry(request)
         # A process that starts twice without its data has two ids, and the first one is gone.
         former = self._granted.get(new.address, new.node_id)
@@ -365,6 +374,8 @@ class JoinServer:
 
 
 def _is_replacing(record: RingRecord) -> bool:
+    """Whether a lost member with a data directory is still in the record, so that its partitions
+    have yet to be copied."""
     return any(it.durable and it.state is MemberState.LOST for it in record.members)
 
 

@@ -1,15 +1,27 @@
-"""Meetings: a member keeps asking who runs where its ring should be, and acts on the verdicts of
-``verdicts.py``. So no second history goes unnoticed.
+"""Split-brain detection: a member keeps asking who runs where its ring should be. So no second
+*history* goes unnoticed: another ring of the same cluster name, or a copy of a member's directory.
 
-It asks at its seeds, at the address of a member where another process answers, at its own old
-address, and where a peer's record has it (``record_check.py``). The process that is asked reads the
-table too, so it is enough if one side knows the other.
+In a *meeting*, two processes exchange an ``Introduction``, the facts about each one's ring. In the
+code, ``me`` is this one's and ``it`` the other's. A *fellow* is another member of this history,
+and a *rival* a process of another history. ``meet`` (``verdicts.py``) says what to do::
+
+    SAME, IGNORE   nothing
+    TELL           go on: the other has an older record, no ring, or is a weaker rival
+    LEARN          fetch the other's newer record
+    STOP           this member is *outranked*: serve nothing while the rival is there
+    FOLLOW         the same, and then *give way*: set the store aside, and join the rival's ring
+
+``Lifecycle`` calls ``tick`` about once a second. A member asks at its seeds, at the address of a
+member where another process answers, at its own old address, and where a peer's record has it
+(``record_check.py``). The process that is asked judges too, so it is enough if one side knows the
+other.
 
 Rules:
     - A member that restarts asks before it serves. It waits for slow addresses (``seeds.py``).
       Absent ones delay it for a moment, and are asked whenever a process appears there.
-    - An unconfirmed address (``remembered.py``) is asked anonymously, and no verdict applies to it.
-      If its own ring answers there, a member does not record a new address: it may be a copy.
+    - A directory that starts at a new address may be a copy. The addresses in it are *unconfirmed*
+      until its seeds lead there (``remembered.py``). They are asked anonymously, and no verdict
+      applies to them. If its own ring answers at one (a *sighting*), it records no new address.
     - A member that is outranked stops serving at once, and tells its fellows of the rival. They may
       not reach that themselves.
     - It gives way only a moment later, because a fellow may object: a write may be on a single
@@ -21,7 +33,7 @@ Rules:
 The loser of a meeting stops serving, and relays the rival's introduction to the other members of
 its ring. It gives way after a second, unless one of them objects: it still serves, or has writes in
 a ring that seemed unwritten. A member of release 0.3 or earlier only names its id and epoch, and
-never gives way by the table of ``verdicts.py``.
+judges no meeting.
 """
 
 from __future__ import annotations
@@ -70,9 +82,12 @@ _HELLO: Final = m.Identify(wire.ASKS_INTRODUCTION)
 
 
 class Meetings:
-    """The meetings of one member.
+    """The meetings of one member. A *link* is the name of a connection that is opened for them.
 
     Args:
+        profile: makes this member's introduction, as a cheap ``sketch`` or in ``full``.
+        check: finds out whether the peers' records have this member elsewhere. It is then
+            *superseded* by a copy.
         topology_for: the ring's record, as it may be sent on a link.
         give_way: ends this member. It gets where to join, and why.
 
@@ -97,7 +112,7 @@ class Meetings:
         self._answers: dict[bytes, wire.Introduction | None] = {}
         # By their addresses: the processes that were met in other ways, and until when they count.
         self._heard: dict[str, tuple[wire.Introduction, float]] = {}
-        self._old_address = ""
+        self._old_address = ""  # where the record has this member, if it runs elsewhere now
         self._began = self._state.clock.monotonic()
         self._outranked_at = inf
 
@@ -137,10 +152,11 @@ class Meetings:
         return bool(remembered.sightings or (remembered.unconfirmed and self.is_waiting))
 
     def _expects(self, links: set[bytes]) -> bool:
+        """Whether it is still worth waiting for answers on these links."""
         state, seconds = self._state, limits.FOUND_GRACE_SECONDS
         if len(state.ring.member_ids) == 1 and self._old_address in seeds.addresses(state).values():
             seconds = seeds.RECYCLE_SECONDS  # the original is listed, so it may be back in a moment
-        elif not links.isdisjoint(self._answers):
+        elif not links.isdisjoint(self._answers):  # a link is up, so some process is there
             seconds = limits.OLD_PLACE_SECONDS
         elif len(state.ring.member_ids) == 1 and not state.seeds:
             seconds = ALONE_SECONDS
@@ -301,7 +317,7 @@ class Meetings:
         if stronger and not self._profile.has_served and seconds >= REFUSAL_SECONDS:
             reason = m.JoinReason.DUPLICATE if stronger.ring == me.ring else m.JoinReason.MISMATCH
             return [e.JoinFailed(reason, self.split)]
-        if seconds == 0:
+        if seconds == 0:  # it has been outranked just now
             # Calls wait for the outcome, as they do for owners that restart.
             state.peers.changed_at.update(dict.fromkeys(state.ring.member_ids, now))
         return self._ask_again(stronger) if repeats or self.split != before else []
@@ -319,6 +335,8 @@ class Meetings:
         return [e.JoinFailed(m.JoinReason.DUPLICATE, text)] if is_final else []
 
     def _ask_again(self, stronger: wire.Introduction | None) -> list[Effect]:
+        """Repeat the questions whose answers may change. Tell the fellows of a ``stronger``
+        rival."""
         state, me, effects = self._state, self._profile.sketch(), list[Effect]()
         # The peers of a superseded member count on its copy, which its record could oust.
         warns = stronger and not self._check.why_superseded()
@@ -332,8 +350,9 @@ class Meetings:
                 continue
             if it and (meet(me, it) is IGNORE or (is_fellow(me, it) and it.epoch <= me.epoch)):
                 continue  # any other verdict may change: a process without a ring may found one
-            # The other side has to read the table too, unless it is of an earlier release. A
-            # request for its record would not do: the answer to a copy goes to the original.
+            # The other side has to judge too, unless it is of an earlier release, which names no
+            # start time. A request for its record would not do: the answer to a copy goes to the
+            # original.
             if it and it.started_ms:
                 told.append(link)
             else:

@@ -1,4 +1,15 @@
-"""A process's profile: the facts that it tells in an ``Introduction``, taken from its state."""
+"""A process's profile: the facts that it tells in an ``Introduction``, taken from its state.
+
+Split-brain detection (``meetings.py``) exchanges introductions. If two processes are *rivals*,
+members of two rings of one name or copies of one directory, these facts decide which one stays:
+
+- ``reach``: whether its ring has only a minority, has a quorum, or serves.
+- ``stake``: what its ring would lose: nothing, its independence (it has no seeds), or writes.
+- ``lineage``: a hash of the members and their addresses, which tells two records of one epoch
+  apart.
+- ``is_home``: it runs at the address that its directory has recorded, so it is probably no copy.
+- ``run``: a random number for each process. ``run ^ 1`` stands for any other process.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +40,8 @@ _TRACES: Final = (
 
 
 class Profile:
-    """The profile of one run. Make it before the run raises its clock ceiling.
+    """The profile of one run. Make it before the run raises its *clock ceiling*, the stored upper
+    bound of its timestamps, which tells when the directory was last used.
 
     Attributes:
         has_served: this run has been ready.
@@ -43,7 +55,8 @@ class Profile:
         # Only a clean shutdown takes back the lead of the ceiling. With it, a snapshot would seem
         # later than the shutdown that followed.
         lead_ms = 0 if state.health.was_clean else CLOCK_CEILING_STEP_MS
-        self._times = max(0, wall_ms_of(state.hybrid.ceiling) - lead_ms), state.clock.wall_ms()
+        self._used_ms = max(0, wall_ms_of(state.hybrid.ceiling) - lead_ms)
+        self._started_ms = state.clock.wall_ms()
 
     def sketch(self) -> Introduction:
         """All but ``reach`` and ``stake``, which take time, and matter only between rivals."""
@@ -61,15 +74,16 @@ class Profile:
             rejoins=state.settings.rejoins and state.settings.durable,
             # Once its fellows write to it here, a stale original must not oust it.
             is_home=self._is_home or (self.has_served and len(members) > 1),
-            used_ms=self._times[0],
-            started_ms=self._times[1],
+            used_ms=self._used_ms,
+            started_ms=self._started_ms,
         )
 
     def full(self, fellows: Iterable[Introduction] = ()) -> Introduction:
-        """All facts. A ring serves if one of these ``fellows`` does."""
+        """All facts. A ring serves if one of these ``fellows``, other members of it, does."""
         state, health, reach = self.state, self.state.health, Reach.MINORITY
         reachable = state.peers.up - state.peers.displaced
         group = state.ring.topology and GroupService(state.ring.topology, reachable)
+        # The members that it reaches are a quorum of some partition, at least in one region.
         if group and (group.regions(any) or group.serves(Consistency.QUORUM, quantifier=any)):
             reach = Reach.SERVING if self.has_served and not health.refusal else Reach.MAJORITY
         if self._stake < Stake.WRITES and (health.doubt.partitions or self._has_traces()):
@@ -82,6 +96,7 @@ class Profile:
         self._stake = max(self._stake, fellow.stake)
 
     def _has_traces(self) -> bool:
+        """Whether anything was ever written to this store."""
         reader = self.state.reader
         try:
             found = (reader.working_set.attempt(any, reader.scan(*rows)) for rows in _TRACES)
@@ -90,9 +105,10 @@ class Profile:
             return True
 
     def of_earlier(self, address: str, it: Identified) -> Introduction:
-        """A process of an earlier release. It reads no table, so it counts as the incumbent,
-        which has run since the time 0, unless it is clearly a copy of this member. A disk image has
-        the release of its day, and that copy is refused by its own rules."""
+        """The introduction that stands for a process of an earlier release, which only names its id
+        and epoch. That process never gives way. So it counts as the incumbent, which has run since
+        the time 0, unless it is clearly a copy of this member. A disk image has the release of its
+        day, and that copy is refused by its own rules."""
         me = self.sketch()
         known = me._replace(member=it.node_id, address=address, run=me.run ^ 1, epoch=it.epoch)
         known = known._replace(ring=me.ring if it.epoch else b"", is_home=False, started_ms=0)
@@ -105,5 +121,6 @@ class Profile:
         earlier release. It outranks an unwritten ring, and a lone member that is starting."""
         me = self.sketch()
         known = me._replace(cluster=cluster, member=bytes(16), address=address, run=me.run ^ 1)
+        # A ring id begins with its founding time, so this ring counts as the younger one.
         known = known._replace(ring=b"\xff" * 6 + me.ring[6:], size=1)
         return known._replace(reach=Reach.MAJORITY.value, stake=Stake.WRITES.value)

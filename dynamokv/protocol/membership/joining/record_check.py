@@ -46,7 +46,17 @@ SEARCH_SECONDS: Final = 10.0
 
 
 class RecordCheck:
-    """What the peers of one member have said about their records."""
+    """What the peers of one member have said about their records. ``Meetings`` calls ``tick``, and
+    stops the member if ``why_superseded`` has a reason.
+
+    A peer answers the question for its feature level only at the address in its own record. So an
+    entry in ``state.features.levels`` proves that this process is answered under its own id.
+
+    Args:
+        reach: knows since when each peer is silent.
+        remembered: has the ``unconfirmed`` addresses, which may be those of a ring that this
+            directory was copied from. No peer is awaited there.
+    """
 
     def __init__(self, reach: Reachability, remembered: RememberedAddresses) -> None:
         self._state, self._reach, self._remembered = reach.state, reach, remembered
@@ -76,10 +86,11 @@ class RecordCheck:
         return 0 <= seconds < 2 * SILENCE_SECONDS and not self._state.features.levels
 
     def _unheard(self) -> set[NodeId]:
+        """The peers that have yet to name their epoch. Not those at whose address another process
+        answers (``displaced``)."""
         state, unconfirmed = self._state, self._remembered.unconfirmed
-        peers = {
-            it for it, at in addresses_of(state.ring.topology).items() if at not in unconfirmed
-        }
+        members = addresses_of(state.ring.topology)
+        peers = {it for it, at in members.items() if at not in unconfirmed}
         return peers - {state.node_id, *self._epochs, *state.peers.displaced}
 
     def ahead(self) -> list[NodeId]:
@@ -108,7 +119,8 @@ class RecordCheck:
         return self._elsewhere if is_searching or self.why_superseded() else ""
 
     def on_copy_met(self) -> None:
-        """The verdict on the two decides from now on, unless this one has stopped already."""
+        """This member has reached its copy. ``verdicts.py`` decides between the two from now on,
+        unless this one has stopped already."""
         self._unanswered_since = inf
         self._search_ends = self._state.clock.monotonic() + SEARCH_SECONDS
 
@@ -122,7 +134,8 @@ class RecordCheck:
         return [] if message.epoch in (0, self._state.ring.epoch) else [self._ask(peer)]
 
     def on_record(self, record: RingRecord) -> bool:
-        """Note a record as strangers get it. Returns whether it has news of a copy."""
+        """Note a record that an anonymous request has got. Returns whether it has news of a
+        copy."""
         state, mine = self._state, self._state.ring.topology
         if mine is None or mine.cluster_id != record.cluster_id:
             return False
@@ -159,11 +172,12 @@ class RecordCheck:
 
     def _ask(self, peer: NodeId) -> Effect:
         self._asked_at = self._state.clock.monotonic()
-        self._epochs[peer] = self._epochs.pop(peer)
+        self._epochs[peer] = self._epochs.pop(peer)  # its next turn comes last
         return AskAnonymously(peer, self._state.features.topology_request)
 
 
 def is_own_address(state: NodeState, address: str) -> bool:
-    """Whether this process has this address, or its own record has it there."""
+    """Whether this process has this address, or its own record has it there. The address may be
+    ``withheld``: replaced by a placeholder that nobody can call."""
     known = state.settings.address, state.ring.address_of(state.node_id)
     return address in (*known, *map(withheld, known))

@@ -1,5 +1,11 @@
 """Region names: the region of a process that asks for a place, or of a member that restarts.
 
+A region is a datacenter with ``n`` copies of each key. ``record.regions`` lists those that own
+data, the oldest first; it is empty in a ring that never named one. The leader (``join_server.py``)
+and a restarted member (``address_change.py``) apply the same rules. Below, ``known`` is a member's
+entry in the record, ``named`` the region in its settings, and ``record.may_own`` says whether its
+region owns data.
+
 Rules:
     - A member that names no region stays in its own. A newcomer is then in the first region. But if
       there are several and all have names, it has to name one: it may be far from the first.
@@ -33,7 +39,7 @@ class RenameVotes:
     """The new names that members have asked the leader for."""
 
     def __init__(self) -> None:
-        self._votes: dict[NodeId, tuple[str, float]] = {}
+        self._votes: dict[NodeId, tuple[str, float]] = {}  # the name, and when the vote expires
 
     def count(self, record: RingRecord, member: RingMember, name: str, now: float) -> bool:
         """Note a member's request. Returns whether all members of its region ask for this name."""
@@ -96,6 +102,7 @@ def refusal(
 ) -> tuple[JoinReason, str] | None:
     """Why a process that is no member gets no place in the region that it asks for."""
     record = ring.record
+    # A plain request cannot name a region. A newer release then asks again in the form that can.
     if type(request) is JoinRequest and record.regions:
         return JoinReason.REGIONS, "this ring has regions, which need a newer release: upgrade"
     if not request.region and len(record.regions) > 1 and record.regions[0]:
@@ -105,6 +112,7 @@ def refusal(
         )
     if not request.region or request.region in record.regions:
         return None
+    # The limit on copies is checked here only once the first region has a name.
     if record.regions[:1] not in ((), ("",)) and record.copies + record.n > limits.REPLICAS_MAX:
         return JoinReason.REFUSED, (
             f"a ring keeps at most {limits.REPLICAS_MAX} copies, n={record.n} in each region, so "

@@ -39,7 +39,8 @@ from dynamokv.wire.stored import keys as row_keys
 
 
 class RememberedAddresses:
-    """The addresses that one member has from its directory.
+    """The addresses that one member has from its directory. ``Lifecycle`` loads them at the start,
+    and ``Meetings`` reports who has answered or called.
 
     Attributes:
         unconfirmed: those that its settings have not led to.
@@ -52,17 +53,23 @@ class RememberedAddresses:
         self.unconfirmed: set[str] = set()
         self.sightings: dict[str, Introduction] = {}
         self.stand_ins: set[str] = set()
-        self._met: set[str] = set()
-        self._former_seeds: set[str] = set()
+        self._met: set[str] = set()  # addresses that the seeds have led to, or that have called
+        self._former_seeds: set[str] = set()  # seeds that were addresses of members earlier
         self._has_row = False
 
     def load(self, stored: RingRecord | None, successors: Sequence[str]) -> None:
-        """Find out whether the directory is at its own address."""
+        """Find out whether the directory is at its own address.
+
+        Args:
+            stored: the record in the directory.
+            successors: the addresses of another ring that this member was about to join, after a
+                split brain.
+        """
         state, members = self._state, addresses_of(stored)
         here = state.settings.address
         noted = words_in(state.reader, row_keys.UNCONFIRMED_ROW)
         last = words_in(state.reader, row_keys.LAST_ADDRESS_ROW) or [here]
-        home = members.get(state.node_id, last[0])
+        home = members.get(state.node_id, last[0])  # where the directory ran before
         self._has_row = bool(noted)
         self._former_seeds = state.seeds.keys() & words_in(state.reader, row_keys.FORMER_SEEDS_ROW)
         if home != here and not self._former_seeds:
@@ -118,15 +125,15 @@ class RememberedAddresses:
 
     def on_original_absent(self, address: str) -> None:
         """No process with this member's id answers at its recorded address."""
-        if self.stand_ins and all(
-            it.member != self._state.node_id for it in self.sightings.values()
-        ):
+        sighted = {it.member for it in self.sightings.values()}
+        if self.stand_ins and self._state.node_id not in sighted:
             # Containers swap addresses, so another member may have that one now.
             self._met |= self.stand_ins
             self._keep(self.unconfirmed - self.stand_ins - ({address} & self.sightings.keys()))
 
     def on_answer(self, address: str, me: Introduction, it: Introduction) -> None:
-        """A process at an unconfirmed address has said who it is."""
+        """A process at an unconfirmed address has introduced itself as ``it``; ``me`` is this
+        member. Equal epochs and lineages mean the same record. A former member names no cluster."""
         members = addresses_of(self._state.ring.topology)
         is_led_to = members[self._state.node_id] == me.address or self._met & {*members.values()}
         if it.ring != me.ring or not it.cluster:

@@ -1,8 +1,9 @@
-"""Seeds: the addresses at which a process looks for its ring.
+"""Seeds: the addresses at which a process looks for its ring, and how long it waits for them before
+it founds a ring (``seeker.py``) or serves again (``meetings.py``).
 
 The host of a seed may be a name with several addresses, each of another process: the service of an
 orchestrator. Such a seed stands for all of them. The runtime looks names up, again and again, and
-tells the core with ``SeedResolved``.
+tells the core with ``SeedResolved``. ``state.seeds`` maps each seed to its present addresses.
 
 Rules:
     - The founder is the least address of the least seed. Both are compared as text, and the seed as
@@ -60,7 +61,8 @@ def founding_addresses(state: ProcessState) -> list[str]:
 
 
 def is_only_seed(state: ProcessState) -> bool:
-    """Whether all hosts may have the same settings, with one seed."""
+    """Whether all hosts may have the same settings, with one seed. ``finds_address`` means that no
+    address was configured, so that nothing in the settings is special to this host."""
     return state.settings.finds_address and len(state.seeds) == 1
 
 

@@ -7,6 +7,20 @@ serve. Both sides read the same table with the same two introductions, and so ag
 
 ``tests/protocol/membership/joining/model.py`` searches all short lives of a site with this table.
 
+A *site* is one deployment, with one cluster name. ``meetings.py`` and ``seeker.py`` call ``meet``
+with the ``Introduction`` of their own process, ``me``, and that of the other, ``it``::
+
+    member, run          its node id; a random number that tells two processes with one id apart
+    ring                 the id of its ring, which has the founding time; empty without a ring
+    epoch, size          of its record: the number, and how many members it has
+    lineage              a hash that tells two records of one epoch apart
+    reach                its ring has a MINORITY, has a MAJORITY, or is SERVING
+    stake                what its ring would lose: NOTHING, INDEPENDENCE (no seeds), or WRITES
+    is_provisional       its ring was founded lately, only because no seed knew of another
+    is_home              it runs at the address that its directory has recorded
+    rejoins              its settings let it *give way*: set its store aside, and join as new
+    used_ms, started_ms  when the run before last used the directory; when this run began
+
 Rules:
     - The cluster name says which site a process belongs to. Nothing else makes it a stranger.
     - Within one ring the higher epoch wins, also if its record no longer names the other member.
@@ -97,10 +111,12 @@ def is_fellow(me: Introduction, it: Introduction) -> bool:
 
 
 def _is_peer(me: Introduction, it: Introduction) -> bool:
+    """Whether they are different members of one ring."""
     return me.ring == it.ring and me.member != it.member
 
 
 def _is_squatter(me: Introduction, it: Introduction) -> bool:
+    """Whether the first is a new process that claims the address of the second."""
     return not me.ring and me.address == it.address and me.member != it.member
 
 
