@@ -1,7 +1,9 @@
 """Ballots: this node's part in the choice of the next topology record, over messages and the disk.
 
-``paxos`` has the rules of the choice. This module writes votes before they are answered, and
-repeats what got lost.
+The voters choose each record by single-decree Paxos. ``paxos.py`` has its acceptor and proposer;
+this module writes votes before they are answered, and repeats what got lost. The leader's
+``Changes`` calls ``propose``, and ``Lifecycle`` adopts the value that ``on_answer`` returns. The
+acceptor's state is one row of the store:
 
 ::
 
@@ -60,11 +62,12 @@ class Ballots:
         self.seeds: tuple[bytes, ...] = ()
         self.forgot = False
         self.due = math.inf
+        # The present attempt: its value, its first request, its proposer, and when it ends.
         self._value = b""
         self._prepare: RingPrepare | None = None
         self._proposer: RingProposer | None = None
         self._until = 0.0
-        self._above = NO_BALLOT
+        self._above = NO_BALLOT  # the next ballot has to be higher than this one
 
     @property
     def is_busy(self) -> bool:
@@ -82,6 +85,7 @@ class Ballots:
         self._value, self._until = value, now + ATTEMPT_SECONDS
         self.due = self._until
         if self.forgot:
+            # ``mint`` reads the logical clock, which never goes back, also after a restart.
             self._above = max(self._above, self.state.dots.mint().to_bytes(8))
         votes, self._prepare = self.acceptor.new_ballot(self.state.node_id, self._above)
         stored = BallotStored(self._prepare)
@@ -122,14 +126,15 @@ class Ballots:
         return self._ask()
 
     def on_request(self, peer: bytes, request: VoteRequest) -> list[Effect]:
-        """Vote. The epoch of the request is known here."""
+        """Vote, as an acceptor. The request gate has made sure that this node knows the request's
+        epoch."""
         if self.forgot:
             return []
         voted = self.acceptor.receive(request)
         assert voted is not None
         votes, answer = voted
         here = peer == self.state.node_id
-        if votes is None:
+        if votes is None:  # a refusal, which need not wait for the disk
             return self.on_answer(peer, answer)[0] if here else [Send(peer, answer)]
         return [self._write(votes, Voted(answer) if here else Send(peer, answer))]
 
@@ -152,7 +157,7 @@ class Ballots:
             now = self.state.clock.monotonic()
             self._until = self.due = now + RIVAL_SECONDS * self.state.rng.random()
             return [], None
-        # The voter answers with the newer topology.
+        # The voter has a newer topology already, and answers this message with it.
         return [Send(peer, KnownEpoch(self.state.ring.epoch))], None
 
     def _ask(self) -> list[Effect]:
@@ -171,6 +176,7 @@ class Ballots:
         self._prepare, self._proposer, self.due = None, None, math.inf
 
     def _write(self, votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
+        # The epoch 0 reports that the disk has refused a write.
         refused = TopologyStored(0) if self.state.ring.topology is not None else None
         return Write(self.state.reader.stage([_row(votes)]), then, refused, synced=True)
 

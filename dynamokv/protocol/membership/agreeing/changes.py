@@ -1,5 +1,17 @@
-"""Topology changes: the first voter that is up collects what has to change, and proposes the next
-record.
+"""Topology changes: the leader, the first voter that is up, collects what has to change, and
+proposes the next record. ``Lifecycle`` calls ``tick``, and ``Ballots`` has the voters choose it by
+Paxos.
+
+A record is built from *steps*, each a function from one record to the next. Some were asked for
+(``Wanted``), such as a join; ``_next_record`` finds the others. A partition moves from its owners
+to its *next owners* in three phases, as in Raft's joint consensus::
+
+    copying   the next owners copy in the background, and report when they have *caught up*
+    joint     requests need a quorum of both; the next owners compare again, and are *complete*
+    settled   the next owners are the owners
+
+A *lost* member is one that the ring has given up. A member *in memory* has no data directory. In a
+ring of two, a member that stops *steps aside*: the other is the only owner until it returns.
 
 Rules:
     - One record carries all changes that are due. So the number of records hardly grows with the
@@ -12,8 +24,8 @@ Rules:
       for it. It keeps its copy.
     - A move to a newcomer that owns nothing ends if that is silent for a while. But a member that
       has stepped aside keeps its way back.
-    - While a member stops, or partitions shrink, nothing waits long for company: the platform will
-      kill that member, or requests wait.
+    - While a member stops, or partitions shrink, the leader is *hurried*, and hardly waits to
+      batch changes: the platform will kill that member, or requests wait.
     - A member in memory that is silent for a while is lost: it cannot return with its data. One
       with a data directory stays a member until it is removed, on request or by ``removals``.
     - But a member in memory may only be cut off. So it stays one if a partition would have too few
@@ -89,7 +101,9 @@ class Wanted(NamedTuple):
     """A change that was asked for.
 
     Attributes:
+        steps: they make the change, or raise ``ValueError`` to refuse it.
         done: whether a record has it.
+        origin: who gets the answer, if anyone does.
         refusal: the reason with which it is refused if the present record does not allow it.
     """
 
@@ -135,6 +149,11 @@ class Changes:
         wanted: by the member that they are about.
         when_idle: each may return a next record, if no other change is due.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
+        attendance: who is up, and who has said that it stops (``exiting`` for good, or
+            ``pausing``).
+        departures, removals: which members in memory have ended, and which others are away too
+            long.
+        hint_reports: which leaving members still hold hints.
     """
 
     def __init__(self, state: NodeState, ballots: Ballots, reach: Reachability) -> None:
@@ -147,13 +166,17 @@ class Changes:
         self.wanted: dict[bytes, Wanted] = {}
         self.when_idle: list[Callable[[RingRecord], RingRecord | None]] = []
         self.due = math.inf
+        # By partition and next owner, the *mark* of its last report: the epoch at which the move
+        # began for "caught up", and the partition's version for "complete".
         self._reports: dict[int, dict[bytes, int]] = {}
-        self._first_since = math.inf
+        self._first_since = math.inf  # since when it is the first voter up; -inf once it leads
         self._presence = self.attendance.presence()
         self._is_hurried = False
-        self._proposed_in = 0
+        self._proposed_in = 0  # the epoch in which it last proposed
+        # The earliest time for the next proposal, and when moves last could change their phases.
         self._next_at = self._phase_at = 0.0
-        self._silent: dict[NodeId, float] = {}
+        self._silent: dict[NodeId, float] = {}  # since when each member is down or has a full disk
+        # The inputs of the last plan that found nothing to move.
         self._planned: tuple[object, Presence, int] | None = None
 
     def want(self, node_id: bytes, wanted: Wanted) -> None:
@@ -280,7 +303,9 @@ class Changes:
             else:
                 after = changed
                 steps += wanted.steps
-        losses = (self._lost, self._overdue, _bereft)
+        # Each finder gets the record with all steps so far (``after``), the present one, and the
+        # time.
+        losses = (self._lost, self._overdue, _with_too_few_owners)
         for find in (*losses, self._phases, self._regions, self._plan, self._gone, self._voters):
             for step in find(after, topology, now):
                 after = step(after)
@@ -321,8 +346,8 @@ class Changes:
     def _phases(self, after: RingRecord, topology: RingRecord, now: float) -> Iterable[Step]:
         """Moves that go on, go back or end. Ready partitions wait for each other for a while, so
         that a single record has them all."""
-        in_time = now - self._phase_at < (HURRIED_SECONDS if self._is_hurried else READY_SECONDS)
-        found = self._next_phases(after, topology, now, in_time=in_time)
+        may_wait = now - self._phase_at < (HURRIED_SECONDS if self._is_hurried else READY_SECONDS)
+        found = self._next_phases(after, topology, now, may_wait=may_wait)
         if aborted := found[NextPhase.ABORTED]:
             yield lambda record: record.aborted(aborted)
         if postponed := found[NextPhase.POSTPONED]:
@@ -330,8 +355,9 @@ class Changes:
         joint, settled = found[NextPhase.JOINT], found[NextPhase.SETTLED]
         incomplete = len(found[NextPhase.INCOMPLETE])
         copying = len(joint) + len(found[NextPhase.COPYING])
-        enough = len(joint) >= min(copying, topology.partitions / READY_SHARE) or not in_time
-        if ((enough or settled) and not incomplete) or not in_time:
+        # Enough have caught up to be worth a record. The next batch also waits for the joint ones.
+        enough = len(joint) >= min(copying, topology.partitions / READY_SHARE) or not may_wait
+        if ((enough or settled) and not incomplete) or not may_wait:
             if not self._is_hurried:
                 joint = joint[: max(JOINT_MIN, topology.partitions // JOINT_SHARE) - incomplete]
             if joint and enough:
@@ -341,12 +367,12 @@ class Changes:
             self._phase_at = now
 
     def _next_phases(
-        self, after: RingRecord, topology: RingRecord, now: float, *, in_time: bool
+        self, after: RingRecord, topology: RingRecord, now: float, *, may_wait: bool
     ) -> dict[NextPhase, list[int]]:
         """The partitions that move, by what comes next for them."""
         possible = self._possible_owners(after, topology, now)
         # Owners that stay are waited for as well, so that each write keeps its number of copies.
-        staying = self.state.member_ids_up() - self.state.peers.full if in_time else set()
+        staying = self.state.member_ids_up() - self.state.peers.full if may_wait else set()
         lost = lost_owners.lost_members(topology)
         found = {phase: list[int]() for phase in NextPhase}
         for partition, move in enumerate(topology.moves):
@@ -373,15 +399,9 @@ class Changes:
     def _possible_owners(self, after: RingRecord, topology: RingRecord, now: float) -> set[NodeId]:
         """Members that may get partitions. One that owns nothing must not be silent for long."""
         owning = stepped_aside(topology).union(*topology.owners)
-        return {
-            member.node_id
-            for member in after.members
-            if member.state is MemberState.UP
-            and (
-                member.node_id in owning
-                or not self._is_silent(member.node_id, limits.REMOVE_SECONDS, now)
-            )
-        }
+        staying = {it.node_id for it in after.members if it.state is MemberState.UP}
+        silent = {it for it in staying - owning if self._is_silent(it, limits.REMOVE_SECONDS, now)}
+        return staying - silent
 
     def _after_copying(self, moving: Moving, partition: int, began: int) -> NextPhase:
         """Joint, if all new owners have caught up, and enough next owners are up to serve it."""
@@ -457,14 +477,12 @@ class Changes:
         """Other voters, if one has been down for long, has a full disk or stops, or if there could
         be more."""
         up = self.state.peers.up
-        able = {
-            node_id
-            for node_id in voters_of(after)
-            if node_id in up
-            or (node_id in after.voters and not self._is_silent(node_id, limits.VOTER_SECONDS, now))
-        }
+        kept = {it for it in after.voters if not self._is_silent(it, limits.VOTER_SECONDS, now)}
+        able = {it for it in voters_of(after) if it in up or it in kept}
+        # If the voters change anyway, none is chosen that is down.
         if able & up and choose_voters(after, able) != after.voters:
             able &= up
+        # Leave these out, unless that makes for fewer voters.
         for unfit in (self.state.peers.full, self._presence.pausing):
             sound = able - unfit
             if sound and len(choose_voters(after, sound)) == len(choose_voters(after, able)):
@@ -482,7 +500,7 @@ def _is_hurried(record: RingRecord, presence: Presence) -> bool:
     return any(len(it) == 2 and not presence.up.issuperset(it) for it in set(record.owners))
 
 
-def _bereft(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:
+def _with_too_few_owners(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:
     """Partitions with too few owners left to copy from, if the lost ones were in memory."""
     lost = lost_owners.lost_members(after)
     in_memory = {m.node_id for m in after.members if m.node_id in lost and not m.durable}

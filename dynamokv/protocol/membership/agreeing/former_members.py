@@ -18,7 +18,8 @@ LINGER_SECONDS: Final = 5.0
 
 
 class FormerMembers:
-    """The members that have left lately, with the time until which their links are kept."""
+    """The members that have left lately, with the time until which their connections are kept.
+    ``Lifecycle`` adds them with each new topology, and calls ``tick``."""
 
     def __init__(self, state: ProcessState) -> None:
         self.state = state

@@ -1,8 +1,12 @@
 """Durable version negotiation: the feature level that each other member has last named.
 
-The ring's level rises only if the release of every member is known (``ring_level.py``). Without
-this row, a deploy would make the ring forget the release of a member that is down. The ring record
-cannot hold the levels, because the earlier release has to read it until the upgrade is finished.
+The ring's level is the lowest feature level that it admits, and rises to ``FINISHED_LEVEL`` at the
+end of an upgrade. ``RingLevel`` raises it only if the release of every member is known. So it has
+each member store the levels that it has heard (``features.last_levels``) in a row of its own.
+
+Without this row, a deploy would make the ring forget the release of a member that is down. The ring
+record cannot hold the levels, because the earlier release has to read it until the upgrade is
+finished.
 
 Rules:
     - The row is written only while the ring's level can still rise.

@@ -1,6 +1,7 @@
 """Move rate: how fast partitions move, and when the last one will have arrived.
 
-Every member sees the phases of all moves in the topology, so each estimates this by itself. The
+``status()`` shows both. A move is first *copying*, and then *joint*, while old and new owners serve
+together. Every member sees these phases in the topology, so each estimates the rate by itself. The
 rate is that of the last steps, up to now. So it follows a change of pace, and falls while the moves
 stand still.
 """
@@ -26,14 +27,15 @@ class MoveRate:
 
     def __init__(self, ring: RingMap, clock: Clock) -> None:
         self._ring, self._clock = ring, clock
-        self._left = 0.0
+        self._left = 0.0  # the work that is left; a whole move counts as 1
+        # For each topology that has brought progress: its time, and all work done until then.
         self._steps: deque[tuple[float, float]] = deque(maxlen=STEPS)
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         topology, now = self._ring.topology, self._clock.monotonic()
         moves = topology.moves if topology is not None else ()
         before, self._left = self._left, sum(map(_work, filter(None, moves)))
-        if not before or not self._left:
+        if not before or not self._left:  # moves begin, or all have ended
             self._steps.clear()
             self._steps.append((now, 0.0))
         elif self._left < before:

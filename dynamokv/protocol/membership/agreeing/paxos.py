@@ -1,7 +1,13 @@
 """Single-decree Paxos: the voters of one epoch choose one value, the record of the next epoch.
 
 An ``RingAcceptor`` is one voter's part, and a ``RingProposer`` is one attempt to have a value
-chosen. They follow Lamport, "Paxos Made Simple" (2001).
+chosen. They follow Lamport, "Paxos Made Simple" (2001). ``ballots.py`` stores their state and sends
+their messages::
+
+    proposer ── RingPrepare ──> voters ── RingPromise, with the value accepted last ──> proposer
+    proposer ── RingAccept ───> voters ── RingAccepted ───────────────────────────────> proposer
+
+A voter refuses a low ballot with ``Outvoted``, and an old epoch with ``Superseded``.
 
 Rules:
     - *The voters of the last record decide.* A value needs promises of a majority of them, and then
@@ -30,6 +36,7 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import votes
 
 _COUNTER_BYTES = 8
+"""A ballot is a counter of this size and then the proposer's node id, and is compared as bytes."""
 
 
 class Chosen(NamedTuple):
@@ -140,7 +147,7 @@ class RingProposer:
         self.outcome: Outcome | None = None
         self._request: votes.VoteRequest = prepare
         self._value = value
-        self._found = votes.NO_BALLOT
+        self._found = votes.NO_BALLOT  # the highest ballot under which a voter has accepted a value
         self._voters = tuple(dict.fromkeys(voters))
         self._answered: set[bytes] = set()
 

@@ -1,5 +1,9 @@
 """Progress of membership changes, for ``status()``: what is left to move, how fast it moves, and
-what blocks it."""
+what blocks it.
+
+The functions only read the member's ``Lifecycle``. A move copies a partition from its owners to its
+``next_owners``. A *lost* member is one that the ring has given up, and nothing is copied from it.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,7 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
     topology = life.state.ring.topology
     if topology is None:
         return {}
-    coming = newcomers(topology)
+    coming = newcomers(topology)  # by member, the number of partitions that move to it
     owned = Counter(owner for owners in topology.owners for owner in owners)
     rows = _rows_of_partition(life.state)
     rate, moving = life.move_rate.per_second(), sum(map(bool, topology.moves))
@@ -55,10 +59,8 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
 
 def _rows_of_partition(state: NodeState) -> float | None:
     """The average over the partitions of which this node has a whole copy."""
-    trees = state.trees.by_partition.items()
-    rows = [
-        tree.rows for partition, tree in trees if state.node_id in state.ring.owners_of(partition)
-    ]
+    trees, me = state.trees.by_partition.items(), state.node_id  # Merkle trees count their rows
+    rows = [tree.rows for partition, tree in trees if me in state.ring.owners_of(partition)]
     return sum(rows) / len(rows) if rows else None
 
 
@@ -79,6 +81,8 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
         )
     if (bound := state.health.memory_full) and node_id == state.node_id and not leaves:
         return bound.text
+    # The members that its moves wait for if they are down, or if their disks are full. Old owners
+    # count only if the rest of them may lack an acknowledged write.
     needed: set[NodeId] = set()
     full: set[NodeId] = set()
     for owners, move in zip(topology.owners, topology.moves, strict=True):
@@ -90,12 +94,8 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
             full.update(new & state.peers.full)
             if not have_all_writes(topology, owners, set(owners) - state.peers.full):
                 full.update(state.peers.full.intersection(owners))
-    down = sorted(
-        member.address
-        for member in topology.members
-        if member.node_id in needed and member.node_id not in state.peers.up
-    )
-    if down:
+    missing = needed - state.peers.up
+    if down := sorted(it.address for it in topology.members if it.node_id in missing):
         return f"waits for {', '.join(down)}, which cannot be reached"
     names = ", ".join(sorted(map(state.ring.address_of, full)))
     return f"waits for {names}, whose disk refuses writes: free space there" if full else ""
@@ -121,6 +121,7 @@ def filling(life: Lifecycle) -> dict[str, Any] | None:
         "seconds": seconds,
         "seconds_left": life.move_rate.seconds_left(),
         "partitions": len(new),
+        # By old owner: whether all copies from it have been found equal to its own.
         "sources": {
             source.hex(): all(
                 source in copies.moving[p].equal for p in new if source in state.ring.owners[p]

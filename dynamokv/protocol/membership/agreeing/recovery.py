@@ -4,7 +4,11 @@ While a majority of the voters is left, they choose the record as usual (``Voted
 forced record would override one that they choose at the same moment. The request is retried at the
 current leader until the topology has the change. Without a majority, recovery is forced
 (``Recovery``): the remaining members continue from the newest record that any of them has, in an
-epoch above all that a lost member may know.
+epoch above all that a lost member may know::
+
+    recover() ──> one member ── RecoverRequest ──> each remaining member
+                             <── RecoverState ───  its record, and the one that it has accepted
+                  that member adopts the forced record, and announces it
 
 Rules:
     - In a forced recovery, every remaining member has to answer. A silent member may know a newer
@@ -66,6 +70,8 @@ class _WaitingCall(NamedTuple):
 
     Attributes:
         request: what the leader is asked.
+        lost: the members to give up.
+        until: when the call ends without a record.
         was_asked: a leader may have proposed the record.
     """
 
@@ -104,6 +110,7 @@ class VotedRecovery:
     def _pursue(self, origin: Origin, now: float) -> list[Effect]:
         state, call, leader = self.state, self._calls[origin], self.state.leader()
         if state.ring.topology is not None and _is_done(state.ring.topology, call.lost):
+            # Until its comparisons end, this member is *in doubt*: it may lack acknowledged writes.
             doubt = doubt_status(state)
             is_comparing = doubt is not None and not doubt["unreachable"]
             return [] if is_comparing else self._end(origin, [done(origin, {})])
@@ -162,6 +169,7 @@ class VotedRecovery:
 
 
 def _key(call: _WaitingCall) -> bytes:
+    """The name of a call's change in ``Changes.wanted``."""
     return b"recovery %d" % call.request.id
 
 
@@ -202,7 +210,13 @@ def _given_up(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
 
 
 class _Attempt(NamedTuple):
-    """A recovery in progress, for calls, or by this member itself."""
+    """A forced recovery in progress.
+
+    Attributes:
+        origins: the calls that wait for it; none if this member has begun it by itself.
+        records: by member that has answered, the newest record that it knows or has accepted.
+        until: when it fails for lack of answers.
+    """
 
     id: int
     origins: list[Origin]
@@ -213,7 +227,10 @@ class _Attempt(NamedTuple):
 
 
 class Recovery:
-    """The recoveries of one node.
+    """The entry of all recoveries of one node. It forces those that the voters cannot choose.
+
+    Args:
+        adopt: adopts an encoded record, and announces it.
 
     Attributes:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
@@ -229,7 +246,7 @@ class Recovery:
         self._departures = changes.departures
         self._voted = VotedRecovery(state, changes)
         self._attempt: _Attempt | None = None
-        self._majority_at = state.clock.monotonic()
+        self._majority_at = state.clock.monotonic()  # when most voters were last up
         self._warned = False
 
     def begin(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
@@ -253,6 +270,7 @@ class Recovery:
                 return refused(origin, _is_up(name))
             found.add(member.node_id)
         lost = frozenset(found)
+        # ``can_decide``: the members that remain (``region_of`` has all) are most of the voters.
         if is_forwarded or GroupService(topology, topology.region_of.keys() - lost).can_decide():
             return self._voted.begin(origin, lost, accept_loss=request.accept_loss)
         return self._ask([origin], lost, accept_loss=request.accept_loss)
@@ -265,6 +283,7 @@ class Recovery:
         return self._voted.tick(now) + self._tend(now)
 
     def _tend(self, now: float) -> list[Effect]:
+        """End an attempt that is overdue, or begin one if most voters are known to have exited."""
         attempt, state = self._attempt, self.state
         if attempt is not None:
             if now < attempt.until:
@@ -277,6 +296,7 @@ class Recovery:
             return []
         waited = now - self._majority_at >= limits.REMOVE_SECONDS
         effects = self._warn(topology) if waited and not self._warned else []
+        # That they have probably exited is enough only after a wait, and if no write is lost.
         ended = self._departures.ended()
         if not waited or without_quorum(topology, ended | lost_members(topology)):
             ended = self._departures.confirmed()
@@ -328,6 +348,7 @@ class Recovery:
     def _ask(
         self, origins: list[Origin], lost: frozenset[NodeId], *, accept_loss: bool
     ) -> list[Effect]:
+        """Begin a forced recovery, or let the calls join an equal one that is under way."""
         state, topology = self.state, self.state.ring.record
         running = self._attempt
         if running is not None and (running.lost, running.accept_loss) == (lost, accept_loss):
@@ -355,12 +376,11 @@ class Recovery:
             return self._end(attempt, too_few(incomplete))
         able = set(voters_of(newest)) - attempt.lost
         if not able:
-            return self._end(
-                attempt,
-                "cannot recover the ring, because no remaining member can vote: found a new ring",
-            )
+            text = "cannot recover the ring, because no remaining member can vote: found a new ring"
+            return self._end(attempt, text)
         self._attempt = None
         self.state.counters["recoveries"] += 1
+        # Random bits in the epoch keep two recoveries apart, on two sides of a network cut.
         bits = int.from_bytes(self.state.rng.randbytes(4)) >> (32 - RECOVERY_BITS)
         known = [node_id for node_id in attempt.lost if newest.member(node_id) is not None]
         record = without_lost_owners(newest.recovered(bits, able, known), incomplete)

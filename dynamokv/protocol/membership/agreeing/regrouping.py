@@ -1,7 +1,8 @@
 """Regrouping: decides when the ring gathers its partitions into few sets of owners (*copysets*).
 
+With few sets, more keys share a request, and members that fail together seldom own the same key.
 The planner says which partitions move. The leader begins them in *rounds*, as ordinary moves at the
-pace of background work.
+pace of background work: ``Changes`` calls ``_next_record`` when it has nothing else to propose.
 
 Rules:
     - A round begins only if no other change is due, and nothing moves. So at most one round is in
@@ -45,9 +46,10 @@ class Regrouping(Mechanism):
     def __init__(self, state: NodeState, changes: Changes, reach: Reachability) -> None:
         self._state, self._changes, self._vitals = state, changes, reach.vitals
         self._members: tuple[RingMember, ...] = ()
-        self._stable_at = inf
-        self._is_wanted = False
+        self._stable_at = inf  # when the ring will have been stable for long enough
+        self._is_wanted = False  # an operator has asked for it
         self._round = 0  # the epoch of the record that has begun the latest round
+        # The next round for the present record, once it is known.
         self._planned: Moves | None = None
         self.handlers = {WantRegrouping: self._on_want, RegroupingRound: self._on_round}
         changes.when_idle.append(self._next_record)
@@ -99,6 +101,8 @@ class Regrouping(Mechanism):
         self._stable_at, self._is_wanted = self._state.clock.monotonic() + STABLE_SECONDS, False
 
     def _are_all_in_order(self) -> bool:
+        """Whether all members are up, stay, have room, and are not *in doubt* of having lost
+        writes."""
         state, health = self._state, self._state.health
         if health.doubt.partitions or health.memory_full:
             return False
@@ -134,6 +138,7 @@ class Regrouping(Mechanism):
         return self._planned
 
     def _next_record(self, record: RingRecord) -> RingRecord | None:
+        """The record that begins a round, or first the one that raises the ring's level; if due."""
         now, is_enabled = self._state.clock.monotonic(), record.level >= Feature.REGROUPING
         is_due = self._is_wanted or (is_enabled and now >= self._stable_at)
         if not is_due or any(record.moves) or not self._are_all_in_order():

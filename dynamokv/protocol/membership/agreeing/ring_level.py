@@ -3,8 +3,12 @@
 ``features.needed_level`` reads it from the record. A new ring has the level of its founders
 (``joining/founding.py``), and ``finish_upgrade`` gives an upgraded ring that of its members. Until
 then, whatever an earlier release would misread raises it permanently: a member asks
-``RingMap.may_use``, and an application ``api/ring_level.py``. Clear marks and regions raise it
-while they last.
+``RingMap.may_use``, and an application ``api/ring_level.py``. Regions, and a ``clear()`` that is
+not finished, raise it while they last.
+
+A member *names* its own level to each peer that connects. The ring's level rises in three steps::
+
+    application ── RaiseLevel ──> any member ── WantLevel ──> leader ── next record ──> voters
 
 Rules:
     - By itself, the level rises only as far as a feature needs. The ring can go back to any release
@@ -68,8 +72,8 @@ class RingLevel(Mechanism):
     ) -> None:
         self._state, self._wake, self._drop, self._greet = state, changes.wake, drop, greet
         self.releases = KnownReleases(state)
-        self._wanted = 0
-        self._way_back = state.settings.rollback_to
+        self._wanted = 0  # the level that this member was last asked for, as the leader
+        self._way_back = state.settings.rollback_to  # empty once it has warned
         self.handlers = {WantLevel: self._on_want}
         self.gated = {RaiseLevel: lambda _, peer, it: self.on_request(Origin(peer, it.id), it)}
         changes.when_idle.append(self._next_record)
@@ -78,6 +82,7 @@ class RingLevel(Mechanism):
         """Follow the level of the record, and ask for a higher one if this member needs it."""
         state, effects = self._state, self.releases.store() + self._warn_if_no_way_back()
         features = state.features
+        # Let refused members in again if the record's level has fallen.
         for peer in sorted(features.refused):
             if not why_too_old(state.ring.topology, features.last_levels[peer]):
                 del features.refused[peer]
@@ -112,6 +117,7 @@ class RingLevel(Mechanism):
         return [*effects, e.answer(origin, LevelWanted(origin.id, ring.epoch))]
 
     def _obstacle(self, level: int) -> tuple[FailedCode, str] | None:
+        """The error code and text if the ring cannot rise to this level now; None if it may."""
         state, ring, named = self._state, self._state.ring, self._named_levels(level)
         for member in ring.member_ids:
             if named.get(member, level) < level:
@@ -131,9 +137,8 @@ class RingLevel(Mechanism):
 
     def _tell_leader(self, want: WantLevel) -> list[Effect]:
         leader = self._state.leader() or self._state.node_id
-        return (
-            self._on_want(leader, want) if leader == self._state.node_id else [Send(leader, want)]
-        )
+        is_here = leader == self._state.node_id
+        return self._on_want(leader, want) if is_here else [Send(leader, want)]
 
     def refuse_if_too_old(self, peer: NodeId) -> list[Effect]:
         """A member has named its level. Nothing follows if that is enough."""
@@ -163,6 +168,8 @@ class RingLevel(Mechanism):
         return all(levels.get(member, 0) >= level for member in self._state.ring.member_ids)
 
     def _named_levels(self, wanted: int) -> dict[bytes, int]:
+        """By member, the level that counts for it. Above ``RAISED_LEVEL``, which only an
+        application asks for, that includes the last levels of members that are down."""
         state, features = self._state, self._state.features
         known = features.levels if wanted <= RAISED_LEVEL else features.last_levels
         if wanted > RAISED_LEVEL and self.releases.may_count:

@@ -1,9 +1,13 @@
 """Topology gossip: members name the epochs that they know, and the one that is behind fetches the
 newer topology.
 
+So a member that has missed the announcement of a record still gets it. A member sends
+``KnownEpoch`` as the *greeting* on each new connection, and later to a random peer now and then.
+
 Rules:
-    - Only members get the ring's secrets and its clear marks, and the addresses that are
-      unconfirmed (``joining/remembered.py``).
+    - Only members get the ring's secret (``context_key``) and the marks of unfinished ``clear()``
+      calls. The same holds for addresses that may belong to a ring from which this member's
+      directory was copied (``joining/remembered.py``).
     - A client or worker gets the record in a format that its release reads.
 """
 
@@ -29,7 +33,7 @@ class TopologyGossip:
     """The gossip of one node.
 
     Args:
-        greet: returns what a member that greets for the first time has to know besides.
+        greet: returns the messages of other mechanisms for a member that greets for the first time.
         for_strangers: returns a record without the addresses that only members may know.
     """
 
