@@ -1,7 +1,11 @@
 """Attendance: which members have said that they stop, and which are expected back in a moment.
 
-This is soft state, and not part of the ring record. Every member keeps it, so that a new leader can
-go on at once.
+A member that is about to stop repeats a ``StopNotice`` to all others (``hand_over.py``). It stops
+``for_good``, or returns with its disk. It stops *on a guess* if perhaps only its worker process is
+recycled. A notice is *urgent* if there is no time left to keep the number of copies.
+
+The leader plans moves by the summary, ``presence``. This is soft state, and not part of the ring
+record. Every member keeps it, so that a new leader can go on at once.
 
 Rules:
     - A notice ends when its sender returns, or runs on without repeating it. Otherwise a member
@@ -40,7 +44,7 @@ class Attendance:
 
     def __init__(self, ring: RingMap, peers: Peers, clock: Clock) -> None:
         self._ring, self._peers, self._clock = ring, peers, clock
-        self._notices: dict[NodeId, tuple[StopNotice, float]] = {}
+        self._notices: dict[NodeId, tuple[StopNotice, float]] = {}  # each with its expiry
         self._awaited_until: dict[NodeId, float] = {}
         self._crashed_at: dict[NodeId, float] = {}
         self._guessed_at: dict[NodeId, float] = {}
@@ -58,7 +62,8 @@ class Attendance:
         return {member for member, at in self._guessed_at.items() if at > since}
 
     def on_peer_down(self, member: NodeId) -> None:
-        """Its connection broke."""
+        """Its connection broke. It is in ``peers.stopping`` if it has announced a clean
+        shutdown."""
         seconds = RESTART_SECONDS if member in self._peers.stopping else limits.JOINT_SECONDS
         if self._ring.is_member(member):
             self._awaited_until.setdefault(member, self._clock.monotonic() + seconds)
@@ -70,6 +75,7 @@ class Attendance:
         return any(at >= since for at in self._crashed_at.values())
 
     def on_return(self, member: NodeId) -> list[Effect]:
+        """It is up again."""
         self._crashed_at.pop(member, None)
         if self._awaited_until.pop(member, None) is not None:
             self._notices.pop(member, None)
@@ -85,6 +91,7 @@ class Attendance:
         self._guessed_at = {m: self._guessed_at[m] for m in self.may_come_back()}
 
     def presence(self) -> Presence:
+        """Who is up, who is awaited, and who stops: ``exiting`` for good, or ``pausing``."""
         peers, now = self._peers, self._clock.monotonic()
         self._notices = {
             m: it for m, it in self._notices.items() if now < it[1] or m not in peers.up

@@ -1,8 +1,12 @@
 """Departures: which members in memory have ended, as opposed to being silent.
 
-A silent member may only be cut off, and serve on the other side of the cut. So the ring gives up a
-majority of its voters, or of the owners of a partition, only on evidence that they have ended. This
-module collects that evidence.
+A member *in memory* has no data directory, so its votes and data end with its process. But a silent
+member may only be cut off, and serve on the other side of the cut. So the ring gives up a majority
+of its voters, or of the owners of a partition, only on evidence that they have ended. This module
+collects that evidence, for ``Changes`` and ``Recovery``.
+
+A *link* is a connection. One to an address with the prefix ``VACANT`` only watches that address:
+the transport reports it as up when the host there refuses connections.
 
 Rules:
     - A member has ended if it said goodbye, or if another process answers at its address. But a
@@ -38,9 +42,9 @@ class Departures:
     def __init__(self, ring: RingMap, peers: Peers, clock: Clock) -> None:
         self._ring, self._peers, self._clock = ring, peers, clock
         self._ticked_at = clock.monotonic()
-        self._linked_at: dict[NodeId, float] = {}
-        self._proved_at: dict[NodeId, float] = {}
-        self._refused: set[NodeId] = set()
+        self._linked_at: dict[NodeId, float] = {}  # when each member in memory last had a link
+        self._proved_at: dict[NodeId, float] = {}  # since when its end is proved
+        self._refused: set[NodeId] = set()  # those whose hosts refuse connections
         # By the name of the link that watches its address.
         self._watched: dict[bytes, NodeId] = {}
         # By address: a new process, and when it asked first.

@@ -11,9 +11,13 @@ are no quorum without it.
                             others replace it   partitions shrink to    cache entries are evicted,
                                                 the owners that stay    if the rest is too slow
 
+The setting ``grace_period`` is the time until the platform kills the process. ``Manager`` calls
+``begin`` when the host shuts down. The member then repeats a ``StopNotice``, and members that copy
+its partitions answer with their ``CopyProgress``.
+
 An *heir* is a member that stays, and takes the data. A worker may mistake its own recycling for the
-end of its host, which may be the only heir. So members without an heir wait up to 12 seconds for
-that host to return.
+end of its host, and so stop *on a guess*. That host may be the only heir. So members without an
+heir wait up to 12 seconds for it to return.
 
 Rules:
     - It asks to leave only while another member stays. If all stop, each keeps its data.
@@ -73,9 +77,11 @@ class OwnStop:
     """The stop of this member. Times are monotonic seconds.
 
     Attributes:
+        for_good: it leaves the ring, and does not only step aside.
         is_guess: no caller knows that the host stops.
         callers: those that wait for its end.
         active_at: the last progress, or the end.
+        notify_at: when the next notice is due.
         progress: by member, the last count that has shown progress.
     """
 
@@ -120,6 +126,7 @@ class HandOver:
         """Hand over, or wait with those that have asked before."""
         state, now = self._state, self._state.clock.monotonic()
         if self.stop is None or not self.stop.callers:
+            # ``depends_on``: the ring has no majority of its voters, or of some owners, without it.
             if not (for_good or depends_on(state.ring.record, state.node_id, or_soon=True)):
                 return [done(origin, {})]
             self.stop = OwnStop(for_good, is_guess, now, now, [])
@@ -162,6 +169,8 @@ class HandOver:
         return effects + self._review(stop, record, now) if stop.callers else effects
 
     def _notify(self, stop: OwnStop, record: RingRecord, now: float) -> list[Effect]:
+        """Tell the others that this member stops. Ask the leader for its leave, once that is
+        due."""
         state, me = self._state, self._state.node_id
         is_urgent = now - stop.began >= URGENT_SHARE * state.settings.grace_period
         notice = StopNotice(stop.for_good, is_urgent, stop.is_guess)
@@ -177,6 +186,7 @@ class HandOver:
             effects += [Send(peer, notice) for peer in told]
         has_listened = self.leaving_since() is not None and now >= stop.began + REPEAT_SECONDS
         heirs = self._changes.attendance.presence().heirs(home_of(record, me))
+        # A member of a region that owns no data (``is_idle``) needs no heir.
         if has_listened and (heirs or state.ring.is_idle) and not _is_leaving(record, me):
             wanted = LEAVING_IF_SPARE if self._is_mixed else MemberState.LEAVING
             effects += self._ask_leader(ChangeRequest(0, me, wanted))
@@ -188,6 +198,7 @@ class HandOver:
         self._copies.hurry()
 
     def _review(self, stop: OwnStop, record: RingRecord, now: float) -> list[Effect]:
+        """End the call if the member is spare, waits in vain, or has made no progress for long."""
         state, me = self._state, self._state.node_id
         if not (stop.for_good or depends_on(record, me)):
             return self._end(stop, "") if now - stop.began >= REPEAT_SECONDS else []
@@ -195,6 +206,7 @@ class HandOver:
             return self._end(stop, obstacle)
         left = sum(me in owners for owners in record.owners)
         hints = self._changes.hint_reports.hints_left(me)
+        # Any change of this sum counts as progress; ``unknown`` are Merkle trees not yet built.
         self.on_progress(me, CopyProgress(left + hints + len(state.trees.unknown)))
         if (stalled := now - stop.active_at) < STALL_SHARE * state.settings.grace_period:
             return []
@@ -227,10 +239,12 @@ class HandOver:
 
     @property
     def _is_mixed(self) -> bool:
+        """Whether some member runs a release without hand-overs."""
         features = self._state.features
         return any(features.lacks(peer, Feature.HAND_OVER) for peer in self._state.ring.member_ids)
 
     def _end(self, stop: OwnStop, refusal: str) -> list[Effect]:
+        """Answer the callers: with this refusal, or with success if it is empty."""
         callers, stop.callers, stop.active_at = stop.callers, [], self._state.clock.monotonic()
         if refusal:
             return [effect for origin in callers for effect in refused(origin, refusal)]

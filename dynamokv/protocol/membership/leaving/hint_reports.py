@@ -3,7 +3,8 @@
 A hint may be the only copy of an acknowledged write, and does not move with a partition. So a leave
 has a last stage, in which the member owns nothing and is *departing* (``RingMap.departing``). It
 then accepts no hints, sends its own to members that stay (``hinted_handoff/delivery.py``), and
-tells all members how many are left.
+tells all members how many are left (``HintsLeft``). The leader's ``Changes`` asks ``is_awaited``
+before it drops the member. Reports came with the feature ``SLOPPY_LEVELS``.
 
 Rules:
     - The leader drops a leaving member when it has reported no hints in the present epoch. After an
@@ -73,9 +74,10 @@ class HintReports(Mechanism):
         """Whether the ring has ended this member's leave before it had handed everything over.
         The last topology that it knew with a place for it had this epoch."""
         state = self._state
+        # It has missed a record, so the ring went on without it.
         if state.ring.epoch > last_epoch + 1:
             return True
-        # A release without the sloppy levels awaits no report.
+        # ``strict`` are the members whose releases await no report.
         if state.features.strict or self._own_report == HintsLeft(last_epoch, 0):
             return False
         # A full disk is never awaited. But it was reached, so the owners could fetch its rows.
@@ -93,6 +95,7 @@ class HintReports(Mechanism):
         state, ring, me = self._state, self._state.ring, self._state.node_id
         if me not in ring.departing or ring.stored_epoch < ring.epoch or not state.hints.counted:
             return []
+        # ``owed`` are the partitions of which the new owners may still lack some of its rows.
         if not state.hints.total and state.custody.owed():
             return []
         self._own_report = report = HintsLeft(ring.epoch, state.hints.total)

@@ -1,4 +1,10 @@
-"""Lost owners: the partitions of which too few owners are left to copy from."""
+"""Lost owners: the partitions of which too few owners are left to copy from.
+
+A *lost* member is one that the ring has given up. An acknowledged write is on W of a partition's N
+owners, so any N - W + 1 of them have all such writes together. With fewer, a removal is refused,
+and a recovery goes on with what is left if the operator accepts the loss. These are pure functions
+of the record, whose ``region_of`` has all members as its keys.
+"""
 
 from __future__ import annotations
 
@@ -27,10 +33,10 @@ def without_quorum(record: RingRecord, lost: Collection[NodeId]) -> list[int]:
 def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
     """Those of these members that can be given up together, because each of their partitions keeps
     enough owners. The first ones go before the others."""
-    left, rows, found = record.region_of.keys() - lost_members(record), set(record.owners), []
+    left, owner_sets, found = record.region_of.keys() - lost_members(record), set(record.owners), []
     for node_id in members:
         rest = left - {node_id}
-        if all(have_all_writes(record, owners, rest) for owners in rows if node_id in owners):
+        if all(have_all_writes(record, owners, rest) for owners in owner_sets if node_id in owners):
             found.append(node_id)
             left = rest
     return found
@@ -82,9 +88,10 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
     owners, moves = list(record.owners), list(record.moves)
     for partition in partitions:
         move = moves[partition]
-        following = move.next_owners if move is not None else ()
-        counted = following if move is not None and move.phase is MovePhase.JOINT else ()
-        groups = ([*dict.fromkeys(owners[partition] + counted)], following, left)
+        next_owners = move.next_owners if move is not None else ()
+        counted = next_owners if move is not None and move.phase is MovePhase.JOINT else ()
+        # In the order of preference. The first group that has a member left gets the partition.
+        groups = ([*dict.fromkeys(owners[partition] + counted)], next_owners, left)
         staying = next(filter(None, ([o for o in group if o in left] for group in groups)))
         parts = record.by_region(staying).values()
         owners[partition], moves[partition] = sum([it[: record.n] for it in parts], ()), None

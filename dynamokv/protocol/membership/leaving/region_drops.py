@@ -1,5 +1,10 @@
 """Dropping a region: all its members leave in one record, and ordinary moves take its copies away.
 
+A region is a datacenter with ``n`` copies of each key. ``Manager`` passes the operator's call to
+``begin``, at a member of another region. That member sends ``DropRegion`` to the leader, which has
+the region's members marked as leaving. With ``accept_loss``, the caller agrees to lose the writes
+that only this region has.
+
 Rules:
     - The owners that stay compare their copies with those of the region before a move settles. So
       they get the writes that only it has acknowledged, and the region has to be reachable.
@@ -38,7 +43,7 @@ class RegionDrops:
     """The calls of one member that drop regions.
 
     Args:
-        recover: begins a recovery.
+        recover: begins a recovery, which removes lost members without copying from them.
 
     Attributes:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
@@ -57,6 +62,7 @@ class RegionDrops:
         self._rechecks: dict[Origin, float] = {}
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
+        """Begin to drop the region that is named in ``request.members``, or refuse."""
         state, record, (name, *_) = self._state, self._state.ring.record, [*request.members, ""]
         members = [it for it in record.members if it.region == name]
         if not (members and record.regions):
@@ -66,14 +72,14 @@ class RegionDrops:
         if name == state.ring.region:
             text = f"this process leaves with the region {name!r}: call a member of another region"
             return not_here(origin, text)
-        up = state.peers.up - state.peers.displaced
+        up = state.peers.up - state.peers.displaced  # displaced: another process answers there
         down = [member for member in members if member.node_id not in up]
         if down == members:
             if not request.accept_loss:
                 return refused(origin, _unreachable(name))
             lost = [member.node_id.hex() for member in members]
             return self._recover(origin, request._replace(action=Management.RECOVER, members=lost))
-        if is_cut_off(record, name, up):
+        if is_cut_off(record, name, up):  # at most half of its members are up
             return refused(origin, _mostly_down(state.contact, name, down))
         self.forget(origin)
         self._waiting.send(origin, ANY_LEADER, DropRegion(state.new_id(), name))

@@ -1,7 +1,11 @@
 """Automatic removal: under ``remove_after``, the leader gives up a member that stays away.
 
-The step is that of ``remove()``. This module only decides when it is safe without an operator.
+As with ``remove()``, the member is marked as *lost*, and moves restore its copies elsewhere. This
+module only decides when that is safe without an operator; the leader's ``Changes`` asks ``due``.
 Every member counts the time, so that another leader can go on; the leader's setting applies.
+
+A member is *in doubt* if it may have lost writes that it has acknowledged. It is *displaced* if
+another process answers at its address.
 
 Rules:
     - The time counts while this node runs and reaches most members. A node that was paused, or cut
@@ -22,7 +26,7 @@ Rules:
       restored what it held as a hint, so they may have the only copies.
     - With regions, the time counts only while most members of the absent one's region are reached,
       and the numbers above are those of each region. So a broken link removes nobody.
-    - Members in memory have a rule of their own (``changes``).
+    - Members without a data directory have a rule of their own (``agreeing/changes.py``).
 """
 
 from __future__ import annotations
@@ -69,7 +73,7 @@ class Removals:
         # how many more had been given up before this process started.
         self._away_with: dict[NodeId, set[NodeId]] = {}
         self._given_up_earlier: dict[NodeId, int] = {}
-        self._logged: dict[NodeId, str] = {}
+        self._logged: dict[NodeId, str] = {}  # why each overdue member stays, as last logged
         self._displaced = state.peers.displaced
 
     def on_greeted(self, peer: NodeId, *, is_stranger: bool) -> None:
@@ -107,7 +111,7 @@ class Removals:
             for peer in gone
         ]
         is_cut_off = self._count(record, now)
-        self._note_company(record)
+        self._note_away_with(record)
         before, self._logged = self._logged, {}
         for peer in self._away_since:
             if is_cut_off or self._seconds_left(peer, now) <= 0:
@@ -132,7 +136,7 @@ class Removals:
         self._ticked_at = now
         return is_cut_off
 
-    def _note_company(self, record: RingRecord) -> None:
+    def _note_away_with(self, record: RingRecord) -> None:
         """Remember with whom each absent member could have formed a write quorum."""
         away, region_of = self._away(record, also=self._displaced), record.region_of
         absent = self._holders(record) - (self.state.peers.up - self._displaced) if away else set()
@@ -152,6 +156,8 @@ class Removals:
         return len(gone) + self._given_up_earlier.get(peer, 0)
 
     def _tell_returned(self, now: float) -> list[Effect]:
+        """Tell the members that have just returned for how long each absent one has been away, and
+        how many holders were given up meanwhile."""
         features = self.state.features
         peers = sorted(self._returned_at.keys() & self.state.peers.up)
         absences = [
@@ -246,6 +252,7 @@ class Removals:
         return f"it holds the only copy of some keys: {cure}"
 
     def _away(self, record: RingRecord, also: Collection[NodeId] = ()) -> list[NodeId]:
+        """The members with a data directory that are not lost, and are down or among ``also``."""
         up = self.state.peers.up
         durable = [m for m in record.members if m.durable and m.state is not MemberState.LOST]
         return [m.node_id for m in durable if m.node_id not in up or m.node_id in also]
@@ -259,9 +266,10 @@ class Removals:
         return now - self._ticked_at > longest
 
     def _reaches_most(self, record: RingRecord) -> bool:
+        """Whether this node reaches most of the members that may own data."""
         ids = addresses_of(record)
         members = {it.node_id for it in record.members if record.may_own(it) and it.node_id in ids}
-        if record.replicas < record.n:
+        if record.replicas < record.n:  # the ring has shrunk to fewer than n copies
             members &= self.state.peers.up | _needed(record)
         return 2 * len(members & self.state.peers.up) > len(members)
 

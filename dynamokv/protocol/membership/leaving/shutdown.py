@@ -1,11 +1,14 @@
-"""Clean shutdown: from the request to stop until the clean-shutdown record is written. Before it,
-the node has drained its requests (``coordinator/request_drain.py``).
+"""Clean shutdown: from the request to stop until the clean-shutdown record is written. That record
+lets the next run trust its store, and keep its actor id in version vectors.
+
+The node first drains its requests (``coordinator/request_drain.py``), and then calls ``begin``.
+When the write of ``begin`` has ended, the event ``WriteCleanShutdown`` has the record written.
 
 Rules:
     - The node accepts no request, record or answer any more. Anything accepted now might not be
       written, while the next run continues under the same actor id.
     - Requests that are refused get an answer, so that their senders ask another owner.
-    - A member in memory tells the others that it will not return with its data.
+    - A member in memory, which has no data directory, tells the others that its data is gone.
     - No background work starts, because the clean-shutdown record describes the store's content.
     - The topology is written once more. So a stopped member has it in its log as well as in a
       table, and one damaged block cannot take it.
@@ -38,8 +41,8 @@ def begin(state: NodeState, mechanisms: Iterable[Mechanism]) -> list[Effect]:
 
 
 def _farewell(state: NodeState) -> list[Effect]:
-    """A member in memory cannot return with its data, and says so. The only voter hands over: no
-    other record can be chosen any more."""
+    """A member in memory asks the leader to mark it as lost. If it is the only voter, no record can
+    be chosen after it. So it announces the next record itself, in which the others vote."""
     topology, me = state.ring.topology, state.node_id
     others = state.member_ids_up() - {me}
     if state.settings.durable or topology is None or not state.ring.is_member(me) or not others:
