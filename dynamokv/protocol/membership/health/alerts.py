@@ -1,4 +1,11 @@
-"""Alerts for operators: what the ring lacks, and what a new record has cost."""
+"""Alerts for operators: what the ring lacks, and what a new record has cost.
+
+These functions only make texts, for the log, ``status()`` and errors. They read this member's view
+of its peers, ``state.peers``: who is ``up``, has a ``full`` disk, has ``withdrawn`` because its
+disk hangs, is ``in_doubt`` because it may have lost writes, or is ``displaced`` by another process
+at its address. ``GroupService`` computes which partitions a set of members can serve, and
+``state.contact`` is the address for the commands that a text advises.
+"""
 
 from __future__ import annotations
 
@@ -67,6 +74,7 @@ def write_copies(state: NodeState) -> int:
 
 
 def copies_text(copies: int, n: int) -> str:
+    """What it means that writes reach this many of ``n`` owners."""
     fewer = f"some keys are down to {copies} of {n} copies"
     return fewer if copies < n else "writes are still sent to all owners"
 
@@ -131,11 +139,9 @@ def losses(before: RingRecord, after: RingRecord) -> list[str]:
         return []
     staying = {m.node_id for m in after.members if m.state is not MemberState.LOST}
     named = {m.node_id for m in after.members}
-    lost = {
-        m.node_id: m.address
-        for m in before.members
-        if m.node_id not in staying and (m.node_id in named or m.state is not MemberState.LEAVING)
-    }
+    left = {m.node_id for m in before.members if m.state is MemberState.LEAVING} - named
+    accounted_for = staying | left
+    lost = {m.node_id: m.address for m in before.members if m.node_id not in accounted_for}
     if not lost:
         return []
     names, texts = ", ".join(sorted(lost.values())), []
@@ -145,9 +151,9 @@ def losses(before: RingRecord, after: RingRecord) -> list[str]:
             "if those members still run behind a network cut, there are two rings now, so stop "
             "them"
         )
-    if bereft := [p for p in without_quorum(before, lost) if before.owners[p] != after.owners[p]]:
+    if reduced := [p for p in without_quorum(before, lost) if before.owners[p] != after.owners[p]]:
         texts.append(
-            f"the members at {names} are lost, and their data is gone: {len(bereft)} of "
+            f"the members at {names} are lost, and their data is gone: {len(reduced)} of "
             f"{after.partitions} partitions continue with the remaining copies, and may lack "
             "acknowledged writes, also of atomic keys and locks"
         )

@@ -1,4 +1,8 @@
-"""Health log: warns once of each fault that lasts longer than a restart, and notes its end."""
+"""Health log: warns once of each fault that lasts longer than a restart, and notes its end.
+
+About once a second, a member that serves lists the faults that it sees. Each has a short name, and
+details that other modules word, mostly ``alerts.py``. The name tells a new fault from a known one.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +29,13 @@ class HealthLog(Mechanism):
 
     def __init__(self, life: Lifecycle) -> None:
         self._life = life
-        self._since: dict[str, float] = {}
+        self._since: dict[str, float] = {}  # when each present fault was first seen
         self._logged: set[str] = set()
 
     def upkeep(self, now: float) -> list[Effect]:
         """Log what has changed."""
         state = self._life.state
+        # So ``HINTS_FULL`` ends when the members for which hints were refused are back.
         state.hints.forget_refusals(set(state.ring.member_ids) - state.peers.up)
         faults = self._faults()
         self._since = {name: self._since.get(name, now) for name in faults}
@@ -51,8 +56,10 @@ class HealthLog(Mechanism):
         return alerts.why_unreadable(state, reach.answering(), level) if reach.missing_since else ""
 
     def _faults(self) -> dict[str, str]:
+        """The details of each present fault, by its name."""
         life, state = self._life, self._life.state
         record, regions = state.ring.record, region_healths(state)
+        # A region of which no member answers is one fault, and not one for each member.
         cut_off = {it for region in regions if region.is_cut_off for it in region.members}
         names = [
             f"member {state.ring.address_of(it)} is {'slow' if it in state.peers.up else 'down'}"
@@ -62,6 +69,7 @@ class HealthLog(Mechanism):
         if alerts.lacks_copies(state):
             names.append("the ring is degraded")
         copies = alerts.copies_text(alerts.write_copies(state), record.copies) if names else ""
+        size_limit = state.health.memory_full
         faults = dict.fromkeys(names, copies) | {
             **dict(region_fault(record, region, state.contact) for region in regions),
             "the ring has lost a majority": alerts.why_no_majority(state),
@@ -69,9 +77,7 @@ class HealthLog(Mechanism):
             HINTS_FULL: alerts.why_hints_full(state),
             "there are two rings": life.meetings.split,
             "the seeds are gone": life.meetings.why_gone(),
-            "new data is refused": state.health.memory_full.text
-            if state.health.memory_full
-            else "",
+            "new data is refused": size_limit.text if size_limit else "",
             "writes are refused": life.reach.vitals.why_ahead(),
         }
         return {name: details for name, details in faults.items() if details}

@@ -3,6 +3,11 @@
 A member is *healthy* if calls for all keys succeed now. It is *ready* if its host should get
 requests. The two differ where a fault of the ring would take all hosts out of the load balancer.
 
+The runtime calls ``judge``, which only reads the member's ``Lifecycle``. A *level* is a consistency
+level here; the *sloppy* ones also count fallback members. A member is *in doubt* while it may lack
+writes that it has acknowledged. ``life.reach`` is the failure detector's view: who is ``answering``
+now, and since when each other member is missing (``missing_since``).
+
 Rules:
     - A member that owned nothing is ready once it is an owner. In a ring that lacks copies, it has
       to own all that it is to get. A platform stops the next host as soon as this one is ready.
@@ -94,11 +99,12 @@ def judge(
 def levels_served(
     state: NodeState, members: set[NodeId], quantifier: Quantifier = all
 ) -> tuple[int, ...]:
-    """The levels at which these members serve this member's calls. In a ring of one region, the
-    regional levels mean ``QUORUM``."""
+    """The levels at which these members serve this member's calls, for ``all`` partitions or for
+    ``any``. In a ring of one region, the regional levels mean ``QUORUM``."""
     ring = state.ring
     service = GroupService(ring.record, members, state.peers.up)
     levels = service.levels(ring.region, quantifier)
+    # ``strict`` are the members whose releases have no sloppy levels.
     levels += [] if state.features.strict else service.sloppy_levels(ring.region)
     is_same = Consistency.QUORUM in levels and not ring.regional
     return tuple(sorted((REGIONAL - SLOPPY).union(levels)) if is_same else levels)
@@ -145,6 +151,7 @@ def _why_no_owner(life: Lifecycle) -> str:
 
 
 def _ready_at(life: Lifecycle) -> tuple[int, ...]:
+    """The levels at which this member is ready. Members that may only be restarting count."""
     state = life.state
     now, counted = state.clock.monotonic(), life.reach.answering()
     for peer, since in life.reach.missing_since.items():

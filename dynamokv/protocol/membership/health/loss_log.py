@@ -1,8 +1,11 @@
 """Loss log: warns when the ring goes on without most voters, or most copies of a partition.
 
-A program that ends closes its members in memory one by one, and the last of them sees the others
-as lost. But that ring does not go on. So a ring in memory notes a loss at INFO, and warns only if
-it still runs a moment later.
+``Lifecycle`` reports each new topology, ``alerts.losses`` words what it has cost, and the health
+log fetches the ``warnings``.
+
+A program that ends closes its members in memory (without data directories) one by one, and the last
+of them sees the others as lost. But that ring does not go on. So a ring in memory notes a loss at
+INFO, and warns only if it still runs a moment later. A forced recovery is always warned of at once.
 """
 
 from __future__ import annotations

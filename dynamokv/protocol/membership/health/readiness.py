@@ -1,4 +1,14 @@
-"""Readiness messages: what a process that is not ready waits for, and what an operator can do."""
+"""Readiness messages: what a process that is not ready waits for, and what an operator can do.
+
+``why_not_ready`` words the timeout of a join, and the reason in the health check. It only reads the
+process's ``Lifecycle``, and names the first of these steps that is not done:
+
+1. Without a topology, its ``Seeker`` asks the seeds for a place in a ring. If no seed knows a ring,
+one of them, the *founder*, creates it.
+2. After a restart, the member checks that no other ring or copy of it has taken over.
+3. The voters record its address, zone and weight, if these are new.
+4. A new member copies its partitions.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +26,7 @@ GONE = "if the whole ring is gone, restart this process"
 
 
 def why_not_ready(life: Lifecycle) -> str:
+    """The text, with advice if the ring lacks a majority."""
     return with_cure(life.state, _waits_for(life))
 
 
@@ -62,6 +73,7 @@ def _asked(seeker: Seeker) -> str:
 
 
 def _to_do(state: NodeState, seeker: Seeker) -> str:
+    """The advice for a process that has found no place in a ring."""
     if seeker.search is SearchState.REFETCHING:
         return (
             "This member's stored topology is damaged, so it needs that of another member: start "

@@ -1,5 +1,8 @@
 """The health of each region, as one member sees it, and what an operator can do about it.
 
+A region is a datacenter with ``n`` copies of each key. These texts are for the log, the health
+check and ``status()``.
+
 A member cannot tell a region that is gone from one that serves beyond a broken link. So the advice
 for a silent region says what giving it up costs in both cases.
 """
@@ -21,7 +24,8 @@ class RegionHealth(NamedTuple):
     """One region.
 
     Attributes:
-        members: those that are not lost.
+        stage: ``WAITING`` for ``n`` members, ``COPYING`` its data, ``SERVING``, or ``LEAVING``.
+        members: those that the ring has not given up as lost.
         up: those of them that this member reaches, itself included.
     """
 
