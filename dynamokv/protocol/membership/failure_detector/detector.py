@@ -1,7 +1,14 @@
 """The SWIM failure detector with Lifeguard's local health, as a pure state machine.
 
-Its inputs are time, messages and connection events; its outputs are messages to send. The status of
-each member, and the verdict that follows from it, are in ``members``.
+``Reachability`` passes it time, messages and connection events, and sends the messages that it
+returns. A member probes a target directly, and then through other members, its *helpers*::
+
+    prober ── Probe ──> target ── ProbeAck ──> prober
+    prober ── ProbeFor ──> helper ── Probe ──> target; the helper answers ProbeAck or ProbeNack
+
+Every message also carries *updates*, the gossip that a member is alive, slow, suspected or down. A
+*full* probe and its answer carry all of them. The ``MemberTable`` keeps the updates and this node's
+own evidence, and derives the *verdict* on each member: up, slow or down.
 
 Rules:
     - Once a period, the next member of a shuffled round is probed. So each member finds a failed
@@ -82,13 +89,13 @@ class FailureDetector:
         # Ids start at a random number, so that a late answer to a probe from before a restart
         # matches no probe of this process.
         self._id = int.from_bytes(rng.randbytes(6))
-        self._asked: ProbeTable[Asked] = ProbeTable()
-        self._relays: ProbeTable[IndirectProbe] = ProbeTable()
+        self._asked: ProbeTable[Asked] = ProbeTable()  # its own outstanding probes
+        self._relays: ProbeTable[IndirectProbe] = ProbeTable()  # those that it makes as a helper
         self._turns = Turns(rng)
-        self._period_at: float | None = None
+        self._period_at: float | None = None  # when the next period begins
         self._due = 0.0
-        self._lag = 0.0
-        self._full_at = 0.0
+        self._lag = 0.0  # the longest stall of the event loop in this period
+        self._full_at = 0.0  # when the next full probe is due
         self._out: Outgoing = []
         self._changed: dict[NodeId, None] = {}
 
@@ -123,7 +130,7 @@ class FailureDetector:
         self._wake(now)
         member_table = self.member_table
         updates = updates_of(message)
-        if updates[0].id != peer:
+        if updates[0].id != peer:  # the first update is always about the sender
             member_table.counters["probes_malformed"] += 1
             return self._settle(now)
         for update in updates:
@@ -233,6 +240,7 @@ class FailureDetector:
         return out
 
     def _period(self, now: float, lag: float) -> None:
+        """Begin a period: probe the next member of the round, and a few that are in question."""
         late = lag >= self.settings.late
         self.member_table.record_lag(int(lag * 1000), late)
         if late:
@@ -243,7 +251,7 @@ class FailureDetector:
             if not peers[id].asked and not peers[id].given_up:
                 self._probe(id, now, thorough=True)
                 break
-        rising = self.round_trips.rising
+        rising = self.round_trips.rising  # members whose round trips seem to grow
         waiting = [
             (peer.probed_at, id)
             for id, peer in peers.items()
@@ -261,11 +269,12 @@ class FailureDetector:
             self._probe(id, now, thorough=False)
 
     def _probe(self, id: NodeId, now: float, *, thorough: bool) -> None:
+        """Send a probe. If a ``thorough`` one is not answered, helpers are asked."""
         peer = self.member_table.peers[id]
         peer.asked = True
         peer.probed_at = now
         self._id = peer.timed = self._id + 1
-        linked = peer.linked is not False
+        linked = peer.linked is not False  # None: no news of the connection yet
         full = linked and now >= self._full_at
         if full:
             self._full_at = now + self.settings.full_retry
@@ -280,6 +289,7 @@ class FailureDetector:
         return self.round_trips.patience(self.settings.answer_within, (id,))
 
     def _unanswered(self, id: int, now: float) -> None:
+        """A probe is overdue: ask helpers, or suspect the target if they were asked already."""
         asked = self._asked[id]
         target = asked.target
         if asked.helpers:
@@ -324,6 +334,7 @@ class FailureDetector:
     # --- answers ----------------------------------------------------------------------------------
 
     def _on_ack(self, peer: NodeId, id: int, now: float) -> None:
+        """The answer is to a probe that this node relays, from a helper, or from the target."""
         relay, asked = self._relays.get(id), self._asked.get(id)
         if relay is not None and relay.target == peer:
             self._relays.pop(id)

@@ -62,7 +62,13 @@ def why_stalled(state: NodeState) -> str:
 
 
 class DiskWatch(Mechanism):
-    """Watches the disk of one member. ``on_withdrawn`` gets each member that withdraws."""
+    """Watches the disk of one member. A *look* asks the store which *jobs*, such as writes, are
+    unfinished. Times are monotonic seconds.
+
+    Args:
+        reach: spreads this member's stall by the failure detector's gossip, and learns of others'.
+        on_withdrawn: gets each member that withdraws, this one or a peer.
+    """
 
     upkeep_needs_ready = True
 
@@ -74,6 +80,8 @@ class DiskWatch(Mechanism):
         self._stalled_at = inf
 
     def tick(self, now: float) -> list[Effect]:
+        """Look again at a slow disk, and report the members that have withdrawn since the last
+        tick."""
         effects = self.upkeep(now) if now >= self.due else []
         withdrawn = self._state.peers.withdrawn
         if withdrawn != self._withdrawn:
@@ -92,6 +100,8 @@ class DiskWatch(Mechanism):
             self._stalled_at = min(self._stalled_at, now)
         elif now - self._slow_at >= QUICK_SECONDS:
             self._stalled_at = inf
+        # ``_stalled_at`` is infinite without a stall. ``health.stalled`` means that it has
+        # withdrawn.
         is_stalled = self._stalled_at < inf
         self.due = now + LOOK_SECONDS if waited or is_stalled else inf
         if not (is_stalled or was_stalled):
@@ -124,6 +134,7 @@ class DiskWatch(Mechanism):
         ring, peers, me = self._state.ring, self._state.peers, self._state.node_id
         silent = {it for it in peers.slow if self._reach.is_silent(it)}
         sound = peers.up - silent - peers.full - peers.stalled - peers.in_doubt
+        # Late in a move, requests also need a majority of the partition's next owners.
         moving = [it for it in ring.requested if type(it) is JointOwners]
         groups = {*ring.owners, *(it.next_owners for it in moving)}
         # With regions, calls may need a majority of the owners in this one.

@@ -1,5 +1,9 @@
 """SWIM dissemination: updates about members travel in the messages of the failure detector.
 
+An *update* says that a member is ``ALIVE``, ``SLOW``, ``SUSPECT`` or ``DOWN``, in ascending order.
+The ``MemberTable`` keeps the latest one about each member, and asks ``Dissemination`` which of them
+to attach to the next probe or answer.
+
 Rules:
     - Updates about a member are ordered by incarnation, then by state. The greater one wins on
       every node, so the order of arrival does not matter.
@@ -65,6 +69,7 @@ class Update(NamedTuple):
 
 
 Columns: TypeAlias = tuple[list[bytes], list[int], list[int], list[int], list[int], list[bytes]]
+"""Updates as they travel: one list for each field of ``Update``."""
 
 
 def columns(updates: Sequence[Update]) -> Columns:
@@ -85,6 +90,7 @@ class Dissemination:
         self._told: dict[NodeId, int] = {}
 
     def add(self, id: NodeId) -> None:
+        """There is a new update about this member."""
         self._told[id] = 0
 
     def again(self, id: NodeId, times: int) -> None:
@@ -100,15 +106,13 @@ class Dissemination:
         self, count: int, times: int, without: NodeId, gravity: Callable[[NodeId], int]
     ) -> list[NodeId]:
         """Select at most ``count`` members whose updates go into the next message: least sent
-        first, then the gravest. An update that was sent ``times`` times is dropped."""
+        first, then the worst state (``gravity``). The receiver is left out (``without``). An update
+        that was sent ``times`` times is dropped."""
         told = self._told
         if not told:
             return []
-        chosen = nsmallest(
-            count,
-            (id for id in told if id != without),
-            key=lambda id: (told[id], -gravity(id)),
-        )
+        others = (id for id in told if id != without)
+        chosen = nsmallest(count, others, key=lambda id: (told[id], -gravity(id)))
         for id in chosen:
             told[id] += 1
             if told[id] >= times:

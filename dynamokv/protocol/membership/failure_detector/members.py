@@ -1,6 +1,12 @@
 """SWIM member table: for each member, the latest update from gossip, this node's own evidence, and
 the verdict that follows.
 
+The ``FailureDetector`` reports the outcome of its probes here. An *update* says that a member is
+``ALIVE``, ``SLOW``, ``SUSPECT`` or ``DOWN``, and who says so (``by``). Of two updates, the higher
+``rank`` wins: first the incarnation, which only that member raises, and then the state in this
+order. A member reports its own disk by a reserved id in ``by``: ``DISK`` if that refuses writes,
+``STALLED_DISK`` if it hangs, and ``WITHDRAWN`` if the member is also not to be asked meanwhile.
+
 A verdict only routes requests. Placement and quorums never use it, because two nodes with different
 verdicts would count different quorums.
 
@@ -150,6 +156,7 @@ class Peer:
         asked: whether a probe is outstanding.
         timed: id of the probe that was sent at ``probed_at``, until it is answered.
         behind: whether the last update that it sent about itself was older than ``update``.
+        lateness: whether its answers are late as a rule.
     """
 
     def __init__(self, id: NodeId, now: float) -> None:
@@ -207,9 +214,8 @@ class Peer:
     def _verdict(self, address_of: Callable[[NodeId], str]) -> tuple[MemberVerdict, str]:
         update = self.update
         if self.linked is False:
-            others = (
-                "; other members report it as alive" if update.state < ProbedState.SUSPECT else ""
-            )
+            is_alive = update.state < ProbedState.SUSPECT
+            others = "; other members report it as alive" if is_alive else ""
             return MemberVerdict.DOWN, f"no link to it{others}"
         unknown = "" if self.known else "not heard of yet"
         if self.accused and update.state == ProbedState.DOWN and self.linked is None:
@@ -221,10 +227,8 @@ class Peer:
         if self.silent_since is not None:
             return MemberVerdict.SLOW, "does not answer in time"
         if self.accused:
-            return (
-                MemberVerdict.SLOW,
-                unknown or f"did not answer a probe from {address_of(update.by)}",
-            )
+            why = unknown or f"did not answer a probe from {address_of(update.by)}"
+            return MemberVerdict.SLOW, why
         if update.state == ProbedState.SLOW:
             return MemberVerdict.SLOW, f"its event loop lags by {update.lag_ms} ms"
         if self.lateness.slow:
@@ -239,6 +243,8 @@ class MemberTable:
         full, stalled, withdrawn: the members by the state of their disks, as in ``Peers``.
         refuses_writes: this node's disk has lately refused a write.
         address_of: names an accuser in the reason for a verdict.
+        own: the update that this node spreads about itself.
+        touched: the members whose verdicts ``judge`` has to renew, as an ordered set.
     """
 
     def __init__(
@@ -263,7 +269,7 @@ class MemberTable:
         self._to_check: list[NodeId] = []
         self._lateness = Lateness()
         self._dissemination = Dissemination()
-        self._times = 0
+        self._times = 0  # how often each update is sent
 
     def set_members(self, ids: Iterable[NodeId], now: float) -> list[NodeId]:
         """Set the members. Returns the new ones."""
@@ -305,6 +311,7 @@ class MemberTable:
                 self._adopt(peer, peer.update._replace(state=ProbedState.DOWN, by=self.me), now)
 
     def missed(self, id: NodeId, probe: int, now: float) -> None:
+        """The probe with this id is overdue."""
         peer = self.peers[id]
         peer.missed = probe
         if peer.silent_since is None:
@@ -419,6 +426,7 @@ class MemberTable:
         self._announce(update.incarnation.next(), own.state == ProbedState.SLOW)
 
     def _announce(self, incarnation: Incarnation, slow: bool) -> None:
+        """Make a new update about this node, with the state of its disk."""
         by = DISK if self.refuses_writes and self._stall != WITHDRAWN else self._stall or self.me
         self._note_disk(self.me, by)
         state = ProbedState.SLOW if self.me in self.full or slow else ProbedState.ALIVE

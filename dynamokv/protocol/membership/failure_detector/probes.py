@@ -1,5 +1,8 @@
-"""State of the failure detector's probes: outstanding ones, the probe order, and Lifeguard's local
-health.
+"""State of the SWIM failure detector's probes: outstanding ones, the probe order, and Lifeguard's
+local health.
+
+``detector.py`` probes one member, the *target*, in each period. Without an answer, it asks other
+members, the *helpers*, to probe the target indirectly. Deadlines are monotonic seconds.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ class Asked:
     Attributes:
         helpers: members asked for an indirect probe; empty while only the target was asked.
         quiet: helpers that have not answered yet.
-        full: whether it exchanges all updates.
+        full: whether it exchanges all that both sides know of the members, and not only news.
         thorough: if the target does not answer, ask helpers, and then suspect it.
     """
 

@@ -1,6 +1,10 @@
 """Reachability: selects the members that receive requests, from connections and the verdicts of the
 failure detector.
 
+The SWIM ``FailureDetector`` is a state machine that judges each member as up, slow or down. This
+mechanism passes it the node's ticks, probes and connection events, sends its messages, and copies
+its verdicts into ``state.peers``, which coordinators read.
+
 Rules:
     - ``state.peers.linked``: the connection works, so a process is alive at the other end.
       ``state.peers.up``: connected and not declared down, so requests are sent there.
@@ -52,9 +56,11 @@ class Reachability(Mechanism):
         speaks: the boot time of this run is durable, so that no later run reuses it; only then are
             probes answered.
         is_probing: verdicts decide where requests are sent, and not connections alone.
-        is_passed_over: the disk counts as refusing, although it may take small writes.
+        is_passed_over: eviction has found too little space. So the disk counts as refusing,
+            although it may take small writes.
         on_return: called when a member is up again, or no longer slow after a long time.
         missing_since: when each member that is slow or down last answered in time.
+        vitals: the exchange of clocks and of full stores, which probes do not show.
     """
 
     def __init__(self, state: NodeState) -> None:
@@ -99,8 +105,8 @@ class Reachability(Mechanism):
         """The members that count in a quorum now.
 
         A member that has been slow for a second counts as unavailable. Every new connection counts
-        as slow until the first probe is answered. A member in doubt does not count, nor does one at
-        whose address another process has answered.
+        as slow until the first probe is answered. A member that may have lost writes (in doubt)
+        does not count, nor does one at whose address another process has answered (displaced).
         """
         state, now = self.state, self.state.clock.monotonic()
         late = {
@@ -122,6 +128,7 @@ class Reachability(Mechanism):
         return None if known is None else known.update.state
 
     def adopt(self, member_ids: Iterable[NodeId]) -> None:
+        """A new topology has these members."""
         state, now = self.state, self.state.clock.monotonic()
         self.detector.members(member_ids, now)
         self.missing_since = {
@@ -206,6 +213,7 @@ class Reachability(Mechanism):
         for peer in late_peers:
             if now >= (silent_at := self._silent_at(peer)):
                 out += self.detector.doubt(peer, now)
+            # It has answered something lately, but still owes an overdue answer: look again.
             elif load.credit.is_behind(peer, now - load.hedging.delay, now):
                 self.state.peers.late[peer] = None
                 self._recheck_at = min(self._recheck_at, silent_at)
@@ -260,6 +268,7 @@ class Reachability(Mechanism):
         else:
             peers.slow.discard(peer)
             slow_since = self._slow_since.pop(peer, now)
+        # It goes down, or comes up.
         if (verdict is MemberVerdict.DOWN) == (peer in peers.up) and peer not in peers.displaced:
             peers.changed_at[peer] = now
         if verdict is MemberVerdict.DOWN:
@@ -270,6 +279,7 @@ class Reachability(Mechanism):
             if peer in peers.seen_up:
                 peers.returned[peer] = now
             peers.seen_up.add(peer)
+        # It was up all the time, and at most briefly slow, so it has missed nothing.
         elif now - slow_since < limits.SLOW_MISSES_SECONDS:
             return []
         return [effect for hook in self.on_return for effect in hook(peer)]

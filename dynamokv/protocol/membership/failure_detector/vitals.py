@@ -1,7 +1,10 @@
 """Vital signs: members tell each other their time, and whether they are full.
 
 A member with a fast clock or a full store answers every probe, but writes fail. This exchange needs
-no writes, so a host that is out of the load balancer also finds out when it is well again.
+no writes, so a host that is out of the load balancer also finds out when it is well again::
+
+    member ── Vitals: its time, whether it is full ──> peer
+           <── ClockLead: how far that time is ahead, if the peer would refuse its writes; else 0
 
 Rules:
     - The receiver judges the time as it would judge a write. A late message only looks less far
@@ -47,8 +50,9 @@ class VitalSigns(Mechanism):
         self.full: dict[bytes, bool] = {}
         self.handlers = {Vitals: self._on_vitals, ClockLead: self._on_lead}
         self._state = state
-        self._own_lead_ms: dict[bytes, int] = {}
+        self._own_lead_ms: dict[bytes, int] = {}  # by member, its last ``ClockLead``
         self._told_at: dict[bytes, float] = {}
+        # As of the last news: the wall clock less the monotonic one, and whether it was full.
         self._offset_ms, self._was_full = 0.0, False
 
     @property
@@ -91,6 +95,7 @@ class VitalSigns(Mechanism):
     def _on_vitals(self, peer: bytes, message: Vitals) -> list[Effect]:
         hybrid = self._state.hybrid
         lead_ms = message.time_ms - self._state.clock.wall_ms()
+        # A write is refused if it would push the hybrid logical clock too far past the wall clock.
         is_refused = lead_ms > hybrid.drift_max_ms and message.time_ms > wall_ms_of(hybrid.last)
         self.ahead_ms[peer], self.full[peer] = lead_ms if is_refused else 0, message.full
         return [Send(peer, ClockLead(self.ahead_ms[peer]))]
