@@ -1,5 +1,15 @@
 """Member lifecycle: the state machine from a store's first start to a member that serves.
-``phase.py`` has its states.
+
+The node calls ``start`` once, and then passes on ticks and membership messages. ``Lifecycle``
+adopts each new topology, and hands the rest to its parts. The phases (``phase.py``)::
+
+    no topology:   SEEKING a ring ──> JOINING: its partitions move in ──> SERVING ──> LEFT, or OUT
+    a restart:     CHECKING that no copy or other ring has taken over ──> RETURNING ──> SERVING
+
+A *place* is an entry among the topology's members. The *identity row* stores the node id, the actor
+id for version vectors, and the *clock ceiling*, an upper bound of all timestamps used so far. After
+a split brain there are two *histories*, of which one is *outranked* and *gives way*. A member is
+*in doubt* about partitions in which it may have lost writes.
 
 Rules:
     - Before the identity row of this run is durable, the node creates no version and asks for no
@@ -7,8 +17,8 @@ Rules:
     - The first write after the wall clock has passed the clock ceiling has a new identity row
       in its batch. No timer raises the ceiling, so an idle member writes nothing.
     - If the store has lost data, it reports that at every start until it is handled. That takes a
-      durable new actor id, and the durable removal of all deletion horizons, in the same batch or
-      before.
+      durable new actor id, and the durable removal of all deletion horizons (the times up to which
+      tombstones were collected), in the same batch or before.
     - A topology is adopted if it is newer, of the same ring, and complete with its secrets. From
       then on, requests of earlier owners are refused. It is written at once, in the order of the
       log, so no write is acknowledged under a topology that a crash could take back.
@@ -139,7 +149,7 @@ class IdentityRows:
         return [identity._replace(rows=Staged([*identity.rows, *kept]))]
 
     def on_amnesia(self) -> list[Effect]:
-        """Make a new actor id durable."""
+        """The store lacks a write that this node has made: make a new actor id durable."""
         if not self.state.dots.on_actor_written():
             return [self.write()]
         self.state.counters["amnesia"] += 1
@@ -150,7 +160,7 @@ class IdentityRows:
         return [self.write(), e.Report("storage", "WARNING", text)]
 
 
-_FOR_GOOD = (m.JoinReason.DUPLICATE, m.JoinReason.MISMATCH, m.JoinReason.REPLACED)
+_FINAL_REFUSALS = (m.JoinReason.DUPLICATE, m.JoinReason.MISMATCH, m.JoinReason.REPLACED)
 
 LEFT = f"this member has left the ring on request; to join again, {AS_NEW}"
 
@@ -168,10 +178,24 @@ NOBODY_TO_ASK = (
 class Lifecycle(Mechanism):
     """The lifecycle of one member.
 
+    Args:
+        stored_topology, votes: the topology and the Paxos votes that the store had at the start.
+        marks: how far each peer is known to have written. Only ``own_rows`` needs that.
+        reach: the failure detector's view of the peers.
+        greet: returns the messages of other mechanisms for a member that has connected.
+
     Attributes:
         phase: where it is in its life. A process of its host that knows that it has left sets
             ``LEFT`` before ``start``, because the store does not know.
         seeker: the search for a ring, in the phase ``SEEKING``.
+        join_server, manager: serve the requests for places, and the calls of operators.
+        changes, ballots: propose the next topology, and choose it by Paxos.
+        transfers: the partitions that this member is copying.
+        meetings, check: look for another history, and for a copy of this member.
+        remembered: the addresses in its directory. If that may be a copy, they are ``unconfirmed``,
+            and must not be used.
+        move: has its entry corrected after a restart with another address.
+        own_rows: repairs the rows that belong to no partition.
         successors: addresses of the history to which it has given way; empty if it has not.
         has_handed_over: it has left, and the ring is known to have all of its store.
     """
@@ -274,7 +298,7 @@ class Lifecycle(Mechanism):
         if self.successors:
             self.state.adopt(stored)
             return effects + self._end(Phase.OUT, GAVE_WAY)
-        if not _names(stored, self.state.node_id):
+        if not _has_member(stored, self.state.node_id):
             self.has_handed_over = bool(words_in(self.state.reader, row_keys.HANDED_OVER_ROW))
             return effects + self._lost_place(stored)
         self.state.ring.stored_epoch = stored.epoch
@@ -287,6 +311,7 @@ class Lifecycle(Mechanism):
         return seeker.connect() + seeker.also_ask(self.state, also)
 
     def upkeep(self, now: float) -> list[Effect]:
+        """Repeat what is open, about once a second."""
         if self.phase in ENDED:
             return []
         effects: list[Effect] = [self.identity.write()] if self.identity.is_due else []
@@ -387,6 +412,7 @@ class Lifecycle(Mechanism):
         return tuple(self.remembered.usable(known)) or (self.state.settings.address,)
 
     def _become_ready(self) -> list[Effect]:
+        """Begin to serve, if nothing is missing any more."""
         if self.phase not in (Phase.JOINING, Phase.RETURNING) or not self.could_serve:
             return []
         if self.phase is Phase.JOINING and self.state.settings.wait and self._moves():
@@ -433,14 +459,16 @@ class Lifecycle(Mechanism):
         except ValueError as error:
             return [e.Report("ring", "ERROR", state.damaged_topology(ring.address_of(peer), error))]
         if ring.topology is None:
-            if not _names(topology, state.node_id):
+            if not _has_member(topology, state.node_id):
                 return self.seeker.on_topology(state, topology, peer) if self.seeker else []
         elif topology.cluster_id != ring.topology.cluster_id or topology.epoch <= ring.epoch:
             return self._look_for_copy(topology)
-        elif not _names(topology, state.node_id) or _is_of_a_copy(state, topology):
+        elif not _has_member(topology, state.node_id) or _is_of_a_copy(state, topology):
             return self._lost_place(topology)
+        # Without the ring's secret, this is the record as clients get it.
         if not topology.context_key:
             return self._look_for_copy(topology)
+        # If owners were lost, this member may now own partitions whose copies lack writes.
         complete = {p for p, copy in self.transfers.moving.items() if copy.joint and copy.done}
         doubt_after_loss(state.ring, state.health, topology, complete)
         self.remembered.before_adopting(topology)
@@ -470,6 +498,7 @@ class Lifecycle(Mechanism):
         left &= not (before is None and self.remembered.unconfirmed)
         self.remembered.before_adopting(topology)
         is_newcomer = self._is_newcomer() and not left
+        # ``custody.is_empty``: the ring is known to have all that this store has.
         if is_newcomer and state.custody.is_empty:
             links = [member for member in state.ring.member_ids if member != state.node_id]
             state.leave_ring()
@@ -486,7 +515,7 @@ class Lifecycle(Mechanism):
         ):
             return self._give_way([*addresses_of(topology).values()], text)
         effects = []
-        if not _names(topology, state.node_id):
+        if not _has_member(topology, state.node_id):
             rows: list[Row] = [(row_keys.LAST_ADDRESS_ROW, mine.address.encode())] if mine else []
             state.adopt(topology)
             if before and left and state.custody.is_empty:
@@ -507,6 +536,7 @@ class Lifecycle(Mechanism):
         return [e.Write(rows, None, None, synced=True), report, *self._end(Phase.OUT, GAVE_WAY)]
 
     def _end(self, phase: Phase, why: str, reason: int = m.JoinReason.REPLACED) -> list[Effect]:
+        """Stop serving for good, in the phase ``LEFT`` or ``OUT``."""
         self.phase = phase
         self.state.health.on_refusal(why)
         effects = self.meetings.close()
@@ -595,7 +625,7 @@ class Lifecycle(Mechanism):
         if message.id == ASKS_FEATURES:
             # A newcomer of level 0 takes the question for one about its ring.
             return self.join_server.checks.on_level(peer, 0)
-        if message.reason in _FOR_GOOD:
+        if message.reason in _FINAL_REFUSALS:
             return [e.JoinFailed(message.reason, message.detail)]
         return []
 
@@ -634,6 +664,7 @@ class Lifecycle(Mechanism):
         return e.AskAnyRing(peer, me._replace(cluster="") if self.phase in ENDED else me)
 
     def on_introduction(self, peer: bytes, it: Introduction) -> list[Effect]:
+        """A process says which ring it is in. Judge that, and answer if it asks the same."""
         effects: list[Effect] = []
         if self.seeker is not None:
             effects = self.seeker.on_introduction(self.state, peer, it)
@@ -644,6 +675,7 @@ class Lifecycle(Mechanism):
         return [*effects, self._introduce(peer)] if answers else effects
 
     def on_identified(self, peer: bytes, message: m.Identified) -> list[Effect]:
+        """A process has answered ``Identify`` with its node id and epoch."""
         if self.seeker is not None:
             return self.seeker.on_identified(self.state, peer, message)
         if peer in self.meetings.asked:
@@ -691,6 +723,6 @@ def _is_lost(reader: Reader, key: bytes) -> bool:
     return False
 
 
-def _names(topology: RingRecord, node_id: NodeId) -> bool:
+def _has_member(topology: RingRecord, node_id: NodeId) -> bool:
     """Whether a topology has this node as a member that is not lost."""
     return node_id in addresses_of(topology)

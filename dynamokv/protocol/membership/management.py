@@ -1,6 +1,13 @@
 """Management calls: an operator or an application lets members leave, gives them up, has the ring
 regroup, or asks what a change would move.
 
+Any member takes a call, in ``Manager.begin``. For a leave or a removal, it sends the leader a
+``ChangeRequest``, to have the member marked as ``LEAVING`` or as ``LOST``. Moves then take that
+member's partitions away, and a last record drops it. Other calls are passed on: the stop of this
+member's own host to ``HandOver``, the loss of members to ``Recovery``, the end of a region to
+``RegionDrops``, and the wish for fewer sets of owners to ``Regrouping``. An ``Origin`` names a
+caller; its peer is ``LOCAL`` if that is in this process.
+
 Rules:
     - A call for a departure ends when the topology does not name the member any more. Its
       partitions have other owners by then.
@@ -73,6 +80,7 @@ _STATES: Final[dict[int, int]] = {
 
 
 def _is_granted(request: m.ChangeRequest, member: RingMember) -> bool:
+    """Whether the record has the member in the state that was asked for, or as lost."""
     state = MemberState.LEAVING if request.state == m.LEAVING_IF_SPARE else request.state
     return member.state in (state, MemberState.LOST)
 
@@ -120,6 +128,7 @@ class Manager:
             self._restarted_at = self.state.clock.monotonic()
 
     def begin(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
+        """Begin a call. It is answered at once, or by a later ``tick``."""
         topology = self.state.ring.topology
         if topology is None:
             return refused(origin, "this process has not joined a ring yet: wait until it is ready")
@@ -190,6 +199,7 @@ class Manager:
         return self.tick(now, anyway=True)
 
     def forget(self, ticket: int) -> list[Effect]:
+        """A caller in this process has stopped waiting. Its leave or removal goes on."""
         if (origin := Origin(LOCAL, ticket)) in self._waiting.open:
             self._detach(origin)
         self.drops.forget(origin)
@@ -229,6 +239,7 @@ class Manager:
             self.due = now
 
     def _pursue(self, origin: Origin, request: m.ChangeRequest) -> list[Effect]:
+        """Answer the caller if the member is gone from the record, or else ask the leader again."""
         member = self._member(request)
         if member is None:
             self._waiting.cancel(origin)
@@ -254,6 +265,7 @@ class Manager:
         """Whether this member's own leave has ended early, and the ring may lack writes."""
         state, reports = self.state, self._join_server.changes.hint_reports
         is_own = (request.node_id, request.state) == (state.node_id, MemberState.LEAVING)
+        # ``custody.is_empty`` means that the ring is known to have all of this member's store.
         is_early = reports.was_dropped_early(self._last_epoch_as_member)
         return is_own and is_early and not state.custody.is_empty
 
@@ -285,6 +297,7 @@ class Manager:
         return origin.peer != LOCAL and not GroupService(topology, state.peers.up).can_decide()
 
     def _on_answer(self, call: Rpc[Any], message: RpcResult) -> list[Effect]:
+        """The leader has answered. Only a final refusal matters: success shows in the topology."""
         if type(message) is not m.JoinAnswer or message.reason != m.JoinReason.REFUSED:
             return []
         call.caller.cancel(call.subject)
@@ -338,6 +351,7 @@ def _after_plans(record: RingRecord, plans_max: int, *, regroup: bool) -> RingRe
 def _copies_moved(
     before: RingRecord, after: RingRecord, names: Mapping[NodeId, str]
 ) -> dict[str, Any]:
+    """The copies that each member gets, their sum, and the number of all copies."""
     pairs = zip(before.owners, after.owners, strict=True)
     copies = Counter(names[it] for old, new in pairs for it in set(new) - set(old))
     return {"copies": dict(copies), "moving": copies.total(), "of": sum(map(len, before.owners))}

@@ -1,19 +1,19 @@
 """Repair of damage outside the partitions that a member holds, which no other owner can restore.
 
-The member's own rows (``wire/stored/keys.py``) have a second copy in its memory. So they are
-written again, and then the quarantine is lifted. If a row could not be read at the start, memory
-holds a safe substitute:
+A store that finds a damaged block *quarantines* its range of keys, so that reads there fail.
+Anti-entropy repairs partitions. But a member's *own rows*, its bookkeeping, exist on no other
+member. They have a second copy in its memory. So ``tick`` writes them again, and then the
+quarantine is lifted. If a row could not be read at the start, memory holds a safe substitute::
 
-::
-
-    votes      none, and no new vote until the other voters have ended the epoch (``ballots.py``)
-    topology   that of another member (``joining/seeker.py``)
-    horizons   none; the other owners bring them back (``tombstone_gc/resync.py``)
-    copies     none; moves to this member begin again (``range_transfer/leftovers.py``)
-    doubt      all partitions are in doubt (``replica/doubt.py``)
-    marks      none; a witness that remembers one puts the member in doubt (``high_water.py``)
-    trees      built from the data
-    hints      given up; anti-entropy brings their targets what any owner has
+    row        what it says                             substitute
+    votes      its Paxos promises                       no vote until the epoch has ended
+    topology   the ring record                          that of another member
+    horizons   up to when tombstones were collected     none; the other owners bring them back
+    copies     which moves its partial copies are of    none; moves to this member begin again
+    doubt      where it may have lost writes            all partitions are in doubt
+    marks      how far each peer has written            none; a peer's mark may put it in doubt
+    trees      its Merkle trees                         built from the data
+    hints      writes that other members have missed    given up; anti-entropy repairs those
 
 Extensions supply their own rows (``NodeState.rows_to_restore``).
 
@@ -54,10 +54,11 @@ def topology_row(topology: RingRecord) -> Row:
 
 
 class OwnRowRepair:
-    """The repair of one member.
+    """The repair of one member. ``Lifecycle`` calls ``tick`` about once a second.
 
     Args:
-        write_identity: returns the write of the identity row.
+        marks, ballots, leftovers: hold the marks, the votes and the copies of the table above.
+        write_identity: returns the write of the row with the member's node id.
     """
 
     def __init__(
@@ -81,9 +82,10 @@ class OwnRowRepair:
         quarantined = state.reader.quarantined()
         if not quarantined or topology is None or state.ring.stored_epoch < topology.epoch:
             return []
-        emptied = self._leftovers.partitions
+        emptied = self._leftovers.partitions  # partitions whose old rows are being deleted
         held = [p for p in range(topology.partitions) if state.ring.holds(p) and p not in emptied]
         self._report_to_anti_entropy(held, quarantined)
+        # These ranges stay quarantined: the partitions, and the votes if memory lacks them too.
         waiting = list(map(row_keys.partition_range, held))
         lost = _without(quarantined, [*waiting, _VOTES] if self._ballots.forgot else waiting)
         if not lost or not state.health.writable or now < self._retry_at:
@@ -95,6 +97,7 @@ class OwnRowRepair:
         return [*first, Write(state.reader.stage(rows), OwnRowsStored(lost), synced=True)]
 
     def on_stored(self, event: OwnRowsStored) -> list[Effect]:
+        """The rows are durable: lift the quarantine. Without hints, all partitions are compared."""
         state = self.state
         text = "repaired a damaged part of this member's store, which held none of its keys"
         if _overlaps(event.lost, _HINTS):

@@ -1,4 +1,5 @@
-"""The phases of a member's run.
+"""The phases of a member's run. ``Lifecycle`` moves through them, and the router and the health
+check read them. The first one depends on whether the store has a ring record.
 
 ::
 
@@ -19,17 +20,18 @@ class Phase(Enum):
     SEEKING = auto()
     """It looks for a ring, or founds one."""
     CHECKING = auto()
-    """It has restarted, and asks its seeds and peers whether its record is still the site's."""
+    """It has restarted, and asks its seeds and peers whether another ring, or a copy of its
+    directory, has taken over."""
     JOINING = auto()
-    """It has a place, and gets its first partitions."""
+    """The record has it as a member, and it gets its first partitions."""
     RETURNING = auto()
     """It owns partitions, and has the record corrected if its address, zone or weight is new."""
     SERVING = auto()
-    """It is ready. While a rival outranks it, ``ReplicaHealth.refusal`` is set all the same."""
+    """It is ready. On the losing side of a split brain, it refuses requests all the same."""
     LEFT = auto()
     """It was told to leave, and the others have its data."""
     OUT = auto()
-    """It was removed or replaced, or has given way to another history."""
+    """It was removed or replaced, or has given way to the other side of a split brain."""
 
 
 SERVING: Final = Phase.SERVING

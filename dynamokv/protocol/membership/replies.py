@@ -1,4 +1,9 @@
-"""The join request, and the replies to join requests and management calls."""
+"""The join request, and the replies to join requests and management calls.
+
+These helpers only build messages, for the rest of the package. A process sends a join request to
+get a *place*, an entry among the topology's members. A management call is an operator's, such as
+``leave``. An ``Origin`` says where a reply goes: the peer, and the id of its request.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,8 @@ AS_NEW: Final = "move the data directory aside and keep it, then start again as 
 
 
 def join_request(state: ProcessState, *, with_region: bool = False) -> m.AnyJoinRequest:
-    """The request for a place, or, from a member, for a correction of its entry."""
+    """The request for a place, or, from a member, for a correction of its entry. Earlier releases
+    cannot read the form ``with_region``."""
     settings = state.settings
     request = m.JoinRequest(
         0,
@@ -74,16 +80,20 @@ def member_of(request: m.AnyJoinRequest, state: MemberState = MemberState.UP) ->
 
 
 def as_newcomer(state: ProcessState) -> Introduction:
-    """This process, without its ring."""
+    """How this process introduces itself, without its ring. ``run`` is a random number that tells
+    it from any other process."""
     settings, run = state.settings, state.load.queue_delay.life
     layout = settings.cluster, settings.partitions, settings.n
     return newcomer(*layout, state.node_id, settings.address, run)
 
 
 def turn_away(me: Introduction, origin: Origin, request: m.AnyJoinRequest) -> list[Effect]:
-    """Refuse a place if the table keeps the asker from this process; nothing otherwise."""
+    """Refuse a place if the asker has other settings than this process, ``me``, or claims its
+    address; nothing otherwise. ``meet`` (``joining/verdicts.py``) then says ``IGNORE`` or
+    ``STOP``."""
     layout = request.cluster, request.partitions, request.n
     try:
+        # The request has no ``run``, so any other than the own stands in.
         asker = newcomer(*layout, member_of(request).node_id, request.address, me.run ^ 1)
     except ValueError as error:
         return no(origin, m.JoinReason.MISMATCH, str(error))

@@ -1,5 +1,8 @@
 """Request versions: a replica serves a request only if both sides name the same owners.
 
+Otherwise a quorum of the old owners and one of the new owners might not overlap. The node wraps the
+handlers of requests to replicas in ``RequestGate.serve``.
+
 A request carries one number, the latest version of a partition in its sender's topology. A replica
 that knows less fetches the newer topology first, while the request waits. It refuses the request if
 one of the partitions has changed owners since.
@@ -47,16 +50,19 @@ EXPIRED: Final = "the request expired in a queue before this member read it"
 NO_MEMBER: Final = "the sender is no member of the ring, so its records are not taken"
 
 NEED_DISK: Final = having(Trait.NEEDS_STORED_TOPOLOGY)
+"""The requests that await a durable topology, such as comparisons of partitions and votes."""
 
 _RECORDS: Final = frozenset({m.Replicate, m.Hint, m.Renewal})
 _WRITES: Final = _RECORDS | {Accept, AcceptAll}
 _NEED_NO_STORE: Final = frozenset({m.CopyReport, m.Poll, m.Publish, Invalidate})
+"""The requests that a member still serves while it has *withdrawn*, because its disk hangs."""
 
 _BY_KEYS: Final = having(Trait.BY_KEYS)
 _BY_NAMES: Final = having(Trait.BY_NAMES)
 
 
 def partitions_of(state: NodeState, message: Any) -> Iterable[int]:
+    """The partitions that a request is about. It has keys, names, or the partitions themselves."""
     if type(message) in _BY_KEYS:
         return map(partition_of, message.keys)
     if type(message) in _BY_NAMES:
@@ -102,8 +108,9 @@ def _turn_away(state: NodeState, peer: bytes, message: Any) -> list[Effect]:
 
 
 def catch_up_soon(state: NodeState, refused: m.Message) -> None:
-    """If a refused message is a proposal, have its partitions compared. The other owners may have
-    decided it, and the coordinator does not wait for this one's answer then."""
+    """If a refused message is a Paxos proposal for atomic keys, have anti-entropy compare its
+    partitions soon. The other owners may have decided it, and the coordinator does not wait for
+    this one's answer then."""
     if isinstance(refused, Accept | AcceptAll):
         state.hints.unhinted.update(map(partition_of, refused.keys))
 
@@ -132,12 +139,12 @@ def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Ef
         return []
     budget = getattr(message, "budget_ms", 0) / 1000 or limits.FOUND_GRACE_SECONDS
     is_client, version = len(peer) != NODE_ID_BYTES, version_of(message)
-    known = state.ring.epoch >= version or any(
+    needs_no_fetch = state.ring.epoch >= version or any(
         (is_client or entry[0] == peer) and version_of(entry[1]) >= version for entry in parked
     )
     parked.append((peer, message, state.clock.monotonic() + budget))
     asked = state.leader() if is_client else peer
-    if known or asked is None or asked == state.node_id:
+    if needs_no_fetch or asked is None or asked == state.node_id:
         return []
     return [Send(asked, state.features.topology_request)]
 
@@ -166,6 +173,7 @@ class RequestGate(Mechanism):
         self._fetching = (0, 0.0)
 
     def serve(self, handler: Handler) -> Callable[[bytes, Any], list[Effect]]:
+        """The handler, behind the gate's checks."""
         state = self.state
 
         def serve(peer: bytes, message: Any) -> list[Effect]:
@@ -174,7 +182,7 @@ class RequestGate(Mechanism):
                 state.load.queue_delay.expired += 1
                 catch_up_soon(state, message)
                 return [Send(peer, m.Refused(message.id, m.RefusedReason.EXPIRED, EXPIRED))]
-            if state.ring.topology is None or state.health.refusal:
+            if state.ring.topology is None or state.health.refusal:  # it serves nothing
                 return [Send(peer, _of_no_member(state, peer, message))]
             if state.health.holds_off_writes and _is_held_off(state, message):
                 catch_up_soon(state, message)
@@ -188,6 +196,8 @@ class RequestGate(Mechanism):
                 return [Send(peer, m.Refresh(message.id, state.ring.epoch))]
             if type(message) in _RECORDS and not state.ring.is_member(peer):
                 return _turn_away(state, peer, message)
+            # Its copy may not count in a quorum: it has not begun to copy the partition, or it may
+            # have lost writes there. ``abstain`` knows which requests are served all the same.
             unfit = state.health.why_not(eligibility.COUNT, partitions_of(state, message))
             if unfit is eligibility.UNPREPARED:
                 id = getattr(message, "id", 0)
