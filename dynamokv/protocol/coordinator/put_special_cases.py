@@ -126,7 +126,7 @@ class PutOp(QuorumPut):
         # If all owners have stored the write, none can serve an older copy.
         if self.must_invalidate and len(quorum.yes) < len(quorum.owners):
             return self._invalidate(state)
-        return super()._reply(state)
+        return QuorumPut._reply(self, state)
 
     # --- The coordinator's own copy does not count ------------------------------------------------
 
