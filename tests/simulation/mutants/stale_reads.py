@@ -2,6 +2,9 @@
 
 from tests.simulation.mutants.patch import Edit, Mutant
 
+_LEASES = "dynamokv.protocol.extensions.leases."
+_WRITTEN = "protocol/extensions/leases/test_written_keys.py::test_"
+
 STALE_READS = (
     Mutant(
         "half of the owners is a quorum",
@@ -146,8 +149,8 @@ STALE_READS = (
         "a write keeps the copy",
         Edit(
             "dynamokv.protocol.extensions.leases.holder.copies:LeasedCopies._on_stage",
-            "if self.partitions and",
-            "if False and",
+            "if leased and self.table",
+            "if False and self.table",
         ),
         "leases",
     ),
@@ -188,13 +191,45 @@ STALE_READS = (
         "simulation/schedules/test_stores.py::test_a_holder_has_missed_a_write_before_its_leases",
     ),
     Mutant(
-        "a key stays settled when it is written",
+        "an atomic key stays settled when it is written",
         Edit(
             "dynamokv.protocol.extensions.leases.holder.copies:LeasedCopies._on_stage",
-            "self.settled.unsettled[key] = now",
+            "settled.unsettled[key] = now",
             "pass",
         ),
         "simulation/schedules/test_stores.py::test_only_its_coordinator_has_a_proposal",
+    ),
+    Mutant(
+        "a staged key is lent",
+        Edit(_LEASES + "lender.lender:Lender._lend", "key in state.reader.staged", "False"),
+        _WRITTEN + "a_key_is_not_lent_while_a_write_of_it_is_staged",
+    ),
+    Mutant(
+        "a staged key is cached",
+        Edit(
+            _LEASES + "holder.copies:LeasedCopies.from_store",
+            " and key not in self._reader.staged",
+            "",
+        ),
+        "leases",
+    ),
+    Mutant(
+        "a drop trusts a staged write",
+        Edit(
+            _LEASES + "holder.copies:LeasedCopies.drop_others",
+            "self.durable(key, head=True)",
+            "self._reader.newest_head(key)",
+        ),
+        _WRITTEN + "a_drop_does_not_trust_a_write_that_is_only_staged",
+    ),
+    Mutant(
+        "the own copy outlives a write without the own disk",
+        Edit(
+            _LEASES + "grantor.answers:HeldAnswers.answer",
+            "state.node_id not in shown.confirmed",
+            "False",
+        ),
+        _WRITTEN + "a_write_that_ends_without_the_own_disk_drops_the_own_copy",
     ),
     Mutant(
         "a loan runs for a whole term",

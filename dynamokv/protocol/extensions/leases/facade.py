@@ -86,3 +86,5 @@ class Leases:
         the damage was not known before."""
         if is_new or any(map(self.copies.settled.knows, partitions)):
             self.copies.settled.forget(partitions)
+        if is_new:
+            self.copies.clear()  # a key in the table would vouch for its repaired, older record

@@ -5,6 +5,7 @@ from itertools import count
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.grantor.summaries import summary_of
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import PrepareAll
 from dynamokv.wire.messages.loans import LoanGranted, LoanRequest, Recall, Recalled
 from dynamokv.wire.messages.read_leases import (
     AskSummary,
@@ -14,6 +15,7 @@ from dynamokv.wire.messages.read_leases import (
 )
 from dynamokv.wire.stored import record as records
 from tests.protocol.extensions.paxos.coordinating import Coordinator
+from tests.protocol.extensions.paxos.requests import read
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,
@@ -93,6 +95,13 @@ class Leasing(Coordinator):
         for peer, fetch in sent(m.Fetch, effects).items():
             effects = self.receive(peer, m.DigestMatch(fetch.id))
         return reply(effects).records[0]
+
+    def read_atomic(self):
+        """The effects of a read of its atomic key, once a peer has confirmed it."""
+        effects = self.step(e.Request(1, read(names=[self.name_])))
+        for peer, prepare in sent(PrepareAll, effects).items():
+            effects = self.receive(peer, m.DigestMatch(prepare.id))
+        return effects
 
     def has_copy(self, name=NAME):
         return self.table.get(name) is not None

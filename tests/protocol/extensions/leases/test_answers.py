@@ -170,24 +170,23 @@ def notices(lone):
     return sent(WritesSettled, lone.lease_to(lone.holder_id))
 
 
-@pytest.mark.parametrize("name", [NAME, name_of(b"", b"not read here")])
-def test_the_notice_of_a_key_in_use_goes_with_the_next_write(name):
+def test_an_ordinary_write_needs_no_notice(lone):
+    assert replies(lone.write(lone.holder_id)[1])
+    assert notices(lone) == {}
+
+
+@pytest.mark.parametrize("is_read_here", [True, False])
+def test_the_notice_of_a_key_in_use_goes_with_the_next_write(is_read_here):
     lone = holding()
+    lone.put()
+    if is_read_here:
+        lone.read_atomic()
     holder = lone.holder_id = lone.peers[0]
     lone.lease_to(holder)
-    lone.write(holder, names=[name])
-    key = lone.state.ring.locate(name)[0]
-    notice = {holder: WritesSettled(RUN, 0, [key], digests(lone.store.rows[key]))}
+    lone.put()
+    notice = {holder: WritesSettled(RUN, 0, [lone.key], digests(lone.store.rows[lone.key]))}
     with_write = sent(WritesSettled, lone.receive(CLIENT, put_request(id=9)))
-    assert (with_write, notices(lone)) == ((notice, {}) if name == NAME else ({}, notice))
-
-
-def test_a_holder_that_has_forwarded_a_batch_gets_its_notice_before_the_reply(lone):
-    batch = put_request(id=9, names=[NAME, name_of(b"", b"other")], values=[b"1", b"2"])
-    id = sent(m.Replicate, lone.receive(lone.holder_id, batch))[lone.other].id
-    lone.durable()
-    effects = lone.receive(lone.holder_id, m.Replicated(id))
-    assert [type(effect.message) for effect in effects] == [WritesSettled, m.PutDone]
+    assert (with_write, notices(lone)) == ((notice, {}) if is_read_here else ({}, notice))
 
 
 def test_a_confirmed_write_needs_no_timer(lone):
@@ -197,19 +196,18 @@ def test_a_confirmed_write_needs_no_timer(lone):
     assert lone.state.leases.answers.due == inf
 
 
-def test_holders_are_told_of_writes_in_one_notice(lone):
-    first, _ = lone.write()
-    lone.write(lone.holder_id, names=[name_of(b"", b"another")])
-    lone.receive(lone.holder_id, m.Replicated(first))
-    notice = notices(lone)[lone.holder_id]
-    assert notice.record_digests == digests(*map(lone.store.rows.get, notice.keys))
-    assert (notice.run, len(notice.keys), notices(lone)) == (RUN, 2, {})
-
-
-def test_a_holder_of_an_earlier_release_gets_no_notice(lone):
-    lone.lease_to(lone.holder_id, stamp=1)
-    lone.write(lone.holder_id)
-    assert sent(WritesSettled, lone.lease_to(lone.holder_id, stamp=1)) == {}
+@pytest.mark.parametrize(("stamp", "keys"), [(0, [2]), (1, [])], ids=["now", "earlier release"])
+def test_holders_are_told_of_writes_in_one_notice(stamp, keys):
+    lone = Leasing()
+    lone.holder_id = lone.peers[0]
+    lone.lease_to(lone.holder_id, stamp=stamp)
+    names = (atomic_name(b"", b"%d" % number) for number in range(99))
+    for name in [it for it in names if lone.owners_of(it)[0] == lone.me][:2]:
+        lone.name_ = name
+        lone.put()
+    told = sent(WritesSettled, lone.lease_to(lone.holder_id, stamp=stamp)).values()
+    assert ([len(it.keys) for it in told], notices(lone)) == (keys, {})
+    assert all(it.record_digests == digests(*map(lone.store.rows.get, it.keys)) for it in told)
 
 
 # --- atomic keys

@@ -5,7 +5,7 @@ from dynamokv.protocol.extensions.leases.holder.balance import ADVANCE, SAVINGS_
 
 def seconds_without(balance, now):
     """Writes use up the savings. Returns how long it takes until reads bring leases back."""
-    balance.count(0, int(5 * SAVINGS_MAX), 0, now)
+    balance.count(0, int(9 * SAVINGS_MAX), 0, now)
     began = now
     while not balance.pays:
         now += 1
@@ -15,7 +15,7 @@ def seconds_without(balance, now):
 
 def test_leases_begin_with_reads_that_outweigh_the_writes():
     balance = Balance(16)
-    balance.estimate(1000, 1000, 0)
+    balance.estimate(1000, 5000, 0)
     balance.estimate(15, 0, 0)
     assert not balance.pays
     balance.estimate(1, 0, 0)
@@ -41,5 +41,5 @@ def test_earlier_hits_do_not_pay_forever():
     balance = Balance(1)
     balance.estimate(1, 0, 0)
     balance.count(10**9, 0, 0, 0)
-    balance.count(0, int(5 * SAVINGS_MAX), 0, 0)
+    balance.count(0, int(9 * SAVINGS_MAX), 0, 0)
     assert not balance.pays

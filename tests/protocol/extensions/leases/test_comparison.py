@@ -83,12 +83,12 @@ def test_a_task_gets_the_stored_copy_that_a_request_would(lone):
 @pytest.mark.parametrize(
     "change",
     [
-        lambda lone, key: lone.replicate(NEW, key),
+        lambda lone, key: lone.state.reader.stage([(key, None)]),
         lambda lone, key: lone.store.disk.damaged.add(key),
         lambda lone, key: lone.wait(TERM),
         lambda lone, key: setattr(lone.state.store, "note_reads", len),
     ],
-    ids=["written", "damaged", "lease ended", "nearly full"],
+    ids=["removed", "damaged", "lease ended", "nearly full"],
 )
 def test_a_task_gets_no_stored_copy_that_needs_a_request(lone, change):
     change(lone, lone.state.ring.locate(COLD)[0])
@@ -135,9 +135,9 @@ def test_a_new_generation_keeps_what_is_decided_and_a_loss_does_not(lone):
 # --- unsettled keys
 
 
-@pytest.mark.parametrize("settle", [notice, Leasing.read, Leasing.compare])
-def test_a_written_key_is_unsettled_until_a_notice_a_read_or_a_pass(lone, settle):
-    lone.table.clear()
+@pytest.mark.parametrize("settle", [Leasing.read, Leasing.compare])
+def test_a_key_with_a_missed_write_is_unsettled_until_a_read_or_a_pass(lone, settle):
+    lone.receive(lone.peers[0], DropCopies(5, [lone.row], digests(NEW)))
     lone.replicate(NEW)
     lone.durable()
     assert (is_local(lone, NAME), is_local(lone)) == (False, True)
@@ -148,9 +148,9 @@ def test_a_written_key_is_unsettled_until_a_notice_a_read_or_a_pass(lone, settle
     assert reply(lone.get()).records == [NEW]
 
 
-@pytest.mark.parametrize("settle", [is_local, Leasing.renew])
+@pytest.mark.parametrize("settle", [lambda it: is_local(it, it.name_), Leasing.renew])
 def test_an_own_write_is_settled_by_its_next_read_or_the_next_renewal(lone, settle):
-    lone.write(*lone.peers, names=[COLD])
+    lone.put()
     assert settle(lone)
     copies = lone.state.leases.copies
     assert not [*filter(is_data_row, copies.settled.unsettled), *copies.ended]
@@ -184,7 +184,7 @@ def test_a_pass_settles_an_atomic_key_only_if_it_is_decided(lone):
 def test_the_unsettled_keys_are_bounded_and_locks_do_not_count(lone, monkeypatch):
     for module in (settled, comparison):
         monkeypatch.setattr(module, "UNSETTLED_MAX", 1)
-    for name, left in ((NAME, 1), (LOCK, 1), (COLD, 0)):
+    for name, left in ((lone.name_, 1), (LOCK, 1), (atomic_name(b"", b"second"), 0)):
         lone.replicate(elsewhere(LOW, b"\0value"), lone.state.ring.locate(name)[0])
         lone.durable()
         lone.renew()
@@ -307,6 +307,7 @@ def summary(lone):
 
 def test_a_branch_is_busy_while_it_is_written_and_undecided_until_that_is_settled(lone):
     before, bit = summary(lone), bit_of(lone, NAME)
+    lone.receive(lone.peers[0], DropCopies(5, [lone.row], digests(NEW)))
     lone.replicate(NEW)
     assert summary(lone) == before._replace(busy=bit, decided=ALL_BRANCHES - bit)
     lone.durable()

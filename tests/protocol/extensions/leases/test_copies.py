@@ -5,18 +5,25 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import ProcessState, Settings
-from dynamokv.protocol.extensions.leases.holder import copies
 from dynamokv.protocol.extensions.leases.replies import reply_from
 from dynamokv.protocol.fast_path.get import FastGet
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Prepare, PrepareAll, decode_outcome, encode_call
+from dynamokv.wire.messages.atomic import (
+    Prepare,
+    PrepareAll,
+    ballot_of,
+    decode_outcome,
+    encode_call,
+)
 from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, WritesSettled
 from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of
 from tests.protocol.extensions.leases.leasing import NEW, OLD, Leasing, digests, holding, replies
+from tests.protocol.extensions.paxos.coordinating import elsewhere
 from tests.protocol.extensions.paxos.requests import delete, read, write
 from tests.protocol.single_node import (
     CLIENT,
+    ELSE,
     NAME,
     get_request,
     only,
@@ -180,58 +187,45 @@ def notice(lone, found=NEW, key=None, **changes):
     lone.receive(lone.peers[0], message._replace(**changes))
 
 
+PROPOSED = elsewhere(ballot_of(1, 2**62, ELSE), b"\0value")
+
+
 @pytest.mark.parametrize(
-    ("change", "restores"),
-    [({}, True), ({"run": 1}, False), ({"found": OLD}, False)],
+    ("is_read", "change", "restores"),
+    [
+        (True, {}, True),
+        (True, {"run": 1}, False),
+        (True, {"found": OLD}, False),
+        (False, {}, False),
+    ],
 )
-def test_a_notice_restores_the_copy_of_a_write(change, restores):
+def test_a_notice_restores_the_copy_of_an_atomic_key_that_had_one(is_read, change, restores):
     lone = holding()
-    lone.replicate(NEW)
+    lone.put()
+    if is_read:
+        lone.read_atomic()
+    lone.replicate(PROPOSED, lone.key)
     lone.durable()
-    notice(lone, **change)
-    assert [done.records for done in replies(lone.get())] == [[NEW]] * restores
-
-
-def test_a_key_that_is_only_written_gets_no_copy():
-    lone = holding()
-    key = lone.state.ring.locate(OTHER_NAME)[0]
-    lone.replicate(NEW, key)
-    notice(lone, key=key)
-    assert not lone.has_copy(OTHER_NAME)
-
-
-def test_the_keys_to_restore_are_bounded(monkeypatch):
-    monkeypatch.setattr(copies, "DROPPED_MAX", 0)
-    lone = holding()
-    lone.replicate(NEW)
-    notice(lone)
-    assert not lone.has_copy()
+    notice(lone, **{"key": lone.key, "found": lone.store.rows[lone.key], **change})
+    assert lone.has_copy(lone.name_) is restores
 
 
 def test_a_coordinator_restores_its_own_copy_when_it_answers():
     lone = holding()
-    id, _ = lone.write()
-    assert not lone.has_copy()
-    lone.receive(lone.peers[0], m.Replicated(id))
-    assert reply(lone.get()).records == [lone.store.rows[lone.row]]
+    lone.put()
+    lone.read_atomic()
+    lone.put()
+    assert lone.has_copy(lone.name_)
 
 
 # --- atomic keys
-
-
-def atomic_read(lone, name=None):
-    """The effects of a read, once a peer has confirmed it."""
-    effects = lone.step(e.Request(1, read(names=[name or lone.name_])))
-    for peer, prepare in sent(PrepareAll, effects).items():
-        effects = lone.receive(peer, m.DigestMatch(prepare.id))
-    return effects
 
 
 def test_an_atomic_key_is_read_from_its_copy_with_its_version():
     lone = holding()
     written = lone.put()
     assert not lone.has_copy(lone.name_)
-    atomic_read(lone)
+    lone.read_atomic()
     (effect,) = lone.step(e.Request(1, read(names=[lone.name_])))
     assert effect.message == written
     lone.put(delete())
@@ -243,7 +237,7 @@ def test_an_atomic_key_is_read_from_its_copy_with_its_version():
 def test_a_read_that_has_failed_at_a_holder_brings_it_the_ballot():
     lone = holding()
     lone.put()
-    atomic_read(lone)
+    lone.read_atomic()
     lone.lease_to(lone.peers[0])
     assert set(sent(Prepare, lone.ask(read(again=True)))) == set(lone.peers)
 
@@ -251,7 +245,7 @@ def test_a_read_that_has_failed_at_a_holder_brings_it_the_ballot():
 def test_a_write_is_never_answered_from_a_copy():
     lone = holding()
     lone.put()
-    atomic_read(lone)
+    lone.read_atomic()
     batch = m.AtomicBatch(0, 0, 5000, [lone.name_], [encode_call(write())], [])
     assert not replies(lone.step(e.Request(1, batch)))
 
@@ -259,7 +253,7 @@ def test_a_write_is_never_answered_from_a_copy():
 def test_the_expiry_of_an_atomic_key_has_to_be_decided():
     lone = holding()
     lone.put(write(ttl_ms=100))
-    atomic_read(lone)
+    lone.read_atomic()
     lone.wait(0.1)
     assert lone.has_copy(lone.name_)
     assert sent(PrepareAll, lone.step(e.Request(1, read(names=[lone.name_]))))

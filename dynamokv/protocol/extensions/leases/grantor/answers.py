@@ -16,10 +16,12 @@ Rules:
     - If the request's time is over first, it fails as if the quorum had not answered.
     - A coordinator that has lost the key does not know its holders. The owners wait for them in its
       place (``Invalidate``).
-    - Holders are told of writes that have ended, so that their next read is local again. Such a
-      *notice* waits for another message to the holder: a reply, a write, or the next grant. A frame
-      of its own would cost as much as the read that it might save. A single key that this member
-      does not read itself waits for the next grant, where it shares a notice with many others.
+    - This member may be a holder too. If a write has its quorum without the own disk, it drops its
+      own copy.
+    - Holders are told of atomic writes that have ended, so that their next read is local again.
+      Such a *notice* waits for another message to the holder: a reply, a write, or the next grant.
+      A frame of its own would cost as much as the read that it might save. A single key that this
+      member does not read itself waits for the next grant, and shares a notice with many others.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ from dynamokv.wire.messages.loans import Recalling
 from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, Invalidate
 from dynamokv.wire.schema import code_without_answer
 from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import is_barrier_row, partition_of
+from dynamokv.wire.stored.keys import is_atomic_row, is_barrier_row, partition_of
 
 LATE_SHARE: Final = 1 / 25
 """After this share of the lease time, a holder that has not answered is asked to drop its copies.
@@ -109,6 +111,12 @@ class HeldAnswers:
             # A barrier stands for any write of a crashed coordinator. So all copies are dropped.
             self._copies.clear()
             shown = e.NO_RECORDS
+        elif (
+            shown.is_new
+            and state.node_id not in shown.confirmed
+            and not is_atomic_row(shown.keys[0])
+        ):
+            self._copies.drop_others(shown.keys, [*map(records.digest, shown.records)])
         leases = self._grants.unconfirmed(owners, shown.confirmed, now)
         effects: list[Effect] = []
         if self._loans.recalls and (recalls := self._loans.awaited(shown.keys)):
@@ -226,12 +234,13 @@ class HeldAnswers:
         copies, origin = self._copies, operation.origin
         if shown.is_read and copies.partitions:
             copies.after_read(operation.began, shown.keys, shown.records, shown.confirmed)
-        if shown.is_new:
+        if shown.is_new and is_atomic_row(shown.keys[0]):
             # The holders may settle the keys of a write. This one hurries for those of its table.
             digests = [*map(records.digest, shown.records)]
             self._grants.answered.append(write := (shown.keys, digests))
             copies.ended.append(write)
-            is_in_use = not copies.dropped.isdisjoint(shown.keys) and copies.settle_ended()
+            was_cached = not copies.settled.was_cached.isdisjoint(shown.keys)
+            is_in_use = was_cached and copies.settle_ended()
             if is_in_use or len(digests) > 1:
                 self._grants.make_notices()
                 return [*self._grants.notices((origin.peer,)), answer(origin, message)]

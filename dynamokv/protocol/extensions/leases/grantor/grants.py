@@ -14,7 +14,7 @@ Rules:
       disk. That owner's earlier writes will not wait for the holder, which has to find them here.
     - A holder for which answers wait long, or until its lease runs out, is *paused*: it is refused
       for a while. Its distance does not count, nor the time for which it waits for its borrowers.
-    - A *notice* tells a holder that writes were answered, so that it reads them locally again.
+    - A *notice* tells a holder that atomic writes were answered, so that it may show them.
 """
 
 from __future__ import annotations

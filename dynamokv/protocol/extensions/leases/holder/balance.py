@@ -19,11 +19,12 @@ UNIT_SECONDS: Final = 0.001
 """About what a quorum read takes in a local network."""
 
 COST: Final = 0.25
-"""Of a write, and of a renewal."""
+"""Of a renewal, and of each unit of time by which a far holder delays a write."""
 
-TRIAL_COST: Final = 1.0
-"""Of a write, until leases begin. They begin only where reads outnumber writes, because a read
-soon after a write saves nothing."""
+WRITE_COST: Final = 1 / 8
+TRIAL_COST: Final = 1 / 5
+"""Of a write by any member, with leases and until they begin. The gap keeps them from flapping.
+Three members that each write as often as they read have three writes for each own read."""
 
 ADVANCE: Final = 500.0
 """What leases may cost before the first copies are hit."""
@@ -100,7 +101,7 @@ class Balance:
 
     def count(self, hits: int, writes: int, renewals: int, now: float) -> None:
         """Account for a time with leases."""
-        self._add(hits - (writes + renewals) * COST + self._by_distance(hits, writes))
+        self._add(hits - writes * WRITE_COST - renewals * COST + self._by_distance(hits, writes))
         if self._amount >= 2 * ADVANCE:
             self._pause = PAUSE_SECONDS[0]
         elif self._amount < 0:

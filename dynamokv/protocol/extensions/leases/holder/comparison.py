@@ -12,8 +12,8 @@ Rules:
     - Atomic keys also need it to be *decided*: no Paxos proposal under way can replace its values.
       That is so if a grantor knows it, or if all owners take part and have promised the same
       ballot. Otherwise the partition's first owner is asked to make them promise one.
-    - Passes also settle the keys for which the holder was never told that their write has ended.
-      If nothing is in doubt, they send nothing.
+    - Passes also settle single keys: those of missed writes, and atomic ones of which the holder
+      was never told that their write has ended. If nothing is in doubt, they send nothing.
 """
 
 from __future__ import annotations

@@ -5,8 +5,12 @@ table caches some of them for other threads and processes, and borrowers cache s
 This file keeps all three true as writes, reads and messages of the other owners come in.
 
 Rules:
-    - A key is unsettled, leaves the table, and is recalled from borrowers, when a write of it is
-      staged. That is before any message shows or acknowledges the write.
+    - A key leaves the table, and is recalled from borrowers, when a write of it is staged. That is
+      before any message shows or acknowledges the write. It returns only when none is staged.
+    - An ordinary key stays settled meanwhile, and its durable record is shown. The store has every
+      acknowledged write that the holder has not missed, and a quorum read promises no more.
+    - An atomic key is unsettled, because its new value may never be chosen. So is a key whose row
+      is removed, which the other owners may still have.
     - A *barrier* is a write that stands for any write of a member that has crashed. While the
       holder lacks the lease of an absent owner, a staged barrier drops all copies. That owner and
       the holder may be its whole quorum, so that no other owner asks for this.
@@ -16,9 +20,9 @@ Rules:
       holder lacks, and that has been answered meanwhile.
     - Nor does a read in which an absent owner has counted. That owner may be about to store a write
       for which the others have waited already.
-    - The news that a write was answered settles its record, unless the holder has missed a write of
-      the key. The key returns to the table only if it was there, so keys that are only written
-      take no room.
+    - The news that an atomic write was answered settles its record, unless the holder has missed a
+      write of the key. The key returns to the table only if it was there, so keys that are only
+      written take no room.
 """
 
 from __future__ import annotations
@@ -48,7 +52,7 @@ from dynamokv.wire.stored.keys import (
 )
 from dynamokv.wire.stored.registers import latest
 
-DROPPED_MAX: Final = 4096
+WAS_CACHED_MAX: Final = 4096
 ENDED_MAX: Final = 1024
 
 _NO_VALUE: Final = encode_outcome(False, 0, b"", 0)
@@ -65,10 +69,10 @@ class LeasedCopies:
         until: when the first of these leases ends, by the monotonic and by the wall clock.
         without: the owners whose leases it goes without.
         since: reads that began before this time settle no key; in the clock's monotonic seconds.
-        writes: rows that were staged while it followed them.
+        writes, unsettling: rows that were staged while it followed them, and those of them that
+            have unsettled their keys.
         table_reads, store_reads: copies that ``get`` has found in the table, and in the store.
-        dropped: keys that return to the table when their write has ended.
-        ended: the keys and digests of own writes, which are settled later, after their answers.
+        ended: the keys and digests of own atomic writes, which are settled after their answers.
         allowance: how many keys reads may still add to the table (``balance.py``).
     """
 
@@ -80,8 +84,7 @@ class LeasedCopies:
         self.until = -inf, 0
         self.without: frozenset[NodeId] = frozenset()
         self.since = inf
-        self.writes = self.table_reads = self.store_reads = self.allowance = 0
-        self.dropped: set[bytes] = set()
+        self.writes = self.unsettling = self.table_reads = self.store_reads = self.allowance = 0
         self.ended: deque[tuple[Sequence[bytes], list[int]]] = deque(maxlen=ENDED_MAX)
         self._state, self._clock = state, state.clock
         self._reader = reader
@@ -108,32 +111,38 @@ class LeasedCopies:
             self.settle_ended()
         if key not in self.settled or self.seconds_left() <= 0:
             return None
-        record = self.durable(key, waits=True) if waits else self._in_memory(key)
+        record = self._visible(key, waits=True) if waits else self._in_memory(key)
         clears = self._state.ring.clears
         if record is None or (clears and has_cleared_value(clears, key, record)):
             return None
         self.store_reads += 1
         copy = self._copy_of(key, record)
-        if self.allowance:
-            self.allowance -= 1
+        is_back = key in self.settled.was_cached
+        if (is_back or self.allowance) and key not in self._reader.staged:
+            self.allowance -= not is_back
+            self.settled.was_cached.discard(key)
             self.table.put(name, copy)
         return copy
 
     def _in_memory(self, key: bytes) -> bytes | None:
-        """Like ``durable``, but it starts no read of the disk, and leaves the working set alone."""
+        """Like ``_visible``, but it starts no read of the disk, and pins no row in memory."""
         try:
-            return None if key in self._reader.staged else self._reader.cached(key) or b""
+            return self._reader.cached(key) or b""
         except (WouldBlock, StorageError):
             return None
 
-    def durable(self, key: bytes, *, waits: bool = False, head: bool = False) -> bytes | None:
-        """The own record; ``None`` if it is being written, is cold, or cannot be read.
+    def durable(self, key: bytes, *, head: bool = False) -> bytes | None:
+        """The own record; ``None`` if it is being written, is cold, or cannot be read."""
+        return None if key in self._reader.staged else self._visible(key, head=head)
+
+    def _visible(self, key: bytes, *, waits: bool = False, head: bool = False) -> bytes | None:
+        """The own record, without staged writes; ``None`` if it is cold, or cannot be read.
         ``waits``: a request rather waits for a cold row, and is repeated."""
         rows = self._reader.working_set
         read = self._reader.visible_head if head else self._reader.visible
         could_retry, rows.may_retry = rows.may_retry, True
         try:
-            return None if key in self._reader.staged else read(key) or b""
+            return read(key) or b""
         except WouldBlock:
             if could_retry and waits and self._state.can_store():
                 raise
@@ -151,7 +160,6 @@ class LeasedCopies:
             self.table.clear()
         self.partitions &= partitions  # in place, because it is a flag of ``Leases``
         self.partitions |= partitions
-        self.dropped.clear()
         self.settled.distrust()
         self.loans.recall_all()
         self.since = self._clock.monotonic()
@@ -171,14 +179,16 @@ class LeasedCopies:
             self.clear()
         if self.loans.lent:
             self.loans.recall(dict(rows))
-        now = self._clock.monotonic()
-        # Without leases no branch is current, so only atomic keys have a state that lasts.
-        for key in dict(rows) if self.partitions else filter(is_atomic_row, dict(rows)):
-            self.settled.unsettled[key] = now
-            if self.partitions and self.table.drop(key[ROW_PREFIX_BYTES:]):  # type: ignore[union-attr]
-                self.dropped.add(key)
-                if len(self.dropped) > DROPPED_MAX:
-                    self.dropped.clear()
+        settled, leased, now = self.settled, self.partitions, self._clock.monotonic()
+        for key, record in rows:
+            # Without leases no branch is current, so only atomic keys have a state that lasts.
+            if is_atomic_row(key) or (leased and (record is None or key in settled.unsettled)):
+                settled.unsettled[key] = now
+                self.unsettling += 1
+            if leased and self.table.drop(key[ROW_PREFIX_BYTES:]) and partition_of(key) in leased:  # type: ignore[union-attr]
+                settled.was_cached.add(key)
+        if len(settled.was_cached) > WAS_CACHED_MAX:
+            settled.was_cached.clear()
 
     def drop_others(self, keys: Sequence[bytes], digests: Sequence[int]) -> None:
         """Drop the copies of those keys of which this holder lacks the record with this digest."""
@@ -188,7 +198,7 @@ class LeasedCopies:
         for key, digest in zip(keys, digests, strict=True):
             if (head := self.durable(key, head=True)) is None or records.digest(head) != digest:
                 self.table.drop(key[ROW_PREFIX_BYTES:])
-                self.dropped.discard(key)
+                self.settled.was_cached.discard(key)
                 self.loans.recall([key])
                 self.settled.missed.add(key)
                 self.settled.unsettled[key] = self.since = self._clock.monotonic()
@@ -214,7 +224,7 @@ class LeasedCopies:
         for key, digest in zip(keys, digests, strict=True):
             if key not in settled.missed and (record := self._record_with(key, digest)):
                 settled.unsettled.pop(key, None)
-                if key in self.dropped:
+                if key in settled.was_cached:
                     self._cache(key, record)
                     is_in_use = True
         return is_in_use
@@ -237,7 +247,7 @@ class LeasedCopies:
 
     def _cache(self, key: bytes, record: bytes) -> None:
         assert self.table is not None
-        self.dropped.discard(key)
+        self.settled.was_cached.discard(key)
         if partition_of(key) in self.partitions and not is_lock_row(key):
             self.table.put(key[ROW_PREFIX_BYTES:], self._copy_of(key, record))
 

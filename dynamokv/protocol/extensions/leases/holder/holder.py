@@ -112,7 +112,7 @@ class LeaseHolder:
         self._number = self._borrowed = 0
         # By the number of a request: when it was sent, by both clocks.
         self._sent: dict[int, tuple[float, int]] = {}
-        self._counted = (0, 0, 0, 0)
+        self._counted = (0, 0, 0, 0, 0)
         self._last_read = 0.0
         # What leases save and cost, and the distances for which that holds.
         self._stakes = self._balance.stakes
@@ -189,8 +189,9 @@ class LeaseHolder:
     def _account(self, now: float) -> None:
         """Tell the balance of the reads and writes since the last renewal."""
         copies = self._state.leases.copies
-        counted = self.misses, self._table.hits, copies.store_reads + self._borrowed, copies.writes
-        misses, hits, others, writes = map(sub, counted, self._counted)
+        reads = self.misses, self._table.hits, copies.store_reads + self._borrowed
+        counted = *reads, copies.writes, copies.unsettling
+        misses, hits, others, writes, unsettling = map(sub, counted, self._counted)
         self._counted = counted
         if misses or hits or others:
             self._last_read = now
@@ -201,7 +202,8 @@ class LeaseHolder:
             self._balance.count(hits + others, writes, len(self._grantors), now)
             earned = copies.allowance + hits
         else:
-            self._balance.estimate(misses + others, writes, now)
+            # The first read after an atomic write would not have been local either.
+            self._balance.estimate(misses + others - unsettling, writes, now)
             earned = 0
         copies.allowance = min(earned + self._copies_per_renewal, balance.COPIES_AT_ONCE)
 

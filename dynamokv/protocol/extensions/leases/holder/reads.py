@@ -5,7 +5,7 @@ borrowed one. The router offers each read to ``read`` before it starts a quorum.
 holder and the borrower that leases and loans would pay.
 
 Grantors keep the copies true with two messages. ``DropCopies`` names a write that is about to be
-answered, and that this holder may lack. ``WritesSettled`` says that writes have been answered.
+answered, and that this holder may lack. ``WritesSettled`` says that atomic writes are answered.
 """
 
 from __future__ import annotations

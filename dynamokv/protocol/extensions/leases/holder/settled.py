@@ -8,8 +8,10 @@ Rules:
       gap since. The holder then has every acknowledged write, or knows that it has *missed* it.
     - A branch is *decided* if no value of an atomic key in it can be lost to another proposal, and
       no process can read an older one. That stays true under later leases.
-    - A write *unsettles* its key, whether it is staged here or missed. A key is settled unless
-      that has happened, if its branch is current and, for an atomic key, decided.
+    - A key is settled if its branch is current and, for an atomic key, decided; unless it is one
+      of the exceptions, which a missed write or a proposal has *unsettled*.
+    - An ordinary key that was in the read table is current by itself. The branch of a hot key may
+      never be found equal, because some write of it is always under way.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ class SettledKeys:
         current, decided: by partition, a bit for each such branch.
         unsettled: when each of these keys became so, in the clock's monotonic seconds.
         missed: those of them of which a write may have ended without this holder.
+        was_cached: keys that have left the read table only because a write of them was staged.
         losses: how often it has lost knowledge. A comparison from before that proves nothing.
     """
 
@@ -43,15 +46,20 @@ class SettledKeys:
         self.decided: dict[int, int] = {}
         self.unsettled: dict[bytes, float] = {}
         self.missed: set[bytes] = set()
+        self.was_cached: set[bytes] = set()
 
     def __contains__(self, key: bytes) -> bool:
         """Whether the key of this row is settled. That of a lock never is."""
+        if key in self.unsettled:
+            return False
         partition = partition_of(key)
         branches = self.current.get(partition, 0)
-        if not branches or key in self.unsettled:
-            return False
         if is_atomic_row(key):
             branches &= 0 if is_lock_row(key) else self.decided.get(partition, 0)
+        elif key in self.was_cached:
+            return True
+        if not branches:
+            return False
         return branches == ALL_BRANCHES or bool(branches >> branch_of(key, self.seed) & 1)
 
     def has_every_write(self, prefix: bytes) -> bool:
@@ -94,11 +102,13 @@ class SettledKeys:
     def distrust(self) -> None:
         """Writes may have ended without this holder."""
         self.current.clear()
+        self.was_cached.clear()
         self.losses += 1
 
     def forget(self, partitions: Collection[int]) -> None:
         """Rows of these partitions may have changed unnoticed."""
         self.losses += 1
+        self.was_cached.clear()
         for partition in partitions:
             self.current.pop(partition, None)
             self.decided.pop(partition, None)

@@ -137,6 +137,8 @@ class Lender:
             has_room = size < GRANT_BYTES and (key in loan.keys or len(lent) < room)
             if not has_room or partition_of(key) not in copies.partitions:
                 continue
+            if key in state.reader.staged:
+                continue  # this write has made its recalls already
             record = copies.durable(key)
             if record and (len(record) > COPY_BYTES_MAX or _written_ms(record) > wall_ms - span_ms):
                 continue
