@@ -50,6 +50,7 @@ WATCHED = (
     "atomic_outbid", "transaction_commits", "transaction_conflicts", "transaction_aborts",
     "local_reads", "local_read_misses", "reads_for_others",
     "held_answers", "held_answers_us", "lease_waits", "lease_pauses", "loan_waits", "loan_pauses",
+    "lease_returns",
     "messages_published", "messages_delivered", "messages_dropped",
     "sibling_cap_refused", "refused_to_clients", "frames_rejected",
 )  # fmt: skip

@@ -64,7 +64,7 @@ def test_a_holder_misses_a_write(while_comparing: bool, of_a_new_run: bool) -> N
 def test_a_notice_is_late() -> None:
     """The holder has missed the next write by then. Rule: a notice restores no copy once the holder
     may have missed a later write."""
-    ring, writer, _, holder = with_a_settled_key()
+    ring, writer, _, holder = with_a_settled_key(is_atomic=True)
     late = ring.hold(writer, holder, WritesSettled)
     ring.write(writer)
     ring.run_until(lambda: late.messages)

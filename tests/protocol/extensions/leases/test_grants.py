@@ -97,13 +97,18 @@ def test_a_holder_that_flaps_is_refused_for_longer_and_longer_and_then_forgiven(
     assert pauses == pytest.approx([PAUSE_SECONDS * it for it in (1, 2, 4, 1)], rel=0.15)
 
 
-@pytest.mark.parametrize(("delay", "is_refused"), [(0.005, False), (0.015, True)])
-def test_a_holder_that_keeps_answering_late_is_refused(delay, is_refused):
+@pytest.mark.parametrize(
+    ("quorum", "delay", "is_refused"),
+    [(0, 0.005, False), (0, 0.015, True), (0.03, 0.035, False), (0.03, 0.045, True)],
+)
+def test_a_holder_that_keeps_answering_later_than_the_quorum_is_refused(quorum, delay, is_refused):
     lone = Leasing()
     other, holder = lone.peers
     for _ in range(STRIKES_MAX):
         assert only(LeaseGranted, lone.lease_to(holder))
-        id, _ = lone.write(other)
+        id, _ = lone.write()
+        lone.wait(quorum)
+        lone.receive(other, m.Replicated(id))
         lone.wait(delay)
         assert replies(lone.receive(holder, m.Replicated(id)))
     assert bool(sent(LeaseRefused, lone.lease_to(holder))) is is_refused

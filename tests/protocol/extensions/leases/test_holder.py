@@ -252,3 +252,40 @@ def test_it_renews_as_often_as_the_shortest_granted_term_needs():
         lone.receive(peer, LeaseGranted(request.run, request.number, 200, RUN, 1))
     lone.after(TERM / 4)
     assert lone.holder.due - lone.state.clock.monotonic() == pytest.approx(0.2 / 4)
+
+
+# --- a blocked event loop
+
+
+def renew_after(lone, seconds, *, is_written):
+    """The next renewal comes this late. Returns whether the holder has asked for leases."""
+    if is_written:
+        lone.write(*lone.peers)
+    lone.holder.on_borrowed(100)
+    requests = sent(LeaseRequest, lone.after(TERM / 4 + seconds))
+    lone.grant(requests)
+    return bool(requests)
+
+
+@pytest.mark.parametrize(
+    ("lags", "is_written", "keeps"),
+    [
+        ([0.2, 0, 0, 0, 0.2], True, True),
+        ([0.05] * 8, True, True),
+        ([0.2] * 4, False, True),
+        ([0.2, 0, 0.1], True, False),
+    ],
+    ids=["seldom", "only busy", "no writes", "again and again"],
+)
+def test_a_holder_whose_loop_keeps_blocking_returns_its_leases(lags, is_written, keeps):
+    lone = holding()
+    asked = [renew_after(lone, it, is_written=is_written) for it in lags]
+    assert asked == [True] * (len(lags) - 1) + [keeps]
+    assert bool(sent(LeaseReturned, lone.last)) is ("blocked" in lone.holder.why_not) is not keeps
+
+
+def test_it_asks_again_once_its_loop_is_on_time():
+    lone = holding()
+    asked = [renew_after(lone, it, is_written=True) for it in [0.2] * 4 + [0] * 6]
+    assert asked == [True, *[False] * 8, True]
+    assert lone.state.counters["lease_returns"] == 1

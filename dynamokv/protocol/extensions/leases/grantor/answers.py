@@ -11,6 +11,8 @@ Rules:
     - A holder for which an answer has waited a tenth of the lease time gets no renewal, so the
       wait ends. This time, like all here, is longer for a far holder (``ProcessState.patience``).
       A holder that waits for its own borrowers is *excused* for one lease time.
+    - A holder may take as long again as the quorum took, before that counts against it. So a ring
+      whose members are all busy keeps its leases, and so do the peers of a busy coordinator.
     - An answer also waits until this member's own borrowers have dropped its keys (a *recall*), as
       if for one more holder.
     - If the request's time is over first, it fails as if the quorum had not answered.
@@ -214,9 +216,10 @@ class HeldAnswers:
         """Stop waiting for a holder, and note how long it took. The last releases the answer."""
         operation, message, shown, leases, since, _ = held
         if operation.id not in (lease := leases.pop(holder)).excused:
-            trips = self._state.round_trips
-            due = min(now, trips.patience(since, (holder,))) if trips.distances else since
-            lease.waits.append(now - due)
+            trips, due = self._state.round_trips, 2 * since - operation.began
+            if trips.distances:
+                due = max(due, trips.patience(since, (holder,)))
+            lease.waits.append(now - due if now > due else 0.0)
         if leases:
             return []
         del self.held[operation.id]

@@ -20,6 +20,8 @@ Rules:
       of keys that it does not own.
     - Requests and returns wait until borrowers have dropped the copies of earlier leases. With
       them, grantors would stop waiting for those.
+    - A holder cannot confirm writes while its event loop is blocked. If its own timer comes late
+      again and again while keys are written, it returns its leases until the timer is on time.
     - A member that is not read has no timer.
 """
 
@@ -47,6 +49,14 @@ RENEWALS: Final = 4
 PROBATION_LEASES: Final = 2
 """A late grantor is left out until it has been in time for this long."""
 
+LAG_SHARE: Final = 1 / 8
+"""A renewal is late after this share of the lease time."""
+
+LAG_STRIKES: Final = 3
+"""A renewal that is late while keys are written counts this many strikes, and any other takes one
+back. The leases are returned at more than that many, and are asked for again at none."""
+
+LAGS: Final = "this member's event loop is often blocked, so writes would wait for it"
 NOT_READ: Final = "this member's keys are not being read"
 
 _REFUSALS: Final[dict[int, str]] = {
@@ -109,7 +119,7 @@ class LeaseHolder:
         self._refusals: dict[NodeId, tuple[float, str]] = {}
         # By other owners: the partitions that this member shares with them, and that do not move.
         self._shares: dict[frozenset[NodeId], list[int]] = {}
-        self._number = self._borrowed = 0
+        self._number = self._borrowed = self._strikes = 0
         # By the number of a request: when it was sent, by both clocks.
         self._sent: dict[int, tuple[float, int]] = {}
         self._counted = (0, 0, 0, 0, 0)
@@ -117,7 +127,7 @@ class LeaseHolder:
         # What leases save and cost, and the distances for which that holds.
         self._stakes = self._balance.stakes
         self._weighed: object = None
-        self._is_asking = self._is_closed = False
+        self._is_asking = self._is_closed = self._lags = False
 
     @property
     def is_read(self) -> bool:
@@ -156,8 +166,9 @@ class LeaseHolder:
         lease_seconds = min(
             [self._lease_seconds, *(grantor.lease_seconds for grantor in self._grantors.values())]
         )
+        is_late = now > self.due + lease_seconds * LAG_SHARE
         self.due = now + lease_seconds / RENEWALS
-        self._account(now)
+        self._judge_lag(has_delayed_writes=self._account(now) and is_late)
         idle_seconds = limits.READ_LEASE_IDLE_SECONDS * state.settings.lease_time_scale
         if now - self._last_read >= idle_seconds:
             return self._rest()
@@ -186,8 +197,15 @@ class LeaseHolder:
             self.why_not = "this member owns no partition that is not moving"
         return self._ask(shares, now, without if shares else frozenset())
 
-    def _account(self, now: float) -> None:
-        """Tell the balance of the reads and writes since the last renewal."""
+    def _judge_lag(self, *, has_delayed_writes: bool) -> None:
+        strikes = self._strikes + LAG_STRIKES if has_delayed_writes else self._strikes - 1
+        self._strikes, did_lag = min(max(strikes, 0), 2 * LAG_STRIKES), self._lags
+        self._lags = self._strikes > (0 if did_lag else LAG_STRIKES)
+        self._state.counters["lease_returns"] += self._lags and not did_lag
+
+    def _account(self, now: float) -> bool:
+        """Tell the balance of the reads and writes since the last renewal. Returns whether there
+        were writes."""
         copies = self._state.leases.copies
         reads = self.misses, self._table.hits, copies.store_reads + self._borrowed
         counted = *reads, copies.writes, copies.unsettling
@@ -206,6 +224,7 @@ class LeaseHolder:
             self._balance.estimate(misses + others - unsettling, writes, now)
             earned = 0
         copies.allowance = min(earned + self._copies_per_renewal, balance.COPIES_AT_ONCE)
+        return writes > 0
 
     def _why_none(self) -> str:
         """Why this member should hold no lease at all; empty if it should."""
@@ -214,6 +233,8 @@ class LeaseHolder:
             return f"this member {_REFUSALS[wire.RefusalReason.SHORT_TIMEOUT]}"
         if unfit := state.health.why_not(eligibility.HOLD_LEASE):
             return unfit
+        if self._lags:
+            return LAGS
         if not self._balance.pays:
             return "leases would cost more than they save: too few reads"
         # The last level counts also while a member is down.
