@@ -474,7 +474,8 @@ def _check_atom(value: object) -> int:
         value = _as_base(value)
     _check_round_trip(value)
     # Encoding a Decimal takes quadratic time. Each five of its digits need over two bytes.
-    return len(value.as_tuple().digits) * 2 // 5 if type(value) is _atoms()[-2] else 0
+    number: Any = value
+    return len(number.as_tuple().digits) * 2 // 5 if type(value) is _atoms()[-2] else 0
 
 
 def _as_base(value: Any) -> Any:
