@@ -113,7 +113,7 @@ TRANSACTION_RULES = (
     ),
     Mutant(
         "nobody asks the primary",
-        Edit(_HELD + "wait_for", "yield from self._resolve(name, intent)", "pass"),
+        Edit(_HELD + "wait_for", "yield from self._resolve(name, intent, since)", "pass"),
         _RULE + "a_dead_caller_leaves_all_or_nothing_and_blocks_for_a_second",
     ),
     Mutant(
