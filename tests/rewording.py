@@ -84,7 +84,8 @@ class _InCore(ast.NodeTransformer):
 
     def visit_Compare(self, node):
         self.generic_visit(node)
-        if _has_equalities(node):
+        # A ``use`` of ``eligibility.py`` is a tuple of named conditions, which no process sends.
+        if _has_equalities(node) and getattr(node.comparators[0], "id", "") != "use":
             sides = node.left, *node.comparators
             node.left, *node.comparators = [_old(it) if _is_constant(it) else it for it in sides]
         return node
