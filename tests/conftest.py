@@ -125,3 +125,9 @@ def _rings_are_small() -> Iterator[None]:
         patch.setenv("DYNAMOKV_PARTITIONS", PARTITIONS)
         patch.setenv("BENCHMARK_PARTITIONS", PARTITIONS)
         yield
+
+
+@pytest.fixture
+def whole_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Gathered calls get no answer before all are made, however slow the machine is."""
+    monkeypatch.setattr("dynamokv.runtime.process.long_rounds.SERVE_SECONDS", float("inf"))

@@ -11,8 +11,9 @@ A message is always one line, whatever the keys and the errors in it contain.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
-from contextlib import ExitStack
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import cache
 from typing import Final
 
@@ -22,6 +23,9 @@ from dynamokv.util.threads import OwnThread, on_own_thread
 
 LOCK_TIMEOUT_SECONDS: Final = 0.05
 """Wait for a handler's lock: long enough for another thread to finish writing a record."""
+
+_postponing: Final = threading.local()
+"""Its ``call_soon`` is set within ``postponed``. Callbacks would inherit a context variable."""
 
 
 class _Logger(logging.Logger):
@@ -63,6 +67,7 @@ def get_logger(name: str) -> logging.Logger:
     if type(logger) is logging.Logger:  # keep a class that the application has set
         logger.__class__ = _Logger
     logger.addFilter(_escape)
+    logger.addFilter(_is_due)
     return logger
 
 
@@ -70,6 +75,22 @@ def get_logger(name: str) -> logging.Logger:
 def warn_once(name: str, text: str) -> None:
     """Log a warning about the settings, which many objects of a process may find."""
     get_logger(name).warning("%s", text)
+
+
+@contextmanager
+def postponed(call_soon: Callable[..., object]) -> Iterator[None]:
+    """Handle this thread's records later, so that no handler runs within the block."""
+    _postponing.call_soon = call_soon
+    try:
+        yield
+    finally:
+        _postponing.call_soon = None
+
+
+def _is_due(record: logging.LogRecord) -> bool:
+    if call_soon := getattr(_postponing, "call_soon", None):
+        call_soon(logging.getLogger(record.name).handle, record)
+    return not call_soon
 
 
 def _escape(record: logging.LogRecord) -> bool:

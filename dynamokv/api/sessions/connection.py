@@ -407,7 +407,8 @@ class RingConnection(Access):
         runtime = self._runtime
         if runtime is None or self._origin.is_parent:
             runtime = self.running()
-        began = monotonic()
+        if (began := monotonic()) > runtime.serve_at:
+            runtime.serve_in_round()
         try:
             busy_poll.is_allowed = self._allows_poll
             record = runtime.state.read_here(name)
@@ -428,7 +429,8 @@ class RingConnection(Access):
             if not (self.thread or self.must_yield):
                 self._end_runs(runtime, 1)
             return None  # a request lets others run too
-        began = monotonic()
+        if (began := monotonic()) > runtime.serve_at:
+            runtime.serve_in_round()
         if (copy := table.get(name)) is None:
             # Only a task on the member's own loop may look into its store.
             if self.thread:

@@ -9,6 +9,8 @@ on an event loop. Both take the same steps:
 3. Wait for the futures. If the wait ends early, cancel the requests by their tickets (``forget``),
    and raise an error that says whether a write may have been applied.
 4. Count the requests as one call, in the latencies and in the log of slow calls.
+
+In a long round of the loop, a task serves the ring before and after (``process/long_rounds.py``).
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from asyncio import Future
 from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import compress
@@ -115,21 +118,25 @@ async def suspend_task(
     other loop, the bridge posts work to the runtime's loop, and makes thread-safe futures."""
     if runtime.table is not None and (local := _local_replies(runtime, messages)) is not None:
         await asyncio.sleep(0)  # or a task that keeps reading would starve the others
+        if monotonic() > runtime.serve_at:
+            runtime.serve_in_round()
         return local
-    if messages and (call := traced_call.get()):
+    if (call := traced_call.get()) and messages:
         call.note_wait()
     # One container: in a spike, the garbage collector visits those of thousands of waiting calls.
-    tickets: dict[asyncio.Future[Any], int] = {}
-    began = monotonic()
+    tickets: dict[Future[Any], int] = {}
+    if (began := monotonic()) > runtime.serve_at:
+        runtime.serve_in_round()
     try:
         if bridge is None:
             for message in messages:
-                future: asyncio.Future[Any] = asyncio.Future(loop=runtime.loop)
+                future: Future[Any] = Future(loop=runtime.loop)
                 tickets[future] = runtime.calls.submit(message, future)
             # No timeout: if this loop runs at all, it answers each request by its deadline.
-            if len(tickets) == 1:
-                return [await future]
-            return [await it for it in tickets]
+            replies = [await it for it in tickets] if len(tickets) != 1 else [await future]
+            if monotonic() > runtime.serve_at:
+                runtime.serve_in_round()
+            return replies
         # No closure or comprehension: its variables would slow the branch above as well.
         for _ in messages:
             tickets[bridge.new_future()] = 0

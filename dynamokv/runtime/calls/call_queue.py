@@ -293,8 +293,12 @@ class CallQueue:
                 self._just_answered += 1
                 self._answer(other, reply)
 
-    def admit(self) -> None:
-        """Refuse the calls whose time is over, and start as many others as the limits allow."""
+    def admit(self, *, keeps_order: bool = False) -> None:
+        """Refuse the calls whose time is over, and start as many others as the limits allow.
+
+        ``keeps_order``: for the middle of a round of the loop. No answered caller can make its next
+        call there, so gathered calls would pass for a spike, and the first would wait for the rest.
+        """
         self._scheduled = False
         now, deadlines = self._state.clock.monotonic(), self._deadlines
         # Little's law: a call lasts the time in which as many calls end as are in flight.
@@ -304,7 +308,8 @@ class CallQueue:
         while deadlines and (deadlines[0][0] <= now or deadlines[0][1] not in self._waiting):
             if (ticket := heappop(deadlines)[1]) in self._waiting:
                 self._too_late(ticket)
-        self._choose_order(now)
+        if not keeps_order:
+            self._choose_order(now)
         while self._waiting and self._start_turns(now):
             pass  # the writes that have started may have freed calls of other lanes
         if self._waiting:

@@ -62,6 +62,11 @@ class ReadPool:
             self._is_scheduled = True
             self._loop.call_soon(self._run_due)
 
+    def poll(self) -> None:
+        """Handle results before the loop reports them."""
+        if self._due:
+            self._run_due()
+
     def close(self) -> None:
         """Let the threads end. Nobody waits for them, because their disk may hang."""
         self._is_closed = True

@@ -115,10 +115,18 @@ class Committer(CommitQueue):
         self._shared.result = self._shared.write(work, waits)
         return self._after_inline
 
+    def poll(self) -> None:
+        """End the running job if the commit thread has done its work."""
+        if self._on_result is not None:
+            self._end()
+
     def _end(self, was_inline: bool = False) -> None:
         """The work of a job is done: run its callback."""
         if not was_inline:
-            gil.read(self._shared.readable, 1)  # the byte by which the commit thread woke the loop
+            try:
+                gil.read(self._shared.readable, 1)  # by this byte the commit thread wakes the loop
+            except BlockingIOError:
+                return  # the work goes on, or ``poll`` has ended the job before the loop could
         on_result, self._on_result = self._on_result, None
         assert on_result is not None, "there is one answer to each job"
         on_result(self._shared.result)
@@ -175,10 +183,7 @@ class Committer(CommitQueue):
         """Close the pipe, on the loop, after the thread has ended."""
         if not self._shared.pipe:
             return
-        if self._on_result is not None:
-            # A job that was queued after the end marker never runs and has no result.
-            with suppress(BlockingIOError):
-                self._end()
+        self.poll()  # A job that was queued after the end marker never runs and has no result.
         self.loop.remove_reader(self._shared.readable)
         self._shared.close_pipe()
 

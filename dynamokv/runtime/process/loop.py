@@ -32,6 +32,7 @@ from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.process.key_files import ProcessKeys
 from dynamokv.runtime.process.link_check import LinkCheck
+from dynamokv.runtime.process.long_rounds import ServedInLongRounds
 from dynamokv.runtime.process.readiness import Starting, Startup, on_start
 from dynamokv.runtime.process.seeds import SeedLookUps
 from dynamokv.runtime.threads.thread import in_thread
@@ -79,7 +80,7 @@ class BeforeClose(Protocol):
         """Hand over if the application ends."""
 
 
-class Runtime:
+class Runtime(ServedInLongRounds):
     """A running core.
 
     Args:
@@ -108,7 +109,8 @@ class Runtime:
         table: CopyReader | None = None,
         writes: CommitQueue | None = None,
     ) -> None:
-        self.loop, self.core, self.transport = loop, core, transport
+        super().__init__(loop)
+        self.core, self.transport = core, transport
         self.hooks, self.keys, self.table = hooks, keys, table
         self.state = core.state
         self.closed = False
@@ -256,6 +258,7 @@ class Runtime:
         if self.checks_links and not (self.startup.done or self.closed):
             self._link_check = self._link_check or LinkCheck(self)
             self.background.every("link_check", BEAT_SECONDS, self._link_check.beat)
+        self._let_calls_serve()
         self.startup.succeed()
 
     def on_new_ring(self) -> None:
@@ -301,6 +304,22 @@ class Runtime:
         else:
             self._held_since = now
             self._flush_soon()
+
+    def handle_due(self) -> None:
+        if self.closed:
+            return
+        self._poll()  # first, so that no request times out whose answer has arrived
+        if self.executor.tick_due <= self.state.clock.monotonic():
+            self._tick()
+        self.calls.admit_in_round()
+        self._end_round()
+
+    def _poll(self) -> None:
+        """Handle the input that the loop would report in its next round."""
+        self.transport.poll()
+
+    def _runs_here(self) -> bool:
+        return self.calls.runs_here()
 
     def _flush_soon(self) -> None:
         """Flush once after all callbacks that are ready, so that their calls share frames."""

@@ -100,6 +100,11 @@ class MemberRuntime(Runtime):
         if self._held_since is not None:
             self.committer.commit()  # The Merkle trees must be current before the next event.
 
+    def _poll(self) -> None:
+        self.committer.poll()
+        self._read_pool.poll()
+        super()._poll()
+
     def describe(self) -> bytes:
         return self._describe(self)
 

@@ -158,6 +158,15 @@ class WorkerRuntime(DirectRuntime):
     async def _after_failed_start(self, error: BaseException) -> None:
         await self.host.after_failed_start(error)
 
+    def _poll(self) -> None:
+        """Also serve the member, if this process runs it: all workers of the host wait for it."""
+        member, workers = self.host.member, self.host.workers
+        if member is not None and workers is not None:
+            workers.drain()
+            member.handle_due()
+            workers.drain()  # which also sends the answers
+        super()._poll()
+
     # --- managing the member ----------------------------------------------------------------------
 
     async def refresh(self) -> None:

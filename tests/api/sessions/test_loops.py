@@ -190,6 +190,7 @@ async def test_calls_beyond_those_that_may_be_under_way_wait_for_their_turn() ->
 
 
 @pytest.mark.asyncio
+@pytest.mark.usefixtures("whole_rounds")
 async def test_overload_is_said_before_any_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CALLS_WAITING_MAX", 0)
     async with dynamokv.AsyncNode(in_flight_max=10) as kv:

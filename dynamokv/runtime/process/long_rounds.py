@@ -1,0 +1,102 @@
+"""Cooperative polling: in a long round of the application's event loop, its calls serve the ring.
+
+A *round* is one pass of the loop over its ready callbacks, and the loop looks at sockets and timers
+only between rounds. An overloaded server runs thousands of handlers in one. Each step of a request
+would then take a whole round, also for the peers that wait for this process. So a task that makes
+a call first handles the frames, finished writes and deadlines that are due.
+
+That work is not the caller's, and neither may notice the other.
+
+Rules:
+    - It runs no code of the application, and creates no task, which might start eagerly. A reply
+      only completes a future, or schedules a callback. Log handlers run in the next round.
+    - It has the context variables of the runtime's other callbacks. So its timers do not inherit
+      those of the caller, such as a tracing span or the guard of a transaction.
+    - Its errors are logged, and not raised. The handler of Ctrl-C waits until it is done.
+    - It never begins within a step of a runtime, where a log handler, a finalizer or a signal
+      handler may start an eager task. The stack shows that; a flag would cost time in each step.
+"""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import math
+import sys
+from contextvars import copy_context
+from types import FrameType
+from typing import Final
+
+from dynamokv.util import logs
+from dynamokv.util.interrupts import ctrl_c_postponed, raise_interrupt
+from dynamokv.util.real_time import monotonic
+from dynamokv.util.threads import on_own_thread
+
+log = logs.get_logger("dynamokv.runtime")
+
+SERVE_SECONDS: Final = 0.005
+"""The application runs for this long between two turns of the ring. It is Python's default switch
+interval: a member on a thread of its own would get its turns as often."""
+
+_STEPS: Final = tuple(f"dynamokv.{it}." for it in ("protocol", "runtime", "transport"))
+"""Each step of a runtime, and each read of its store, has a function of these on the stack."""
+
+
+class ServedInLongRounds(abc.ABC):
+    """The part of a runtime that lets callers stand in for its event loop.
+
+    Attributes:
+        serve_at: after this monotonic time, a call runs ``serve_in_round``. Callers compare it
+            themselves, because a function call would be a large part of a local read.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop
+        self.serve_at = math.inf
+        self._context = copy_context()
+        self._is_same_round = False
+
+    @abc.abstractmethod
+    def handle_due(self) -> None:
+        """Do what the loop's callbacks would do for the ring in its next round. Never waits."""
+
+    @abc.abstractmethod
+    def _runs_here(self) -> bool:
+        """Whether the caller runs on the event loop."""
+
+    def _let_calls_serve(self) -> None:
+        """The runtime is ready. A loop of this library runs no handlers, and needs no help."""
+        if not on_own_thread():
+            self.serve_at = monotonic()
+
+    def serve_in_round(self) -> None:
+        """``handle_due``, if the loop has not come round since the last time. A call runs this
+        before it reads or submits anything, or after all its replies. Any thread may call."""
+        if not self._runs_here():
+            return
+        if not self._is_same_round:
+            self.loop.call_soon(self._on_next_round)
+            self._is_same_round = True
+        elif not _is_in_step(sys._getframe(1)):
+            self._context.run(self._serve)
+        self.serve_at = monotonic() + SERVE_SECONDS
+
+    def _on_next_round(self) -> None:
+        self._is_same_round = False
+
+    def _serve(self) -> None:
+        with ctrl_c_postponed(), logs.postponed(self.loop.call_soon):
+            try:
+                self.handle_due()
+            except Exception as error:
+                raise_interrupt(error)
+                log.exception("internal error while a call served the ring; please report it")
+
+
+def _is_in_step(frame: FrameType | None) -> bool:
+    """Whether this frame, or one that has called it, belongs to a runtime's own work."""
+    while frame is not None:
+        if str(frame.f_globals.get("__name__")).startswith(_STEPS):
+            return True
+        frame = frame.f_back
+    return False
