@@ -1,14 +1,16 @@
 """A member or a client that makes the calls on its standard input, and prints their outcomes.
 
-It runs under an earlier release, so it imports only its neighbor ``hot_load``. Each line is JSON.
+It runs under an earlier release, so it imports only its neighbors. Each line is JSON.
 The first one names ``join`` or ``connect``, and its outcome is the file of the imported package.
 """
 
 import gc
 import json
 import sys
+from functools import partial
 
 from hot_load import HotLoad
+from transfers import transfer
 
 import dynamokv
 from dynamokv.protocol.client import ClientNode
@@ -43,11 +45,12 @@ def main():
     with handle as kv:
         tell(result=dynamokv.__file__)
         load = HotLoad(kv)
+        functions = {"own_counters": own_counters, "transfer": partial(transfer, kv)}
         for line in sys.stdin:
             bucket, method, arguments, options = json.loads(line)
             target = kv if bucket is None else getattr(kv, bucket[0])(bucket[1])
             target = load if method in ("start_load", "load_turns", "stop_load") else target
-            call = own_counters if method == "own_counters" else getattr(target, method)
+            call = functions.get(method) or getattr(target, method)
             try:
                 tell(result=call(*arguments, **options))
             except dynamokv.DynamoKVError as error:

@@ -5,15 +5,36 @@ import pytest
 import dynamokv
 from tests.upgrade.test_regions import stages
 from tests.upgrade.test_under_load import Ring, assert_client_understood_all
+from tests.upgrade.transfers import transfer
 from tests.waiting import SECONDS, until
 
-RELEASE_0_6, RELEASE_0_5, RELEASE_0_4 = "54eef91f", "2b447205", "a8c0bafc"
+RELEASE_0_7, RELEASE_0_6, RELEASE_0_5, RELEASE_0_4 = "39f6115b", "54eef91f", "2b447205", "a8c0bafc"
 
 SMALL = {"partitions": 8, "durability": "os"}
 
 
+class RingWithTransactions(Ring):
+    """In each turn of the load, both clients also make a transfer between the same two keys."""
+
+    transfers = 0
+
+    def _take_turn(self):
+        super()._take_turn()
+        for balances in (self.old_client.transfer(SECONDS), transfer(self.client, SECONDS)):
+            self.transfers += 1
+            assert balances == [-self.transfers, self.transfers]
+
+    def check(self):
+        super().check()
+        assert self.transfers
+        for member in self.members.values():
+            assert member.atomic("bank").get("bob", timeout=SECONDS) == self.transfers
+
+
 @pytest.mark.chaos
-@pytest.mark.parametrize("old_source", [RELEASE_0_6, RELEASE_0_5, RELEASE_0_4], indirect=True)
+@pytest.mark.parametrize(
+    "old_source", [RELEASE_0_7, RELEASE_0_6, RELEASE_0_5, RELEASE_0_4], indirect=True
+)
 @pytest.mark.parametrize(
     ("size", "settings"),
     [(3, {}), (3, {"leave_on_exit": True}), (2, {})],
@@ -22,6 +43,15 @@ SMALL = {"partitions": 8, "durability": "os"}
 def test_a_ring_is_upgraded_under_load(old_release, tmp_path, size, settings):
     with Ring(old_release, tmp_path, size, **SMALL, **settings) as ring:
         for number in (0, *range(size)):
+            ring.restart_under_load(number)
+        ring.check()
+
+
+@pytest.mark.chaos
+@pytest.mark.parametrize("old_source", [RELEASE_0_7], indirect=True)
+def test_transactions_go_on_while_members_leave_and_return_upgraded(old_release, tmp_path):
+    with RingWithTransactions(old_release, tmp_path, 3, leave_on_exit=True, **SMALL) as ring:
+        for number in range(3):
             ring.restart_under_load(number)
         ring.check()
 
@@ -52,7 +82,8 @@ def test_the_sloppy_levels_name_the_upgrade(old_release):
 @pytest.mark.parametrize(
     "old_source",
     [
-        pytest.param(RELEASE_0_6, marks=pytest.mark.program),
+        pytest.param(RELEASE_0_7, marks=pytest.mark.program),
+        pytest.param(RELEASE_0_6, marks=pytest.mark.chaos),
         pytest.param(RELEASE_0_5, marks=pytest.mark.chaos),
         pytest.param(RELEASE_0_4, marks=pytest.mark.chaos),
     ],

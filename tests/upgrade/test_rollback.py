@@ -13,10 +13,12 @@ from dynamokv.causality.vector_clock import FLOOR
 from dynamokv.cli.commands import main
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
 from dynamokv.protocol.replica import saved_trees
+from dynamokv.version import ROLLBACK_RELEASES
 from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.support.handles import runtime_of
 from tests.support.ports import free_addresses
 from tests.support.upgraded import founded_earlier
+from tests.upgrade.test_previous_release import RELEASE_0_7, RingWithTransactions
 from tests.upgrade.test_under_load import Ring
 from tests.waiting import SECONDS, until
 
@@ -101,6 +103,28 @@ def test_a_ring_is_upgraded_and_rolled_back_one_member_at_a_time(
             clear_and_refill(page)
         assert {it.get("long") for it in ring.members.values()} == {SHORT_ENTRIES + 1}
         ring.restart_under_load(0)
+        ring.check()
+
+
+@pytest.mark.program
+@pytest.mark.parametrize("old_source", [RELEASE_0_7], indirect=True)
+def test_transactions_go_on_through_an_upgrade_and_back(old_release, tmp_path, capsys):
+    # ``rollback_to`` takes only releases before the package's own version.
+    way_back = {"rollback_to": "0.7.0"} if "0.7.0" in ROLLBACK_RELEASES else {}
+    with RingWithTransactions(old_release, tmp_path, 3, **SMALL) as ring:
+        page = cache_in(ring.client)
+        for number in range(3):
+            ring.restart_under_load(number, **way_back)
+        addresses = [member.address for member in ring.members.values()]
+        lengthen_a_context(ring.members[0])
+        clear_and_refill(page)
+        cached = page("kept")
+
+        for number in range(3):
+            ring.restart_under_load(number, old_release)
+        until(lambda: check(addresses, capsys)[0], "the check passes")
+        assert page("kept") == cached
+        assert {it.get("long") for it in ring.members.values()} == {SHORT_ENTRIES + 1}
         ring.check()
 
 

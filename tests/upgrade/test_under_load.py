@@ -172,10 +172,8 @@ def assert_client_understood_all(client):
     assert counters.get("frames_rejected", 0) == counters.get("unexpected_messages", 0) == 0
 
 
-@pytest.mark.parametrize(
-    "leave_on_exit",
-    [pytest.param(False, marks=pytest.mark.chaos), pytest.param(True, marks=pytest.mark.program)],
-)
+@pytest.mark.chaos
+@pytest.mark.parametrize("leave_on_exit", [False, True])
 def test_three_members_are_upgraded_in_place(old_release, tmp_path, leave_on_exit):
     with Ring(old_release, tmp_path, 3, leave_on_exit=leave_on_exit) as ring:
         for number in (0, 0, 1):
