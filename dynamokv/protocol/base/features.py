@@ -99,12 +99,17 @@ class PeerFeatures:
 
     def receive(self, member: bytes, message: Features | TopologyReply) -> bool:
         """Keep the level that a message names. Returns whether it is the awaited answer."""
-        is_answer = isinstance(message, Features) or message.id == ASKS_FEATURES
-        if not is_answer or member not in self.awaited:
+        if not (isinstance(message, Features) or message.id == ASKS_FEATURES):
             return False
-        self.awaited.remove(member)
         # A release without levels takes the question for an ordinary request for the topology.
         level = message.level if isinstance(message, Features) else 0
+        if member not in self.awaited:
+            # Pings get the same answer. If it names another level, one of the two answers came
+            # late, from before the member's restart. So ask again.
+            if self.levels.get(member, level) != level:
+                self.awaited.add(member)
+            return False
+        self.awaited.remove(member)
         self.levels[member] = self.last_levels[member] = level
         if level >= Feature.REGIONS:
             self.earlier.discard(member)

@@ -5,7 +5,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, RELEASES
 from tests.protocol.single_client import MEMBERS, RING, Asking, naming, shown
 from tests.protocol.single_node import CLIENT, SingleNode, get_request, of, sent
 from tests.protocol.test_worker import Worker
@@ -29,6 +29,22 @@ def test_a_member_asks_at_each_connection_until_it_is_answered():
         assert not asked(lone.receive(peer, m.Identify(0)) + lone.after(1.0))
         lone.step(e.PeerDown(peer))
         assert (lone.state.features.levels, lone.state.features.last_levels) == ({}, {peer: level})
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_late_answer_from_before_an_upgrade_does_not_last(is_first):
+    """The leader took an upgraded member for an old one until their connection broke again, so the
+    upgrade could not be finished."""
+    lone = SingleNode(up=())
+    peer, answers = lone.peers[0], [RELEASES["0.3.0"], FEATURE_LEVEL]
+    lone.step(e.PeerUp(peer))
+    for level in answers if is_first else answers[::-1]:
+        lone.receive(peer, m.Features(level))
+    assert peer in asked(lone.after(1.0))
+    for _ in range(2):
+        lone.receive(peer, m.Features(FEATURE_LEVEL))
+        assert lone.state.features.levels == {peer: FEATURE_LEVEL}
+        assert not lone.state.features.awaited
 
 
 def test_a_level_that_nobody_asked_for_is_not_kept():
