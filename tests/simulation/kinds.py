@@ -18,6 +18,7 @@ from tests.simulation.platform import plan as platform_plan
 from tests.simulation.platform import run as platform
 from tests.simulation.platform.disasters import plan as disaster_plan
 from tests.simulation.platform.disasters import run as disasters
+from tests.simulation.rejected_frames import no_frame_rejected
 from tests.simulation.sequential import SequentialRun
 from tests.simulation.watchdog import TooLongError, limited
 from tests.simulation.year import run as year
@@ -53,7 +54,7 @@ class Kind:
     def play(self, seed: int) -> Result:
         """Run a seed. An exception is a finding, and so is a run that does not end."""
         try:
-            with limited(self.seconds_max):
+            with limited(self.seconds_max), no_frame_rejected():
                 return self.run(seed)
         except TooLongError as late:
             return Result([f"(hung) {late}"], Counter())

@@ -1,62 +1,64 @@
-"""Members of an earlier release, which are upgraded one at a time.
+"""Members that stand for an earlier release. They run the present code, and differ in three ways:
 
-One of feature level 2 neither grants a lease nor assumes one. One of level 7 knows no loans, no
-comparisons, and no leases without an owner. Each would drop a whole frame that holds a message
-which it does not know, so it must not be sent any.
+- They name the feature level of that release, as a member with ``rollback_to`` does.
+- They take no peer for a later release than their own, so they use none of its features.
+- They must not be sent a message that the release lacks, because it would drop the whole frame.
+
+``tests/upgrade/`` runs the real code of those releases.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
-from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.effects import Effect, Event, Received
+from dynamokv.testing.simulation.cluster import Watcher
 from dynamokv.testing.simulation.process import Process
+from dynamokv.version import VERSION
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages import loans
-from dynamokv.wire.messages import read_leases as wire
-from dynamokv.wire.messages.features import ASKS_FEATURES, Feature
+from dynamokv.wire.messages.features import RELEASES, Feature
+from dynamokv.wire.messages.introductions import Introduction
 from dynamokv.wire.schema import TAG_OF
 
-_SINCE_LOANS = (
-    wire.PartialLeaseRequest,
-    wire.AskSummary,
-    wire.StoreSummary,
-    wire.TakeBallots,
-    wire.PromiseBallots,
-)
+EARLIER: Final = [release for release in RELEASES if release != VERSION]
+"""The releases from which a simulated ring is upgraded."""
+
+LAST_TAGS: Final = {
+    "0.1.0": 70,
+    "0.2.0": 95,
+    "0.3.0": 133,
+    "0.4.0": 141,
+    "0.5.0": 146,
+    "0.6.0": 155,
+    "0.7.0": 157,
+}
+"""Tags are append-only, so a release knows the messages up to this one."""
 
 
-def _messages_of(module):
-    return [kind for kind in TAG_OF if kind.__module__ == module.__name__]
-
-
-def make_earlier(member: Process, report: Callable[[str], None], level: int = 2) -> None:
-    """Turn a member that has just started into one of that release. Its settings have switched off
-    what that lacks."""
-    core, grants = member.core, member.state.leases.grants
-    on_topology_request = core.router.messages[m.TopologyRequest]
-
-    def name_level(peer: bytes, message: m.TopologyRequest) -> list[Effect]:
-        if message.id == ASKS_FEATURES:
-            return [Send(peer, m.Features(level))]
-        return on_topology_request(peer, message)
-
-    def on_unknown(_: bytes, message: m.Message) -> list[Effect]:
-        report(f"{member.name} runs an earlier release, and is sent {message}")
-        return []
-
-    if level < Feature.READ_LEASES:
-        unknown = _messages_of(wire)
-        for holder in [*grants.leases]:
-            grants.end(holder)
-    else:
-        unknown, on_features = _SINCE_LOANS, core.router.messages[m.Features]
-        core.router.messages[m.Features] = lambda peer, it: on_features(
-            peer, m.Features(min(it.level, level))
-        )
+def make_earlier(member: Process, release: str) -> None:
+    """Turn a member that has just started with ``rollback_to=release`` into one of that release."""
+    handlers, state = member.core.router.messages, member.state
+    on_features = handlers[m.Features]
+    handlers[m.Features] = lambda peer, it: on_features(
+        peer, m.Features(min(it.level, state.named_level))
+    )
+    if RELEASES[release] < Feature.PARTIAL_LEASES:
+        grants = state.leases.grants
         for lease in grants.leases.values():
             lease.without = grants.left_out = frozenset()
-    core.router.messages[m.TopologyRequest] = name_level
-    member.state.features.strict.add(member.state.node_id)  # Neither has the sloppy levels.
-    for handlers in core.router.tables:
-        handlers.update(dict.fromkeys((*unknown, m.FetchHints, *_messages_of(loans)), on_unknown))
+
+
+def unknown_messages(
+    release: str, runs_it: Callable[[Process], bool], report: Callable[[str], None]
+) -> Watcher:
+    """A watcher that reports each message of a later release to a member that runs this one."""
+    unknown = {kind for kind, tag in TAG_OF.items() if tag > LAST_TAGS[release]}
+    unknown -= {m.Features, Introduction}  # They answer questions that the present code asks.
+
+    def watch(process: Process, event: Event | None, _: list[Effect]) -> None:
+        is_unknown = type(event) is Received and type(event.message) in unknown
+        if is_unknown and event.peer != process.state.node_id and runs_it(process):
+            report(f"{process.name} runs {release}, and is sent {event.message}")
+
+    return watch

@@ -56,6 +56,11 @@ class Rule(Enum):
     """The ring serves without a disk that hangs, and its member returns by itself."""
     FAST_PATH = "fast path"
     """A ring whose usual requests take the fast path does what it would do without one."""
+    FRAMES = "frames"
+    """No process rejects a frame."""
+    RELEASES = "releases"
+    """A member of an earlier release is sent no message that it lacks, and its ring keeps a level
+    that it has."""
     CRASH = "crash"
     """No exception leaves a core, an engine or a runtime."""
 

@@ -53,7 +53,8 @@ class Plan:
         read_loans: clients and members borrow the keys that they do not own.
         lease_write_share: of the calls of "local reads". With few, a stale copy lasts long.
         begins_with_leases: the members hold their leases when the chaos begins.
-        earlier_releases: members of feature level ``earlier_level``, until they are upgraded.
+        earlier_releases: members that begin with ``release``, one of ``RELEASES``.
+        upgrade: how they get the present release (``upgrades.py``).
         remove_after: the setting of all members, in seconds; with 0, operators remove them.
         bounds: on the stores, in bytes, which the machines take in turn; None is no bound. They
             need the engine "memory".
@@ -115,7 +116,8 @@ class Plan:
     lease_write_share: float = 0.25
     begins_with_leases: bool = False
     earlier_releases: int = 0
-    earlier_level: int = 2
+    release: str = "0.2.0"
+    upgrade: str = "at restarts"
     remove_after: float = 0.0
     bounds: tuple[int | None, ...] = ()
     early_evictions: bool = False

@@ -10,8 +10,9 @@ from typing import Any, Final
 from dynamokv.limits import RANGE_ROWS_MAX, SCAN_PAGE_ITEMS, KiB, MiB
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
+from dynamokv.version import ROLLBACK_RELEASES
 from dynamokv.wire.stored.record import SHORT_ENTRIES
-from tests.simulation.campaign import coverage, stalls
+from tests.simulation.campaign import coverage, stalls, upgrades
 from tests.simulation.campaign.applications import (
     APPLICATIONS,
     counters,
@@ -20,6 +21,7 @@ from tests.simulation.campaign.applications import (
     transactions,
 )
 from tests.simulation.campaign.checkers import regions, survival
+from tests.simulation.campaign.earlier_releases import EARLIER
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS
 from tests.simulation.campaign.preset import Preset
@@ -86,6 +88,11 @@ def in_sites(random: Random, shapes: Sequence[tuple[int, str]] = SMALL_REGIONS) 
     }
 
 
+def rolled_back(random: Random) -> dict[str, Any]:
+    """An upgrade with ``rollback_to``, which takes only some of the earlier releases."""
+    return {"upgrade": "rolled back", "release": random.choice(ROLLBACK_RELEASES)}
+
+
 NEAR_OR_FAR: Final = [(100, 1_000), (100, 20_000)]
 
 BOUNDS: Final = [
@@ -150,7 +157,7 @@ CAMPAIGN: Final = Preset(
         "read_lease": [0.0, 0.0, 0.25, 0.5, 1.0],
         "begins_with_leases": one_in(2),
         "earlier_releases": one_in(16, 1, 0),
-        "earlier_level": [2, 7],
+        "release": EARLIER,
         "early_evictions": one_in(2),
         "values_bytes": [16, 64, 600],
         "budget_ms": one_in(3, 300, 1_500),
@@ -200,7 +207,7 @@ LEASES: Final = Preset(
         "begins_with_leases": one_in(5, False, True),
         "lease_write_share": [0.1, 0.25, 0.5],
         "earlier_releases": one_in(10, 1, 0),
-        "earlier_level": [2, 7, 7],
+        "release": ["0.2.0", *EARLIER],  # later ones have loans, and leases without an owner
         "operations_per_second": 2.0,
         "heals": one_in(5),
         "aftermath": False,
@@ -321,7 +328,7 @@ HOT_KEYS: Final = Preset(
         "cold_keys": 16,
         "read_lease": [0.0, 0.25, 0.5],
         "earlier_releases": one_in(10, 1, 0),
-        "earlier_level": 7,
+        "release": EARLIER,
         "both_paths": one_in(16),
     },
     faults={
@@ -514,6 +521,35 @@ TRANSACTIONS: Final = Preset(
     rare_states=transactions.RARE_STATES,
 )
 
+UPGRADES: Final = Preset(
+    layout=SMALL
+    | {
+        "ring": rings(*[(3, 3), (4, 3)] * 3, (5, 3), (3, 2), (2, 2)),
+        "workers": one_in(4, 1, 0),
+        "read_lease": [0.0, 0.5],
+        "tombstone_grace": [0.3, 1.0, NO_GRACE_SECONDS],
+        "earlier_releases": 5,  # all of them
+        "release": EARLIER,
+        "upgrade": one_in(3, "rolling", "finished"),
+        "way back": [rolled_back, rolled_back, {}, {}, {}],
+        "seconds": 6.0,
+    },
+    faults={
+        **dict.fromkeys(("kill", "power cut", "partition", "one-way cut", "new actors"), 0.3),
+        **dict.fromkeys(("loss", "reordering", "very late", "duplication", "broken links"), 0.15),
+        **dict.fromkeys(("join", "leave", "lost member", "orderly stop", "pause"), 0.15),
+        **dict.fromkeys(("killed proposer", "takeover", "calm round", "older copy"), 0.1),
+    },
+    strengths=(0.5, 1.0, 2.0),
+    featured=("kill", "partition", "broken links", "power cut", "join"),
+    # These either raise the ring's level, or depend on those of its members.
+    applications={
+        **dict.fromkeys(("atomic keys", "local reads", "sloppy levels", "clears"), one_in(4, 1, 0)),
+        **dict.fromkeys(("counters", "ordered buckets", "transfers", "crowds"), one_in(4, 1, 0)),
+    },
+    rare_states=upgrades.RARE_STATES,
+)
+
 PRESETS: Final = {
     "campaign": CAMPAIGN,
     "marathon": MARATHON,
@@ -559,4 +595,5 @@ PRESETS: Final = {
     "collecting": COLLECTING,
     "floors": FLOORS,
     "sloppy": SLOPPY,
+    "upgrades": UPGRADES,
 }

@@ -10,7 +10,6 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from random import Random
 from typing import Final
 
@@ -23,24 +22,20 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
-from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 from tests.simulation.campaign.borrowers import make_eager
 from tests.simulation.campaign.cold_reads import cold_disk
-from tests.simulation.campaign.earlier_releases import make_earlier
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import disk_of
 from tests.simulation.campaign.machines import Machines
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.trees import wrong_trees
+from tests.simulation.campaign.upgrades import Upgrades
 from tests.simulation.campaign.workload import Workload
 
 DOWN_SECONDS: Final = (0.01, 0.1, 0.5, 2.0)
 """How long a process that ended stays down."""
 
 CLONE_SECONDS: Final = 4.0
-
-UPGRADE_SHARE: Final = 0.7
-"""Of the restarts of a member of an earlier release."""
 
 OPENING_CALLS: Final = 40
 """To a disk, until a store is open: about so many."""
@@ -57,7 +52,7 @@ class ProcessManager(Machines):
         twins: processes on copies of directories.
         armed: disks one of whose next calls is the last.
         wiped: machines whose member has lost its disk once.
-        not_upgraded: names of the machines that have an earlier release.
+        upgrades: which release each machine has.
     """
 
     def __init__(self, plan: Plan) -> None:
@@ -69,8 +64,7 @@ class ProcessManager(Machines):
         self.twins: list[Process] = []
         self.armed: list[SimulatedDisk] = []
         self.wiped: set[Machine] = set()
-        self.not_upgraded = set(self.coming[: plan.earlier_releases])
-        self._upgrades = Random(f"{plan.seed} upgrades")
+        self.upgrades = Upgrades(self)
         self._resumed: dict[Process, int] = {}
         self.workload = Workload(self, self.history)
 
@@ -81,24 +75,15 @@ class ProcessManager(Machines):
         self.place(machine, self.site_of(machine))
         if self.plan.cold_share:
             machine.cold_disk = cold_disk(self, machine)
-        if self.chaos and self._upgrades.random() < UPGRADE_SHARE:
-            self.not_upgraded.discard(machine.name)
-        level = self.plan.earlier_level if machine.name in self.not_upgraded else FEATURE_LEVEL
+        of_release = self.upgrades.settings_for(machine)
         try:
-            process = self.cluster.start(
-                machine,
-                read_lease=self.plan.read_lease * (level >= Feature.READ_LEASES),
-                read_loans=self.plan.has_loans and level >= Feature.LOANS,
-            )
+            process = self.cluster.start(machine, read_lease=self.plan.read_lease, **of_release)
         except StorageError as error:
             self.happened[f"start: {type(error).__name__}"] += 1
             if isinstance(error, CorruptionError):
                 self._damaged(machine, error)
             return None
-        if self.plan.earlier_releases and (seeker := process.core.life.seeker):
-            seeker.lowest_level = 0  # as if an earlier release had founded the ring
-        if level < FEATURE_LEVEL:
-            make_earlier(process, partial(self.history.report, Rule.LIVENESS, b""), level)
+        self.upgrades.has_started(process)
         make_eager(process, self.wanted, lambda: self.chaos)
         self.has_started(process)
         self.workload.meet(process)

@@ -51,6 +51,7 @@ from tests.simulation.campaign.quiet_phase import AWAY_SECONDS, PACE_SECONDS, Qu
 from tests.simulation.campaign.trees import differing_owners, small_trees_saved, wrong_trees
 from tests.simulation.campaign.world import World
 from tests.simulation.campaign.writes import Writes
+from tests.simulation.rejected_frames import RejectedFrameError, no_frame_rejected
 from tests.support.deadlines import assert_deadlines_reported
 from tests.support.fingerprint import Fingerprint
 
@@ -85,6 +86,7 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
         small_trees_saved(plan.tree_journal_bytes),
         _floors_above(plan.floors_above),
         founded_scattered(plan),
+        no_frame_rejected(),
         patch.object(limits, "RANGE_ROWS_MAX", plan.range_rows),
         patch("dynamokv.runtime.commits.gaps.COST_MIN", 1 / 8),  # one marker makes a gap
         patch("dynamokv.util.gil.urandom", Random(f"{plan.seed} ids").randbytes),
@@ -184,6 +186,8 @@ class _Run:
                 self._trees_are_right()
             if self.world.plan.both_paths and not self.history.findings:
                 self._play_without_fast_path()
+        except RejectedFrameError as error:
+            self._report(Rule.FRAMES, str(error))
         except Exception:  # whatever comes out of a core, an engine or the simulator
             self._report(Rule.CRASH, traceback.format_exc())
 
@@ -223,6 +227,7 @@ class _Run:
         world.stalls.begin()
         for family in world.families:
             family.begin()
+        world.upgrades.begin()
         world.keep_running()
         world.tend_often()
         if world.plan.workers:
@@ -276,6 +281,7 @@ class _Run:
             return
         self._work_off()
         world.stalls.check()
+        world.upgrades.check()
         self._calm_down()
         if self._regions:
             self._regions.check()

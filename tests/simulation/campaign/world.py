@@ -179,6 +179,7 @@ class World(RegionChanges):
         self.chaos = False
         for application in self.applications:
             application.end()
+        self.upgrades.end()
         self.suspended.clear()
         self.wanted.clear()
         for machine in list(self.lent):
@@ -203,9 +204,7 @@ class World(RegionChanges):
             machine.clock.jump(-machine.clock.offset_ms)
             machine.commit_latency.set(MILLISECOND // 5, MILLISECOND // 5)
             here = self.process_on(machine)
-            is_upgraded = machine.name in self.not_upgraded
-            self.not_upgraded.discard(machine.name)
-            if here is not None and (reopen or is_upgraded or self._lacks_seeds(here)):
+            if here and (reopen or self.upgrades.is_outdated(here) or self._lacks_seeds(here)):
                 self.kill(here)
             for _ in range(STARTS_MAX):
                 if self.process_on(machine) is None:

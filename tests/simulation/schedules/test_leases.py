@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import pytest
 
-from dynamokv.protocol.base.effects import Received
+from dynamokv.protocol.base.effects import Received, Send
 from dynamokv.ring.record import JointOwners
 from dynamokv.runtime.read_table.table import STAMP_BYTES, ReadTable, TableReader
 from dynamokv.testing.simulation.chance import Delay
@@ -16,7 +16,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import FEATURE_LEVEL
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.messages.marks import Mark, Marked
 from dynamokv.wire.messages.polls import Feed
 from dynamokv.wire.messages.read_leases import (
@@ -27,7 +27,7 @@ from dynamokv.wire.messages.read_leases import (
 )
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import BARRIER_BUCKET, name_of, partition_of
-from tests.simulation.campaign.earlier_releases import make_earlier
+from tests.simulation.campaign.earlier_releases import unknown_messages
 from tests.simulation.campaign.faults.leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM, LeasedRing, WrongAnswer
 from tests.simulation.local_socket import LocalSocket
@@ -450,11 +450,21 @@ def test_a_member_starts_beside_an_earlier_release() -> None:
 
 
 def _start_earlier_release(ring: LeasedRing, member: Process) -> Process:
+    """Restart a member as one of 0.1.0, which has no feature level and knows no leases."""
+
     def report(text: str) -> None:
         raise WrongAnswer(text)
 
     member = ring.start(ring.cluster.stop(member), read_lease=0)
-    make_earlier(member, report)
+    handlers, grants = member.core.router.messages, member.state.leases.grants
+    answer = handlers[m.TopologyRequest]
+    handlers[m.TopologyRequest] = lambda peer, it: (
+        [Send(peer, m.Features(0))] if it.id == ASKS_FEATURES else answer(peer, it)
+    )
+    handlers[m.Features] = lambda peer, _, take=handlers[m.Features]: take(peer, m.Features(0))
+    for holder in [*grants.leases]:
+        grants.end(holder)
+    ring.cluster.watchers.append(unknown_messages("0.1.0", lambda it: it is member, report))
     ring.run(4 * MOMENT)
     return member
 
