@@ -19,6 +19,7 @@ from dynamokv.bench.child import Processes
 
 RELEASE = "eddd5240"
 RELEASE_0_4 = "a8c0bafc"
+RELEASE_0_7 = "39f6115b"
 
 pytestmark = [pytest.mark.program, pytest.mark.timeout(240)]
 
@@ -44,12 +45,13 @@ def against(release, tmp_path, monkeypatch):
     return run
 
 
-def test_every_workload_imports_with_the_modules_of_0_4():
+@pytest.mark.parametrize("revision", [RELEASE_0_4, RELEASE_0_7])
+def test_every_workload_imports_with_the_modules_of_a_release(revision):
     """Five workloads failed there, because the modules that they import had moved."""
-    if not revisions.exists(RELEASE_0_4):
-        pytest.skip(f"the commit {RELEASE_0_4} is not in this checkout's history")
+    if not revisions.exists(revision):
+        pytest.skip(f"the commit {revision} is not in this checkout's history")
     program = f"import {', '.join(workloads.MODULES.values())}"
-    with revisions.unpacked(RELEASE_0_4) as root:
+    with revisions.unpacked(revision) as root:
         subprocess.run([sys.executable, "-Ec", program], cwd=root, check=True)
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from collections import Counter
 from dataclasses import dataclass, field, replace
 
 import pytest
@@ -43,6 +44,9 @@ class FakeStore:
         self.turns.append((self.rate, workload, callers))
         return at_rate(self.rate)
 
+    async def reads(self):
+        return Counter()
+
     async def offer(self, workload, seconds, rate):
         outcomes = Outcomes(seconds)
         outcomes.succeeded("read", 0.009, 0)
@@ -72,6 +76,7 @@ class WarmingStore:
 
     cold_seconds: float
     used: float = 0
+    reads = FakeStore.reads
 
     async def peak(self, workload, seconds, callers):
         self.used += seconds
@@ -104,6 +109,30 @@ def test_the_search_finds_the_highest_rate_without_slow_or_failed_calls(excess):
     assert found == {"dynamokv": (2700,), "redis": (0,)}
 
 
+@dataclass
+class SteadyStore:
+    """A turn has 8 local reads, and 2 remote ones of which 1 lacks a lease. A lead-in is slow."""
+
+    latency: float
+    counted: Counter = field(default_factory=Counter)
+
+    async def reads(self):
+        return self.counted.copy()
+
+    async def offer(self, workload, seconds, rate):
+        assert (workload, rate) == ("A", 600)
+        is_turn, outcomes = seconds == ycsb.FULL.steady_seconds, Outcomes(seconds)
+        self.counted.update({"local": 8, "remote": 2, "no_lease": 1} if is_turn else {"remote": 50})
+        outcomes.succeeded("read", self.latency if is_turn else 1, 0)
+        return outcomes
+
+
+def test_a_steady_rate_has_a_p99_and_shares_of_reads_without_its_lead_in():
+    found = compared(ycsb._steady, "steady", SteadyStore(0.002), SteadyStore(0.004), rounds=2)
+    assert found["redis.reads.p99.ratio"] == pytest.approx((0.5, 0.5), rel=0.02)
+    assert (found["dynamokv.remote"], found["dynamokv.no_lease"]) == ((20, 20), (10, 10))
+
+
 def test_a_missing_peer_is_named_with_its_install_command(monkeypatch):
     monkeypatch.setenv("PATH", "")
     results = Results({}, {})
@@ -122,11 +151,12 @@ def test_a_missing_peer_is_named_with_its_install_command(monkeypatch):
         *((f"ycsb --parts peers --stores {it}", f"peers.E.{it}") for it in ycsb.PEERS),
         ("ycsb --parts rings", "rings.F.six"),
         ("ycsb --parts latency sustained", "sustained.A.redis"),
+        ("ycsb --parts steady", "steady.A.redis.reads.p99"),
         ("ycsb --against=a8c0bafc", "peers.F.revision"),
     ],
 )
 def test_a_store_returns_what_was_written_and_is_compared(command, figure, tmp_path):
-    store, output = figure.split(".")[-1], tmp_path / "latest.json"
+    store, output = figure.split(".")[2], tmp_path / "latest.json"
     if store in ycsb.PEERS and (how := servers.missing(store)):
         pytest.skip(how)
     if store == "revision" and not revisions.exists("a8c0bafc"):
@@ -160,5 +190,6 @@ def test_a_ring_size_has_its_costs_and_six_members_have_a_control(size, source, 
     assert 1 <= found[f"{group}.even.dynamokv.busiest"] < size
     assert (found[f"{group}.even.dynamokv.sets"] == 1) == (size == 3)
     if size == 6:
+        assert 0 <= found[f"{group}.A.control.no_lease"] <= found[f"{group}.A.control.remote"]
         ratio = found[f"{group}.A.dynamokv.cpu"] / found[f"{group}.A.control.cpu"]
         assert found[f"{group}.A.control.ratio"] == pytest.approx(ratio, rel=0.01)

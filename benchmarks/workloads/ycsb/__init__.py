@@ -8,6 +8,7 @@ turns of one round. A store that is not installed is named and skipped.
              callers in each instance; A128 needs --cases or --against.
   latency    the highest rate of A with a p99 of 10 ms for reads and 50 ms for writes, against
              Redis. With --mostly-reads, that of B.
+  steady     the p99 of A at a fixed, low --rate, against Redis.
   sustained  one long turn of A, over flushes and compactions, against Redis.
   network    A, B and F with a round trip of 1 ms, against the three peers.
   rings      A, B and F against a ring of six, of which three call, and a ring with a secret.
@@ -20,15 +21,15 @@ With --against REVISION, a ring of that revision is the only other store, and th
 from __future__ import annotations
 
 import itertools
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
 
-from benchmarks.harness import background, network, page, servers
+from benchmarks.harness import background, local_reads, network, page, servers
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
 from benchmarks.harness.network import LOOPBACK, Network
 from benchmarks.workloads.ycsb import deployments, layers
@@ -70,6 +71,7 @@ class Part(NamedTuple):
 PARTS: Final = {
     "peers": Part("loopback", tuple(CASES), tuple(PEERS)),
     "latency": Part("within p99 targets", ("A", "B"), ("redis",)),
+    "steady": Part("at a steady rate", ("A",), ("redis",)),
     "sustained": Part("sustained", ("A",), ("redis",)),
     "network": Part("1 ms", ("A1", "A", "B", "F"), tuple(PEERS), "1ms"),
     "rings": Part("other rings", ("A", "B", "F"), ("six", "secret")),
@@ -90,6 +92,11 @@ ROWS: Final = {
     **{
         f"{store}.{it}.p99.ratio": (f"p99 of {it}, dynamokv / {title}", "x")
         for it in TAILS
+        for store, title in TITLES.items()
+    },
+    **{
+        f"{store}.{name}": (f"{label}, {title}", unit)
+        for name, (label, unit) in local_reads.SHARES.items()
         for store, title in TITLES.items()
     },
     **{f"layer.{name}": (label, "µs") for name, label in layers.LABELS.items()},
@@ -124,6 +131,7 @@ class Counts:
     """
     seconds: a turn.
     warm_up_phases: at most, before the rounds.
+    rate, steady_seconds: the calls a second of all instances in `steady`, and its turn.
     callers: in each instance.
     steps: the turns of one search for the highest rate. Each halves the range that is left.
     """
@@ -132,6 +140,8 @@ class Counts:
     seconds: float = 1.0
     warm_up_phases: int = 6
     sustained_seconds: float = 60.0
+    rate: float = 600.0
+    steady_seconds: float = 3.0
     keys: int = 100_000
     callers: int = 16
     steps: int = 6
@@ -145,7 +155,14 @@ class Counts:
 FULL: Final = Counts()
 SHORT: Final = Counts(rounds=3, keys=30_000, steps=5)
 QUICK: Final = Counts(
-    rounds=1, seconds=0.1, warm_up_phases=1, sustained_seconds=0.2, keys=300, callers=4, steps=2
+    rounds=1,
+    seconds=0.1,
+    warm_up_phases=1,
+    sustained_seconds=0.2,
+    steady_seconds=0.1,
+    keys=300,
+    callers=4,
+    steps=2,
 )
 
 Rates = Mapping[str, float]
@@ -169,7 +186,12 @@ async def measure(counts: Counts, results: Results) -> None:
                 stores[name] = Deployment(name, ring, instances, counts.keys, failures)
                 await stores[name].load()
             for part in same:
-                special = {"latency": _latency, "sustained": _sustained, "layers": _layers}
+                special = {
+                    "latency": _latency,
+                    "steady": _steady,
+                    "sustained": _sustained,
+                    "layers": _layers,
+                }
                 await special.get(part, _throughput)(part, stores, counts, results)
                 net.report("ycsb", results)
     results.add("ycsb.failed", failures.errors.total())
@@ -212,7 +234,8 @@ async def _throughput(part: str, stores: Stores, counts: Counts, results: Result
         for name in await _warm_up(play, counts.warm_up_phases):
             results.notes.append(f"not in a steady state: {TITLES[name]}, {GROUPS[group]}")
         for _ in range(counts.rounds):
-            _report_round(group, await play(), results)
+            async with _reporting_reads(group, stores, results):
+                _report_round(group, await play(), results)
 
 
 async def _warm_up(play_round: Callable[[], Awaitable[Round]], phases: int) -> list[str]:
@@ -231,6 +254,21 @@ async def _warm_up(play_round: Callable[[], Awaitable[Round]], phases: int) -> l
             break
         best = {name: max(rate, best.get(name, 0)) for name, rate in rates.items()}
     return rising
+
+
+async def _steady(part: str, stores: Stores, counts: Counts, results: Results) -> None:
+    """An unmeasured lead-in before each turn lets a ring that was idle get its leases again."""
+    progress(GROUPS[group := f"ycsb.{part}.A"])
+    order = list(stores)
+    for _ in rounds(counts.rounds):
+        await results.turns.next()
+        order.reverse()
+        played = {}
+        for name in order:
+            await stores[name].offer("A", counts.steady_seconds / 3, counts.rate)
+            async with _reporting_reads(group, {name: stores[name]}, results):
+                played[name] = await stores[name].offer("A", counts.steady_seconds, counts.rate)
+        _report_tails(group, played, results)
 
 
 async def _sustained(part: str, stores: Stores, counts: Counts, results: Results) -> None:
@@ -277,8 +315,22 @@ def _meets_targets(outcomes: Outcomes) -> bool:
     )
 
 
+@asynccontextmanager
+async def _reporting_reads(group: str, stores: Stores, results: Results) -> AsyncIterator[None]:
+    """Report the share of each ring's reads within the block that were not local."""
+    before = {name: await store.reads() for name, store in stores.items()}
+    yield
+    for name, store in stores.items():
+        for figure, share in local_reads.shares(await store.reads() - before[name]).items():
+            results.add(f"{group}.{name}.{figure}", share)
+
+
 def _report_round(group: str, played: Round, results: Results) -> None:
     _report(group, {name: it.rate for name, it in played.items()}, results)
+    _report_tails(group, played, results)
+
+
+def _report_tails(group: str, played: Round, results: Results) -> None:
     for tail, kinds in TAILS.items():
         for kind in kinds.intersection(*[it.histograms for it in played.values()]):
             p99 = {name: it.percentile_ms(0.99, kind) for name, it in played.items()}

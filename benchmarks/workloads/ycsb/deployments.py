@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from benchmarks.harness import background, revisions, stores
+from benchmarks.harness import background, local_reads, revisions, stores
 from benchmarks.harness.cluster import Cluster
 from benchmarks.harness.network import Network
 from benchmarks.workloads.ycsb.peers import PEERS, PeerBinding
@@ -68,6 +69,10 @@ class Deployment:
     async def offer(self, workload: str, seconds: float, rate: float) -> Outcomes:
         """Run an open loop, at this rate of all instances together."""
         return await self._turn(workload, Load.offer, rate / len(self.instances), seconds)
+
+    async def reads(self) -> Counter[str]:
+        """The members' local and remote reads so far, for ``local_reads.shares``."""
+        return await local_reads.of_children(self.ring.members.values())
 
     async def _turn(self, workload: str, loop: Loop, *args: float) -> Outcomes:
         jobs = (it.run(_generate, workload, self.records, loop, *args) for it in self.instances)

@@ -30,7 +30,7 @@ from pathlib import Path
 from statistics import mean
 from typing import Any, Final, NamedTuple
 
-from benchmarks.harness import background, calls, machine, revisions, stores
+from benchmarks.harness import background, calls, local_reads, machine, revisions, stores
 from benchmarks.harness.cluster import Cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.workloads.ycsb.deployments import OURS, Deployment, MemberBinding
@@ -58,7 +58,7 @@ ROWS: Final = {
     **{f"{it}.ratio": (f"CPU time a call / {title}'s", "x") for it, title in OTHERS.items()},
     **{
         f"{side}.{name}": (label + suffix, unit)
-        for name, (label, unit) in COSTS.items()
+        for name, (label, unit) in (COSTS | local_reads.SHARES).items()
         for side, suffix in SUFFIXES.items()
     },
     "idle": ("the waiting rings' share of all CPU time", "%"),
@@ -125,12 +125,14 @@ QUICK: Final = Counts(
 
 
 class Cost(NamedTuple):
-    """The figures of one turn, as in ``COSTS``, and the waiting rings' percentage of CPU time."""
+    """The figures of one turn, as in ``COSTS``, the waiting rings' percentage of CPU time, and
+    the ``local_reads.shares`` of the members."""
 
     cpu: float
     messages: float
     rate: float
     idle: float
+    reads: Mapping[str, float]
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,6 +188,8 @@ async def _compare(
         for name, cost in costs.items():
             for figure in COSTS:
                 results.add(f"{group}.{name}.{figure}", getattr(cost, figure))
+            for figure, share in cost.reads.items():
+                results.add(f"{group}.{name}.{figure}", share)
             if name != OURS:
                 results.add(f"{group}.{name}.ratio", costs[OURS].cpu / cost.cpu)
         results.add(f"{group}.idle", max(cost.idle for cost in costs.values()))
@@ -194,7 +198,7 @@ async def _compare(
 async def _turn(name: str, case: str, sides: Mapping[str, Side], counts: Counts) -> Cost:
     side = sides[name]
     await side.play(case, counts.seconds / 3, counts.callers)
-    frames = await side.frames()
+    frames, reads = await side.frames(), await local_reads.of_children(side.members)
     before = {it: sides[it].cpu_seconds() for it in sides}
     outcomes = await side.play(case, counts.seconds, counts.callers)
     used = {it: sides[it].cpu_seconds() - before[it] for it in sides}
@@ -204,6 +208,7 @@ async def _turn(name: str, case: str, sides: Mapping[str, Side], counts: Counts)
         messages=(await side.frames() - frames) / served,
         rate=outcomes.rate,
         idle=100 * (1 - used[name] / sum(used.values())),
+        reads=local_reads.shares(await local_reads.of_children(side.members) - reads),
     )
 
 
