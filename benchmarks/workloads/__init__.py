@@ -10,6 +10,7 @@ SUMMARIES: Final = {
     "ycsb.sizes": "CPU time and messages of a call in rings of 3 to 12 members",
     "overload": "the latency of new calls during and after a spike of load",
     "overload.limited": "a client at its rate limit, and the effect on another client",
+    "overload.web": "a spike of HTTP requests at one of three instances, against Redis",
     "ring": "latency, throughput and CPU time of three members, against bare sockets",
     "ring.leases": "a warm get against Redis; what read leases cost writes",
     "ring.watch": "how soon another process learns of a put, a message or a released lock",

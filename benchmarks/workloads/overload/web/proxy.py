@@ -1,0 +1,179 @@
+"""An HTTP client that behaves like a reverse proxy, and the jobs that send load through it.
+
+The client is minimal because it shares a core with the calm instances: a general one needs about as
+much CPU time for a request as the server does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+import re
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
+from time import perf_counter
+from typing import Final, NamedTuple
+
+from benchmarks.harness import calls
+from benchmarks.harness.servers import HOST
+from dynamokv.bench.load import Call, Load, Outcomes
+
+DRAIN_SECONDS: Final = 300.0
+"""A server that has not answered its backlog by then hangs, and ends the run."""
+
+CONTENT_LENGTH: Final = re.compile(rb"content-length: *(\d+)", re.IGNORECASE)
+
+
+class Refused(Exception):
+    """All the connections that the proxy may open are in use."""
+
+
+class BadStatus(Exception):
+    """A server answered with another status than 200."""
+
+
+class Connection(asyncio.Protocol):
+    """A persistent HTTP/1.1 connection. Responses must have a ``Content-Length``."""
+
+    transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self._received = b""
+        self._body: asyncio.Future[bytes] | None = None
+
+    def get(self, path: str) -> asyncio.Future[bytes]:
+        self._received, self._body = b"", asyncio.get_running_loop().create_future()
+        self.transport.write(f"GET {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n".encode())
+        return self._body
+
+    def data_received(self, data: bytes) -> None:
+        self._received += data
+        head, is_complete, body = self._received.partition(b"\r\n\r\n")
+        if not is_complete or self._body is None or self._body.done():
+            return
+        length = CONTENT_LENGTH.search(head)
+        if not head.startswith(b"HTTP/1.1 200") or length is None:
+            self._body.set_exception(BadStatus(head.partition(b"\r\n")[0].decode()))
+        elif len(body) >= int(length[1]):
+            if b"connection: close" in head.lower():
+                self.transport.close()
+            self._body.set_result(body)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self._body is not None and not self._body.done():
+            self._body.set_exception(exc or ConnectionError("the server closed the connection"))
+
+
+class Proxy:
+    """Opens another connection to its server whenever none is idle, up to a limit.
+
+    Attributes:
+        answered: the requests that have succeeded so far.
+    """
+
+    def __init__(self, port: int, limit: int = calls.CALLERS) -> None:
+        self.answered = 0
+        self._port, self._free = port, limit
+        self._idle: list[Connection] = []
+
+    async def get(self, path: str) -> bytes:
+        """The body of a page."""
+        if not self._free:
+            raise Refused("all connections are in use")
+        self._free -= 1
+        connection = None
+        try:
+            connection = await self._connection()
+            body = await connection.get(path)
+        except BaseException:
+            if connection:
+                connection.transport.close()
+            raise
+        finally:
+            self._free += 1
+        self._idle.append(connection)
+        self.answered += 1
+        return body
+
+    def close(self) -> None:
+        while self._idle:
+            self._idle.pop().transport.close()
+
+    async def _connection(self) -> Connection:
+        while self._idle:
+            if not (connection := self._idle.pop()).transport.is_closing():
+                return connection
+        loop = asyncio.get_running_loop()
+        transport, connection = await loop.create_connection(Connection, HOST, self._port)
+        connection.transport = transport
+        return connection
+
+
+@dataclass(frozen=True, slots=True)
+class Traffic:
+    """Requests for random keys, each to one of the ``ports``.
+
+    Attributes:
+        reads: the percentage of requests that read. The others write.
+        connections: the limit for each port.
+    """
+
+    ports: Sequence[int]
+    keys: int
+    reads: int
+    connections: int
+
+
+class Offered(NamedTuple):
+    """The result of an open loop.
+
+    Attributes:
+        rate: the answers a second while requests were offered.
+        outcomes: those of all requests, however late they ended.
+    """
+
+    rate: float
+    outcomes: Outcomes
+
+
+# Jobs, for ``Child.run``.
+
+
+async def fill(_: None, traffic: Traffic) -> None:
+    """Write each key once."""
+    with contextlib.closing(Proxy(traffic.ports[0])) as proxy:
+        await calls.throughput(lambda key: proxy.get(f"/write/{key}"), calls.names(traffic.keys))
+
+
+async def peak(_: None, traffic: Traffic, seconds: float) -> float:
+    """The answers a second in a closed loop of 64 connections."""
+    proxies = [Proxy(port) for port in traffic.ports]
+    async with _load(proxies, traffic, seconds) as load:
+        return await load.saturate(seconds)
+
+
+async def offer(_: None, traffic: Traffic, rate: float, seconds: float) -> Offered:
+    """Run an open loop, and wait for its last answer."""
+    proxies = [Proxy(port, traffic.connections) for port in traffic.ports]
+    async with _load(proxies, traffic, seconds) as load:
+        began = perf_counter()
+        load.start_open_loop(rate)
+        await asyncio.sleep(seconds)
+        answered = sum(proxy.answered for proxy in proxies) / (perf_counter() - began)
+        return Offered(answered, await load.stop())
+
+
+@contextlib.asynccontextmanager
+async def _load(proxies: Sequence[Proxy], traffic: Traffic, seconds: float) -> AsyncIterator[Load]:
+    def request(kind: str) -> Call:
+        return lambda key: random.choice(proxies).get(f"/{kind}/{key}")
+
+    # Both kinds are spread evenly, so that even a short turn has their shares.
+    mix = ["read" if n * traffic.reads % 100 < traffic.reads else "write" for n in range(100)]
+    try:
+        async with asyncio.timeout(seconds + DRAIN_SECONDS):
+            yield Load({kind: request(kind) for kind in ("read", "write")}, traffic.keys, mix)
+    finally:
+        for proxy in proxies:
+            proxy.close()
