@@ -9,6 +9,11 @@ A topology's *epoch* rises with every change. A member's *feature level* is its 
 for which the client asks on each connection. A *ticket* identifies a call of the application.
 
 Like a member's core, it takes events and returns effects, and does no I/O.
+
+A ring without data directories may be founded again at the same addresses. So the client *suspects*
+its ring once all links have broken, or a process of another ring has answered. It then asks the
+seeds until it gets a topology: one of its own ring ends the suspicion, and one of a new ring may be
+followed.
 """
 
 from __future__ import annotations
@@ -244,9 +249,11 @@ class ClientNode:
         if state.features.strict and is_sloppy(request):
             return None  # some member's release has no sloppy quorums
         owner = attempt.owners[0]
+        # ``outstanding(owner)[0]`` is the number of messages that the owner has yet to answer.
         is_stopping = state.peers.stopping.get(owner, 0) > attempt.began
         if owner not in state.peers.up or is_stopping or state.load.credit.outstanding(owner)[0]:
             return None
+        # Until this time, a put of the core may be at another owner than its key's first.
         is_rerouting = attempt.began < state.requests.rerouted_until
         if is_rerouting and type(request) is m.PutRequest and self._awaits_any(attempt.owners):
             return None  # An earlier put of the key may be at any of its owners.
@@ -350,7 +357,8 @@ class ClientNode:
         if known is not None and topology.cluster_id != known.cluster_id:
             return self._on_other_ring(peer) + self._follow(topology, fields)
         self._trust_ring()
-        # A member's real address may replace its placeholder without a new epoch.
+        # A topology may have a placeholder for an address that is withheld. The real address may
+        # replace that without a new epoch.
         has_more = _real_addresses(topology).keys() > _real_addresses(known).keys()
         is_better = topology.epoch > epoch or (topology.epoch == epoch and has_more)
         return self._adopt(topology, fields) if is_better else []

@@ -268,6 +268,7 @@ class MemberNode:
         """Finish an event that may have changed anything: add to its effects what follows from the
         member's new state."""
         state, life = self.state, self.life
+        # From here on, no read may raise ``WouldBlock``, which would repeat the whole step.
         state.reader.working_set.may_retry = False  # these effects must not be lost
         # Watermarks of tombstone collection that no longer hold leave the disk before other writes.
         effects = state.horizons.before(effects)
@@ -299,6 +300,7 @@ class MemberNode:
         state, deadlines = self.state, self.state.deadlines
         if state.health.closing:
             return inf
+        # ``background`` caches the earliest time of the mechanisms. Each review resets it.
         if deadlines.background == UNKNOWN:
             deadlines.background = min(
                 self._next_upkeep, state.load.background_rate.due, *map(_DUE, self.mechanisms)
@@ -413,8 +415,9 @@ class MemberNode:
         return effects + self.stale_disk.on_link(NodeId(peer))
 
     def _on_mark(self, peer: bytes, message: marks.Mark) -> list[Effect]:
-        """A peer says how far it has written, so that it can detect a stale disk later. The answer
-        may have to wait until copies that this member has lent are recalled."""
+        """A peer says how far it has written. This member remembers that *mark*, so that the peer
+        can ask after a restart whether its disk is stale. The answer may have to wait until copies
+        that this member has lent are recalled. If not, ``waits`` is ``None``."""
         waits = self.read_leases.on_mark(NodeId(peer), message)
         return self.stale_disk.on_mark(peer, message) if waits is None else waits
 

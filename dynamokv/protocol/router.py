@@ -200,6 +200,7 @@ class RequestRouter:
         if no_time and (why := no_time()) and is_write(message):
             return _refuse_write(origin, message, why)
         # A store that is nearly full notes which keys are read, and lets writes wait for room.
+        # ``_make_room`` returns ``None`` if the request may go on now.
         if state.store.note_reads and (held := self._make_room(LOCAL, ticket, message)) is not None:
             return held
         is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
@@ -285,12 +286,14 @@ class RequestRouter:
     def coordinate(self, origin: Origin, request: Any) -> list[Effect]:
         """Start the operation that serves a request. ``origin`` says who gets the reply."""
         state, kind = self._state, type(request)
+        # ``refusal`` is the reason, if any, why this member has no place in a ring.
         if state.health.refusal or state.health.closing:
             return self._refuse(origin, request)
         if kind in _QUORUM_REQUESTS:
             topology = state.ring.topology
             assert topology is not None
-            # A level below the named ones is a number of replicas.
+            # A positive level below the sloppy ones is a number of replicas. ``n`` is the number of
+            # copies in one region, and ``copies`` that in all regions.
             if topology.n < request.level < min(SLOPPY) and topology.copies < request.level:
                 text = (
                     f"consistency {request.level} cannot be met, because the ring keeps only "

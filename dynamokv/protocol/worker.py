@@ -223,6 +223,7 @@ class WorkerNode:
         if isinstance(message, (m.Features, m.TopologyReply)):
             self.state.features.receive(peer, message)
             # An earlier release keeps the puts of a key in order only by their first owner.
+            # ``any_owner_levels`` are those at which keys with different first owners share a put.
             is_earlier = self.state.features.lacks(MEMBER, Feature.WHOLE_BATCHES)
             self.state.requests.any_owner_levels = frozenset() if is_earlier else OVERLAPPING
         if type(message) is m.TopologyReply:

@@ -3,6 +3,10 @@
 Clearing a cache adds a ``ClearMark``, a range tombstone, to the topology (the agreed record of the
 ring). The mark names a key prefix, and the *epoch* (version) of the topology that adds it.
 
+The clear returns once the members know the mark. But it does not wait for all: the mark lists as
+``absent`` those that it went on without. Paxos passes the registers that it reads through
+``emptied``, and a listing passes its rows through ``as_listed``.
+
 An atomic key is stored as a Paxos *register*: its value, its ballot, and the last requests that
 were applied to it. A ballot begins with the epoch under which it was taken, and ends with the actor
 id that identifies its proposer. So a mark of epoch 7 hides a value that was written under a ballot
@@ -31,6 +35,7 @@ from dynamokv.wire.stored.registers import Register, latest
 
 def _clearing(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[ClearMark]:
     """The marks that clear what was written to a row under this ballot."""
+    # ``version`` is the ballot's epoch.
     name, version = key[ROW_PREFIX_BYTES:], int.from_bytes(ballot[:8])
     return [mark for mark in marks if version < mark.epoch and mark.covers(name)]
 
@@ -54,13 +59,15 @@ def emptied(
     clearing = _clearing(marks, key, register.ballot)
     if not clearing:
         return register
+    # ``without_values`` leaves nothing of a plain value, and of an intent all but its values.
     register = register._replace(content=without_values(register.content), expires_ms=0)
     # A retry that is found among the applied requests is told that it has succeeded. That stays
     # true if this member wrote the list, and the clear waited for it (it was not ``absent``).
     if register.ballot.endswith(actor) and not any(node_id in mark.absent for mark in clearing):
         return register
     # Any other writer may have missed the mark, and taken a request after the clear had returned.
-    # So drop the list. A retry of a request that began up to ``crowded_ms`` learns only that its
+    # So drop the list. ``youngest_ms`` is the latest time at which any of its requests began.
+    # It is kept as ``crowded_ms``: a retry of a request that began by then is told that its
     # outcome is unknown.
     return register._replace(applied=b"", crowded_ms=register.youngest_ms())
 

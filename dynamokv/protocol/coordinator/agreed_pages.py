@@ -10,6 +10,11 @@ next backup skips the partition if its fingerprint is the same.
 The coordinator of a scan (``scan.py``) takes its ``roots_of`` the page's partitions, and asks the
 other owners through a ``Comparison``. It then calls ``read`` for the partitions before the first
 one that differs.
+
+A ``Scan`` names the ``partitions`` of a page, and a ``prefix`` of the names. Its result,
+``Scanned``, has the rows, and the key ``following`` them, at which the next page begins.
+``content`` says whether a backup wants whole ``RECORDS``, or only their heads.
+``reader.is_changing`` says that a write in a range of keys is queued or under way.
 """
 
 from __future__ import annotations
@@ -71,14 +76,16 @@ class Comparison:
         return next(others, max(self._roots) + 1)
 
     def _is_outdated(self, partition: int, prefix: bytes) -> bool:
-        """Whether the local tree has been dropped since, or an atomic key may have changed. A later
-        write of an ordinary key may be shown, but a proposal may never be chosen."""
+        """Whether the local tree has been dropped since, or an atomic key may have changed. A page
+        may show a later write of an ordinary key. But what is stored for an atomic key may be a
+        Paxos proposal that is never chosen, so it must be what the quorum has agreed on."""
         reader, trees = self._state.reader, self._state.trees
         if partition not in trees.by_partition:
             return True
         first, end = prefix_range(partition, prefix)
         # Atomic keys sort last, so this leaves only their part of the range.
         first = max(first, row_key(partition, atomic_name(b"", b"")))
+        # The range has no atomic keys, or this node alone is the quorum.
         if first >= end or not self._asked:
             return False
         if reader.is_changing(first, end):

@@ -14,6 +14,12 @@ A counter is an ordinary record. Its siblings are its *parts*, and a read adds t
 clock. A partition's *horizon* is a time below which this owner holds every write, and no more are
 made. A version's *dot* is its actor and time.
 
+``CounterParts`` has the ``shares`` and the ``bases``, as dicts keyed by version, the ``resets``,
+their ``offsets`` by actor, and the ``cut`` of the latest reset. A share has its ``total``, and the
+time at which it was ``opened``. ``closes(share)`` is when it closes, ``offset_of(share)`` how much
+of it was reset, ``sums(shares)`` their sum with the base for each expiry, and ``count`` the
+counter's value and expiry, or ``None`` if there is no counter.
+
 Rules:
     - An increment replaces only the latest share of its own actor. A member that may have lost a
       write takes a new actor id, so a forgotten total never replaces a larger one.
@@ -77,6 +83,7 @@ class SentIncrement(NamedTuple):
         if (parts.shares[held].opened, held.expires_ms) != (opened, sent.expires_ms):
             return None  # A later increment has opened another share, or has corrected this one.
         is_new, offset = opened == sent.dot.time, parts.offsets.get(actor)
+        # Whether the merge has a reset that the coordinator lacked, and that has seen this share.
         was_reset = offset and offset != self.parts.offsets.get(actor) and opened <= offset.time
         # Go on only if this increment is all that counts of the share: it has opened the share, or
         # a reset that the coordinator had missed cancels the earlier ones.
@@ -115,6 +122,7 @@ class CounterWrite:
         self._fold()
         time = self._next_time()
         share = Share(time, REST_MIN_MS, 0)
+        # This actor's latest live share, if it has one.
         for last in own[-1:]:
             if time < parts.closes(last) and last.expires_ms == expires_ms:
                 share = parts.shares[last]  # It is still open, so its total goes on.
@@ -136,6 +144,8 @@ class CounterWrite:
         the parts that the context covers, and this replica may lack."""
         parts, time = CounterParts(self.state.versions), self._next_time()
         parts.merge_reset(read)
+        # Keep an offset only for a share that may still come back. This actor's own cannot grow any
+        # more: its next increment opens a new one.
         offsets = {
             actor: it
             for actor, it in parts.offsets_after_reset().items()
@@ -166,6 +176,7 @@ class CounterWrite:
             self._add_reset(self._next_time(), parts.cut, offsets)
 
     def _add_reset(self, time: int, cut: int, offsets: dict[Actor, ShareOffset]) -> None:
+        # The reset expires after the last of its shares closes; without offsets, at once.
         ends = [wall_ms_of(it.closes) + 1 for it in offsets.values()]
         self._add(time, encode_reset(cut, offsets), max(ends, default=LONG_AGO_MS))
 

@@ -15,6 +15,11 @@ list. A member that reaches itself there coordinates it as a fallback member.
 Other requests that come here are a ``Touch``, which extends an expiry, and those for *atomic* keys,
 which are decided by Paxos. The table of pending requests calls ``start`` and the ``on_`` methods;
 ``turn`` is when it calls ``on_timer`` next.
+
+``route`` returns the order of the owners, and the seconds until a hedge. A request that a member
+has left unanswered for too long makes that member *silent* (``credit.is_silent``). Of the codes of
+failure, ``REGROUP`` tells the sender to split its batch anew, ``REPEAT`` to send an atomic request
+again, and ``INDETERMINATE`` that its write may have been applied.
 """
 
 from __future__ import annotations
@@ -68,7 +73,8 @@ def is_too_new(state: ProcessState, put: Any, coordinator: bytes) -> bool:
 
 def _may_replace(earlier: m.PutRequest, later: m.PutRequest) -> bool:
     """Whether the earlier put has no context for a key to which the later one may add a sibling.
-    If it is reissued (``write_set.py``), it replaces all that its coordinator holds by then."""
+    A put without a context is made again if its coordinator had missed a write. It then replaces
+    all that the coordinator holds, which might include the later put."""
     blind = {*earlier.names}.difference(compress(earlier.names, earlier.contexts))
     return not blind.isdisjoint(compress(later.names, later.contexts))
 
@@ -312,6 +318,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             if is_put and id < self.id and not names.isdisjoint(other.request.names):
                 if other.asked:
                     routes[other.asked[0]] = other.asked + other.untried
+                # Wait for a put that is not sent yet, and for one that could replace this put.
                 if not other.asked or (
                     put.contexts
                     and _may_replace(other.request, put)
@@ -393,9 +400,11 @@ class ForwardOp(PendingOperation[ProcessState]):
         if is_busy or not needs_no_owner(request):
             return []
         owners = state.ring.locate(request.names[0])[1]
+        # A client has no node id, and never stands in. A member with a full disk does for reads.
         may_stand_in = state.can_store() or (state.node_id and not is_write(request))
         # A peer has chosen this member as the fallback member, after trying the earlier ones.
         if self.stage is ASK and not self.origin.peer:
+            # Try the fallback members that come before this one in the preference list.
             listed = state.preference_list(request.level, owners)
             ahead = takewhile(state.node_id.__ne__, listed) if may_stand_in else listed
             self.stage, self.untried = FALL_BACK, [it for it in ahead if it not in owners]

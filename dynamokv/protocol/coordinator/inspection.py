@@ -36,7 +36,11 @@ def inspect(pending: PendingRequests[Any], origin: Origin, request: Inspect) -> 
 
 
 class InspectForward(ForwardOp):
-    """One forwarded ``Inspect``. Until it can be sent, the timer (``turn``) repeats ``start``."""
+    """One forwarded ``Inspect``. Until it can be sent, the timer (``turn``) repeats ``start``.
+
+    It replaces the routing of ``ForwardOp``, and keeps only its ``asked``: the members whose answer
+    is awaited, so that the table reports it if their link breaks.
+    """
 
     request: Inspect
 
@@ -52,7 +56,8 @@ class InspectForward(ForwardOp):
         if state.features.lacks(member, Feature.INSPECTION):
             return self._fail("runs an earlier release", FailedCode.UNSUPPORTED)
         if member not in state.peers.up or not state.features.supports(member, Feature.INSPECTION):
-            # While a link to it is being made, the timer calls ``start`` again.
+            # While a link to it is being made, the timer calls ``start`` again. ``connecting`` has
+            # the time until which such a link is awaited.
             return [] if state.peers.connecting.get(member, now) > now else self._fail("down")
         self.asked, self.turn = [member], self.deadline
         return [Send(member, self.request._replace(id=self.id))]

@@ -37,6 +37,7 @@ from dynamokv.wire.stored.context import DOT_BYTES, READ_TOKEN, SEAL_BYTES, own_
 from dynamokv.wire.stored.keys import BARRIER_BUCKET, name_of, partition_of
 
 _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedCode.INDETERMINATE)
+"""Failures of a read or a barrier for lack of owners. They may pass, so the search goes on."""
 
 
 def is_lost_put(request: Any, answer: m.Failed) -> bool:
@@ -125,7 +126,9 @@ class LostPutLookup:
             return Next.FINISH if len(self.found) == len(self._put.names) else Next.ASK
         if type(answer) is m.Failed and answer.code not in _NOT_YET:
             return Next.GIVE_UP
-        # Some owner has not answered. A majority can still show that the put was applied.
+        # Some owner has not answered. A majority can still show that the put was applied. So begin
+        # again at the put's level if that means a majority, at a majority in place of ``ONE`` or a
+        # sloppy level, and else at ``ALL``.
         level = Consistency.QUORUM if self._put.level == Consistency.ONE else self._put.level
         level = Consistency.SLOPPY_QUORUM if level in SLOPPY else level
         self._begin(level if level in MAJORITIES else Consistency.ALL)
@@ -169,8 +172,10 @@ class LostPutLookup:
         """The context for the caller, if the record holds the put, and nothing that it replaces."""
         token, versions = self._token(at), records.decode(record).versions
         seen = _covered_by([token])
+        # The put was not applied here if a version that it replaces is still there.
         if any(covers(seen, it.dot) for it in versions):
             return b""
+        # The versions that could be the put's: they look like it, and are not known to be older.
         own = [it for it in versions if self._is_alike(at, it)]
         own = [it for it in own if not covers(self._earlier, it.dot)]
         if own and len(versions) == 1:
@@ -219,6 +224,7 @@ def _covered_by(tokens: Iterable[bytes]) -> Context:
     covered: Context = {}
     for token in tokens:
         own = own_dot(token)
+        # A token is a tag, a seal, the dot of the put that returned it if any, and the context.
         start = len(READ_TOKEN) + SEAL_BYTES + (DOT_BYTES if own else 0)
         with suppress(ValueError):  # the application's context is damaged, and will be refused
             covered = join_contexts(covered, records.decode_context(token[start:]))

@@ -9,7 +9,12 @@ it replaces (section 4.4 of the Dynamo paper, with dotted version vectors).
 The coordinator of a put calls ``make_all``. A put with a context replaces the versions that the
 context covers, and keeps all others as siblings. A put without one replaces all versions that this
 node holds. For that it reads only the *head* of the stored record: its first bytes, which have the
-context. The write of a counter is a put whose token begins with the kind of change.
+context. The token that a put returns may hold that put's dot beside the context (``own_dot``).
+
+The write of a counter is a put whose token begins with the kind of change (``counters.CHANGES``).
+``INCREMENT`` is a whole token, and the put's value is the amount. ``ASSIGN`` and ``DELETE`` are
+followed by the token of a read, and their value has the new count and the totals that were read.
+``CounterWrite`` applies the change to the counter's versions.
 
 The time of a new dot comes from ``hybrid.tick(wall_ms, above)``, where ``above`` is the actor's
 latest known time. ``dots.mint`` is the same call, but looks ``above`` up in decoded contexts.
@@ -129,6 +134,7 @@ def make(
         # The usual case: the writer has seen just what is here, so it replaces all of that.
         [made] = make_plain(state, request, [key], [value], [held])
     else:
+        # A head of exactly this length may have been cut off.
         if held and len(held) == limits.ROW_HEAD_BYTES and key not in earlier:
             held = state.store.read_for_write(key)  # Some of its values may stay.
         made = _make_over(state, request, key, value, token, held, None)
@@ -179,6 +185,7 @@ def _make_counter(
         seen = open_token(token[1:] or NOTHING_SEEN, key, _context_key(state))
     except ValueError:
         return PutError.CONTEXT
+    # Old shares are summed up into one version only below the horizon, so 0 prevents that.
     horizon = 0
     if not fallback:
         _check_amnesia(state, key, seen, known)

@@ -135,5 +135,7 @@ class OlderClients(Mechanism):
 
     def _prompt(self, client: bytes, now: float) -> Send:
         self._deaf_until[client] = now + DEAF_SECONDS
+        # A made-up epoch, above the real one and those of earlier prompts. The id ``ASKS_FEATURES``
+        # belongs to no request, and tells a later release that only its level is wanted.
         epoch = self._state.ring.epoch + 1 + self._state.clock.wall_ms()
         return Send(client, Refresh(ASKS_FEATURES, epoch))

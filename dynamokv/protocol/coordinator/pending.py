@@ -240,6 +240,7 @@ class PendingRequests(Generic[State]):
         effects: list[Effect] = []
         for operation in self._all():
             if operation.waits_for(peer):
+                # A request that is ``outdated`` was refused, so it has had no effect.
                 refused = operation.id in self.outdated
                 effects += self.fail(operation.id, peer, why, untouched=refused)
         return effects

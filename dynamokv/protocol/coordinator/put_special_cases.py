@@ -18,6 +18,13 @@ too few owners are up for a moment          ``_lose``: it pauses, and tries agai
 
 The last four add a *round* of messages. Each round has a new request id, so that the answers to
 earlier ones do not count.
+
+``writes.missed`` has the records beside which an owner has reported an earlier write, and
+``writes.counters`` the reports about increments. ``writes.reissue`` makes their later versions, and
+``writes.merge_locally`` the rows with which this node stores the same records again.
+``writes.parts`` says which records go to an owner that does not get all. ``fallbacks`` has the
+``unreachable`` owners, and for each fallback member the owner that it stands in for (``owner_of``).
+``quorum.leave_out`` counts a member as failed without asking it.
 """
 
 from __future__ import annotations
@@ -153,6 +160,8 @@ class PutOp(QuorumPut):
         ``parts``: owners that lack only the records at these positions."""
         writes, level = self.writes, self.request.level
         self.id, self.owner_sets = state.new_id(), state.ring.owner_sets(writes.keys)
+        # Only owners know who holds read leases. So if this node has ceased to be one, the owners
+        # have to recall cached copies. If one's release cannot, the level becomes ``ALL``.
         self.must_invalidate = visibility.must_invalidate(state.ring, level, self.owner_sets)
         level = visibility.level_for(state, level, self.owner_sets)
         peers = self._choose_replicas(state, writes.keys[0], level)
@@ -195,6 +204,7 @@ class PutOp(QuorumPut):
 
     def _lose(self, state: NodeState) -> list[Effect]:
         """W is out of reach. Pause if the missing owners are probably restarting, or else fail."""
+        # The time of the next attempt; 0 if the owners are not expected back before the deadline.
         turn = next_attempt(state, self.request, self.deadline, has_waited=self.has_waited)
         is_overload = self.quorum.has_failed_for(NotAsked.NO_CREDIT, NotAsked.FALLBACK_NO_CREDIT)
         if not turn or is_overload or not state.health.writable:
@@ -210,6 +220,7 @@ class PutOp(QuorumPut):
         quorum = quorum_of(
             state, visibility.level_for(state, request.level, owner_sets), *owner_sets
         )
+        # A trial on a new quorum: it fails the owners that are down and have no fallback member.
         down = {it: NotAsked.DOWN for it in quorum.owners if it not in state.peers.up}
         Fallbacks.find(state, request, owner_sets, self.writes.keys[0], down).stand_in(quorum)
         return quorum.result is not LOST

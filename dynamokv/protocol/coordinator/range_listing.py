@@ -8,6 +8,11 @@ union. An owner that has missed a delete adds a key too many. So the caller then
 Each answer has ``sort_keys``, a ``cursor`` after which the range goes on (empty at its end), and
 the ``doubtful`` keys, whose existence only a read can tell.
 
+The classes extend those of a get. ``GetOp`` makes its ``ReadSet`` with ``_new_reads``. It calls
+that object's ``read_local``, sends its ``question`` to other owners, and passes each answer to
+``add``, which returns the reason if it cannot be used. At R answers it calls ``_reply``, and if R
+is out of reach, ``_lose``.
+
 Rules:
     - Owners are chosen, hedged and counted as for a get, whose classes these extend. But no
       fallback member stands in, because it cannot know which keys it lacks.
@@ -78,9 +83,11 @@ class RangeAnswers(ReadSet):
             chosen = set.intersection(*deletes)
             listed |= {it[:-DIGEST_BYTES] for it in set.union(*deletes) - chosen}
         keys = sorted(listed, reverse=reverse)
+        # The page ends at the nearest cursor, or at its ``limit``-th key if that comes first.
         ends = [page.cursor for page in self._pages if page.cursor] + keys[limit - 1 : limit]
         if end := max(ends, default=b"") if reverse else min(ends, default=b""):
             keys = [it for it in keys if (it >= end if reverse else it <= end)]
+        # A key certainly exists if every owner has listed it without a doubt.
         certain = set.intersection(*[{*it.sort_keys} - {*it.doubtful} for it in self._pages])
         return RangeListed(id, keys, cursor=end, doubtful=[it for it in keys if it not in certain])
 
@@ -99,11 +106,13 @@ class RangeOp(GetOp):
         owners = state.ring.locate(self.request.names[0])[1]
         lowest = quorum_of(state, Consistency.ONE, owners, is_read=True)
         left = {*self.quorum.owners}.difference(self.quorum.failed)
+        # Would ``ONE`` succeed without the owners that have failed?
         if code is FailedCode.UNAVAILABLE and lowest.can_spare({*lowest.owners} - left):
             detail += "; a range can be read at the level ANY or ONE, but may then miss writes"
         return super()._lose(state, code, detail)
 
     def _reply(self, state: NodeState) -> list[Effect]:
+        # ``REPAIR`` is the stage of a get that has replied. With ``done``, none follows.
         self.stage, self.replied, self.done = REPAIR, True, True
         return [answer(self.origin, self.reads.union(self.origin.id))]
 

@@ -4,9 +4,15 @@ A *record* holds all versions of a key with their version vector, so a merge of 
 versions that neither has replaced (the Dynamo paper's syntactic reconciliation).
 
 A merge must not bring back a deleted value whose tombstone has been collected. Each partition has a
-*horizon*, a time below which this node has seen every write. If another owner answers with an older
-version that the local copy lacks, that version was deleted, and is dropped.
-``horizons.believe`` does that, and ``horizons.raised`` counts how often any horizon has risen.
+*horizon*, a time below which this node has seen every write. If another owner answers with a
+version from below the horizon that the local copy lacks, that version was deleted, and is dropped.
+``horizons.believe`` does that. ``horizons.adopted`` is empty while this node has no horizon, and
+``horizons.raised`` counts how often any horizon has risen.
+
+The get calls ``read_local``, sends ``question`` to other owners, passes their answers to ``add``,
+and replies with ``merged``. The question has digests of the local records. An owner whose records
+all match answers ``DigestMatch``, and the very list ``local`` is noted as its answer. So ``is``
+tells such a confirmation. Any other owner sends ``Fetched``, with ``SAME`` for each match.
 """
 
 from __future__ import annotations
@@ -48,6 +54,7 @@ class ReadSet:
     def read_local(self, state: NodeState) -> bool:
         """Read the local copy; False if the store cannot."""
         try:
+            # ``fitting`` stops at the size of one message. The caller asks again for the rest.
             local = records.fitting(map(state.reader.visible, self.keys))
         except StorageError as error:
             # This counts like an owner that is down: the other owners still have the records.
@@ -76,6 +83,7 @@ class ReadSet:
     def question(self, id: int, version: int, budget_ms: int) -> Message:
         """The message that asks an owner for its records, unless they match the local digests."""
         digests = records.digests(self.local or ())
+        # Ask for the keys whose local records fit, or for all if there is no local copy.
         return Fetch(id, version, budget_ms, self.keys[: len(digests) or None], digests)
 
     def must_reread(self, state: NodeState) -> bool:
@@ -87,7 +95,7 @@ class ReadSet:
         """Count the answer of another owner, or return why it cannot be used."""
         if self.must_reread(state) and not self.read_local(state):
             return "its answer cannot be checked, because the coordinator's own copy is unreadable"
-        found = self.local  # An owner whose copy matches the digests sends no records.
+        found = self.local  # Any answer but ``Fetched`` is taken for a ``DigestMatch``.
         if type(message) is Fetched:
             try:
                 found = self._checked(message.records)
@@ -147,8 +155,8 @@ class ReadSet:
 
 
 def seals_of(state: NodeState, keys: list[bytes], found: list[bytes]) -> list[bytes]:
-    """The checksums of the contexts of these records, which may be fewer than the keys. With
-    its checksum, a client can give a context back in a put."""
+    """The *seals* of these records, which may be fewer than the keys: keyed checksums of their
+    contexts. A put accepts a context only with its seal, so that none can be forged."""
     assert state.ring.topology is not None
     contexts = map(records.context_bytes, found)
     return [*map(seal_of, contexts, keys, repeat(state.ring.topology.context_key))]

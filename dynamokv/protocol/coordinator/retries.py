@@ -109,7 +109,7 @@ def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:
 
 def is_shared(origin: Origin) -> bool:
     """Whether several calls of this process share a request, so that it may be answered in parts.
-    Its ticket is then below -1."""
+    The runtime gives such a request a ticket of its own, below -1."""
     return origin.peer == LOCAL and BACKGROUND_TICKETS < origin.id < -1
 
 
@@ -212,7 +212,8 @@ class Retries:
 
 
 def _is_repeatable(call: FailedCall) -> bool:
-    """Whether the call may have been applied, and a repetition would find that out."""
+    """Whether the call may have been applied, and a repetition would find that out. The cause
+    ``MAYBE_APPLIED`` says that a repetition could not tell either."""
     return (
         type(call.request) is m.AtomicRequest
         and call.failure.code == m.FailedCode.INDETERMINATE

@@ -14,7 +14,8 @@ One owner may have missed writes, so each *attempt* at a page asks a quorum, in 
   equal, the local rows are the page, and no other owner reads anything.
 - Otherwise each owner sends its rows without values, and these are merged. The reply is then
   ``Scanned``, even to a ``ReadPage``. Fingerprints are never merged: they are reported as unknown.
-  A merge decides nothing about atomic keys (``undecided_rows.py``).
+  A merge cannot tell what Paxos has chosen. So an atomic key on which the owners differ is marked,
+  and the caller reads it.
 
 If an owner refuses, is late or is lost, or the owners change, another attempt begins. A page
 changes nothing, so that is always safe.
@@ -22,6 +23,12 @@ changes nothing, so that is always safe.
 Pages are paid from the *background rate*, a token bucket for background work, which slows down when
 gets and puts are slow. So pages are kept out of the table of pending requests: there, a page that
 waits for tokens would count as a slow request, and lower the rate further.
+
+A ``Scan`` covers the partitions from that of its key ``start`` up to ``until``, which are its
+``partitions``. In a reply, ``following`` is the key at which the next page begins. Of the
+background rate, ``take`` takes tokens if there are any, ``turn`` queues for them, and ``spend``
+takes them in any case. Listings *rest* for a while after they have made the event loop wait for the
+disk.
 """
 
 from __future__ import annotations
@@ -195,6 +202,7 @@ class Scans(Mechanism):
         reachable = self._reachable(page)
         if quorum.result is QuorumResult.LOST:
             return self._pause(page)
+        # Ask only as many as the quorum needs.
         asked = reachable[: quorum.missing((), reachable)]
         page.waiting, page.answers = asked, {}
         seconds = min(state.patience(page.timeout, asked), page.deadline - now)
@@ -310,6 +318,7 @@ class Scans(Mechanism):
 
     def _read_local(self, page: _Page, comparison: Comparison) -> list[Effect]:
         """Reply with this node's rows of the first partitions, in which the quorum agrees."""
+        # ``end`` is the first partition that differs, or whose comparison is outdated.
         state, scan = self._state, page.scan._replace(until=comparison.end(page.scan.prefix))
         if not scan.partitions:
             # The owners differ in the very first partition, so the next attempt merges their rows.

@@ -12,6 +12,11 @@ it has asked, and not only for R of them. And without an owner's answer, it call
 counts them in ``quorum``, whose ``owners`` are all members that are asked; ``waiting`` are those
 that have yet to answer. It calls ``_advance`` after each answer, ``_hedge`` when one is late, and
 ``_lose`` if R is out of reach. Its stage is ``COLLECT`` until it has replied.
+
+``first_reachable`` makes the quorum of a get that spreads. ``silent_at`` is the time, about a
+second ahead, at which members that are asked now count as silent. ``spare`` are the owners that the
+ordinary get may still ask. ``_reply`` answers the caller, and ``_repair`` does the read repair and
+ends the get. ``peers.full`` are the members whose disks refuse writes.
 """
 
 from __future__ import annotations
@@ -122,6 +127,7 @@ class SloppyGet(GetOp):
             return super()._hedge(state, now)
         self.impatient_at = self.impatient_at or silent_at(state, self.deadline, self.waiting)
         if now >= self.impatient_at:
+            # The get has spread, and can do without the silent members.
             if self.owners and self.quorum.result is WON and self._knows_all():
                 return self._reply(state) + self._repair(state)
             failed = {**self.quorum.failed, **dict.fromkeys(self.waiting, SILENT)}
@@ -130,6 +136,7 @@ class SloppyGet(GetOp):
             if others.result is not LOST and not self.needs_owner:
                 return self._spread(state, failed)
             self.impatient_at = silent_at(state, self.deadline, ())
+        # A get that has spread has asked all at once, so only an ordinary one hedges.
         effects = [] if self.owners else super()._hedge(state, now)
         self.turn = self.impatient_at if self.owners else min(self.turn, self.impatient_at)
         return effects
@@ -143,6 +150,7 @@ class SloppyGet(GetOp):
             return self._lose(state, FailedCode.READ_FAILED, "")
         if self._knows_all():
             return self._reply(state) + self._repair(state)
+        # No owner has answered, and the fallback members lack a key.
         silent = {it for it in self.owners if self.passed_over.get(it) is SILENT}
         if silent.isdisjoint(state.peers.up):
             why = within_region(state.ring, self.request.level, UNKNOWN_KEY)

@@ -5,16 +5,22 @@ they cannot, it *spreads*: it writes to the first N reachable members of the key
 and counts them alike. Those that are no owners are *fallback members*, and store the record as a
 hint. A member that fails or is silent is passed over, and the next one takes its place.
 
-If no owner can coordinate, a fallback member does. Three rules keep causality exact:
+If no owner can coordinate, a fallback member does. Three rules keep causality exact. The first two
+are followed by ``make_as_fallback``, which this file calls, and by the store of hints:
 
 1. It builds the new version on the merge of all its hints for the key, and stores it as a hint.
 2. It writes under an *actor* id (its name in vector clocks) that it drops when it deletes a hint.
-3. Tombstone collection passes no undelivered hint (``repair/tombstone_gc/collector.py``).
+3. The collector of tombstones raises no horizon past a hint that is still undelivered.
 
 ``SloppyPut`` extends the ordinary put, ``PutOp``. That put keeps its new records in ``writes``, and
 counts acknowledgements in ``quorum``, whose ``owners`` are all members that are asked. ``stored``
 says that the local write is durable. After each answer, ``_advance`` calls ``_reply`` if W is
 reached, and ``_lose`` if it is out of reach. A *token* is a context as the application passes it.
+
+``first_reachable`` makes the quorum of a round that spreads, and lists the owners that it leaves
+out as ``failed``. ``silent_at`` is the time, about a second ahead, at which members that are asked
+now count as silent. A member is ``stalled`` if its disk hangs, and ``withdrawn`` once it is not
+asked for that reason. The ordinary put's own ``fallbacks`` are not used while the put spreads.
 """
 
 from __future__ import annotations
@@ -143,7 +149,8 @@ class SloppyPut(PutOp):
         if not self.request.delete:
             return ""
         # A tombstone has to replace all that its writer means. That fails if the writer has seen
-        # only hints, and nothing that owners hold.
+        # only hints, and nothing that owners hold: then all actors in its token, with that of the
+        # put which returned the token (``own``), have the prefix of fallback members.
         actors = [*seen, own.actor] if (own := own_dot(token)) else seen
         return UNSAFE_DELETE if all(it.startswith(FALLBACK_PREFIX) for it in actors) else ""
 
@@ -210,6 +217,7 @@ class SloppyPut(PutOp):
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
         """Pass over the members that are silent, if others can take their places."""
         is_due = self.stage is REPLICATE and self.impatient_at <= now < self.deadline
+        # Members are passed over only once the own write is durable.
         if is_due and self.stored:
             silent = dict.fromkeys(filter(self.waits_for, self.quorum.owners), SILENT)
             if self._pass_over(state, silent):
@@ -251,6 +259,7 @@ class SloppyPut(PutOp):
         failed = {**self.passed_over, **self.quorum.failed, **silent}
         failed.pop(state.node_id, None)  # A copy that is in doubt still keeps this write.
         owners, *further = state.ring.owner_sets(self.writes.keys)
+        # ``further``: the keys have moved apart, and have no common preference list.
         if further or first_reachable(state, self.request.level, owners, failed).result is LOST:
             return False
         self.passed_over = failed

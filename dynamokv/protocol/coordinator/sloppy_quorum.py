@@ -86,6 +86,8 @@ class Fallbacks:
         if state.ring.abroad and not writes.parts:
             # Another region that is cut off as a whole gets one hint, not one for each owner.
             targets = hint_targets(state, quorum.owners, self.unreachable)
+        # ``writes.part`` has the keys and records for an owner: all, unless the keys have moved
+        # apart (``parts``). ``add_reference`` returns no rows if there is no room for hints.
         rows: list[Row] = []
         for owner in targets:
             if added := state.hints.add_reference(owner, *writes.part(owner)):
@@ -150,6 +152,7 @@ def first_reachable(
     ``extra`` is how many further members are asked."""
     listed, replicas = state.preference_list(level, owners), replicas_of(owners)
     # A member that has yet to name its release might not know what a fallback member is asked.
+    # ``features.awaited`` are the members whose feature level is not known yet.
     unfit = {*passed_over, *state.features.awaited.difference(replicas)}
     # Nor is a member asked that has *withdrawn*, because its disk has stalled.
     unfit |= (withdrawn := state.peers.withdrawn - {state.node_id})

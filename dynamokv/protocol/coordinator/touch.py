@@ -4,10 +4,13 @@ It is a quorum get, and then a put of the very record that the get has found, wi
 Replicas that hold the same version keep the later of two expiries. Because no version is made, a
 touch never hides a concurrent write, any owner may coordinate it, and it may be applied twice.
 
-At the sloppy levels, one owner is enough: fallback members stand in for the others in both steps.
-They refuse a hint of an old version, whose tombstone may have been collected. So they get a
-``Renewal``, which says when the version was found alive. The owners still refuse it on delivery if
-it was deleted or collected since.
+The router starts a ``TouchOp`` at an owner of the key. That runs an ordinary get, and then a
+``TouchWrite``, which is the ordinary put without its first step, the making of a version.
+
+At the sloppy levels, ``SLOPPY_QUORUM`` and ``ANY``, this one owner is enough: fallback members
+stand in for the others in both steps. But they refuse a hint of an old version, whose tombstone may
+have been collected. So they get a ``Renewal``: a hint that also says when the version was found
+alive. The owners still refuse it on delivery if the version was deleted or collected since.
 """
 
 from __future__ import annotations
@@ -43,22 +46,36 @@ _HERE: Final = Origin(LOCAL, 0)
 
 
 class TouchWrite(PutOp):
-    """The write of a touch: a put that makes no version, but replicates the given record. It
-    answers the caller itself, because its answer may have to wait until cached copies are
-    invalidated, after the operation has ended. ``read_at`` is when the record was found alive."""
+    """The write of a touch: a put that makes no version, but replicates the given record.
 
-    stage = REPLICATE  # Its record exists already.
+    In the stage ``CREATE``, ``PutOp.start`` would make new records, and keep them in ``writes``. In
+    the stage ``REPLICATE``, it takes ``writes`` as they are, merges them into the local copy, and
+    sends them to the other owners. So this class begins in that stage, and sets ``writes`` itself.
+
+    At W acknowledgements, the put sends the result of ``_receipt`` straight to the touch's caller.
+    That reply may be held back for holders of read leases, when ``TouchOp`` has already ended.
+
+    Attributes:
+        read_at: when the record was found alive, as a time of the hybrid clock.
+    """
+
+    stage = REPLICATE
 
     def __init__(self, state: NodeState, touch: TouchOp, record: bytes) -> None:
         now, key = state.clock.monotonic(), state.ring.locate(touch.request.name)[0]
         request, budget_ms = touch.request, max(1, round((touch.deadline - now) * 1000))
         # After the level: sloppy=False, delete=False, ttl_ms=0. The value is a placeholder, since
-        # the record exists. After a sloppy quorum, the next read might find the old expiry.
+        # the record exists. The flag ``sloppy`` is off, so that at a strict level no hint counts
+        # towards W: the next read might find the old expiry. ``SloppyTouchWrite`` turns to fallback
+        # members without that flag.
         put = PutRequest(0, 0, budget_ms, request.level, False, False, 0, [request.name], [b""], [])
         super().__init__(touch.id, touch.origin, put, now)
-        # The budget was rounded. With a later deadline, the last timer would fire forever.
+        # The budget was rounded, so use the touch's exact deadline. The table fires the timer at
+        # that time, and would do so again and again if this write did not give up then.
         self.deadline = self.turn = touch.deadline
+        # The caller gets no token. ``given=None``: siblings that owners report are left alone.
         self.writes = WriteSet([key], [NewVersion(record, token=b"")], given=None)
+        # The present time: the wall clock's, unless the hybrid clock has run ahead of it.
         self.read_at = max(time_at(state.clock.wall_ms()), state.hybrid.last)
 
     def _receipt(self, writes: WriteSet) -> Message:
@@ -68,20 +85,24 @@ class TouchWrite(PutOp):
 
 
 class SloppyTouchWrite(TouchWrite, SloppyPut):
-    """The write of a touch at a sloppy level. If too few owners acknowledge it, it goes on to
-    fallback members. Those of earlier releases know no ``Renewal``, and get a plain hint."""
+    """The write of a touch at a sloppy level. ``SloppyPut`` asks the owners first. If too few of
+    them acknowledge, it goes on to fallback members, and calls ``_send_hint`` for each."""
 
     def _send_hint(self, state: NodeState, fallback: NodeId, hint: Hint) -> Send:
+        # ``Renewal`` came with the feature level ``CUSTODY``. Earlier releases get a plain hint.
         is_known = state.features.supports(fallback, Feature.CUSTODY)
         return Send(fallback, Renewal(*hint, self.read_at) if is_known else hint)
 
 
 class TouchOp(PendingOperation[NodeState]):
     """One ``Touch``. It passes each event to its current part: first a get, then a ``TouchWrite``.
-    It takes on that part's request id and next timer (``turn``), so that their events come here."""
+    It takes on that part's request id and next timer (``turn``), so that their events come here.
+    It also shows the part's ``epoch``, by which the table knows whether to restart it after a
+    change of the ring."""
 
     def __init__(self, id: int, origin: Origin, request: Touch, now: float) -> None:
         super().__init__(id, origin, request, now)
+        # No put follows with the context of this read, so it needs no *seals* (checksums).
         get = GetRequest(0, 0, request.budget_ms, request.level, sealed=False, names=[request.name])
         kind = SloppyGet if request.level in SLOPPY else GetOp
         self._part: GetOp | PutOp = kind(id, _HERE, get, now)
@@ -126,6 +147,7 @@ class TouchOp(PendingOperation[NodeState]):
     def _extend(self, state: NodeState, read: GetDone) -> list[Effect]:
         request, wall_ms = self.request, state.clock.wall_ms()
         (found,) = read.records
+        # ``extended`` returns the same object if no live value expires before the new time.
         touched = records.extended(found, wall_ms, wall_ms + request.ttl_ms)
         if touched is found:
             # Nothing to extend. An absent key stays absent, and an expired value stays expired.

@@ -17,7 +17,11 @@ from dynamokv.wire.messages import FailedCode
 
 
 class UpgradedForward(ForwardOp):
-    """One of ``LATER_REQUESTS`` that a client forwards."""
+    """One of ``LATER_REQUESTS`` that a client forwards.
+
+    ``ForwardOp.start`` gets the members that may serve it from ``_candidates``, and sends it to one
+    that is up. ``_end`` answers the caller with a failure of this code and text.
+    """
 
     def start(self, state: ProcessState) -> list[Effect]:
         if self._candidates(state):

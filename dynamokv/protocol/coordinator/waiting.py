@@ -13,6 +13,11 @@ a key keep their order.
 A *barrier* is a write by which a worker learns that all earlier writes are durable, before it
 repeats a put whose answer was lost. So it stays behind all waiting writes, or the worker could
 repeat one of them.
+
+Of the semaphore, ``wait`` joins the queue, ``reserve`` gives the first request its turn if there is
+room, and ``release`` ends a turn. ``is_awaited`` says that a request for one of these keys is
+queued. An operation that ``is_paced`` has waited, so it is not refused just because this member is
+behind with its messages.
 """
 
 from __future__ import annotations
@@ -57,7 +62,7 @@ def in_turn(
         return operation
     large.release(origin, operation.began)  # Expired turns must not keep the fast path closed.
     keys = state.ring.locate_all(request.names)[0]
-    # A put without a context keeps no stored value.
+    # A put without a context keeps no stored value. A round of Paxos keeps that of each key.
     read = compress(keys, request.contexts) if type(request) is PutRequest else dict.fromkeys(keys)
     size_bytes = sum([size_of(state.store.peek(key, head=True) or b"") for key in read])
     if size_bytes > LARGE_RECORDS_BYTES or large.is_awaited(request.names) or _is_barrier(keys):
@@ -116,6 +121,7 @@ class WaitingOp(PendingOperation[NodeState]):
         self.done = True
         self._on_turn()
         request = self.request._replace(budget_ms=max(1, int((self.deadline - now) * 1000)))
+        # Pass the request to the router again, as the peer's message or the application's call.
         return [Requeue(Received(peer, request) if peer else Request(id, request))]
 
     def waits_for(self, peer: bytes) -> bool:

@@ -5,8 +5,20 @@ by a *dot*: its coordinator's id and logical time.
 
 A put without a context must replace all that was acknowledged before it began. Its coordinator may
 have missed such a write. An owner that has it then reports it as a sibling, and the put is
-*reissued*: its value gets a later dot, with a context that covers the missed write. Likewise, an
-increment is reissued if the writes that it has missed give it another expiry (``counters.py``).
+*reissued*: its value gets a later dot, with a context that covers the missed write.
+
+An increment of a counter replaces no other writes, but it has to take the counter's expiry. A
+coordinator that has missed the counter's creation or its deletion gives it the wrong one. So owners
+report their whole record, and if the merge of those calls for another expiry, the increment is
+reissued with that expiry and the same total.
+
+The put makes a ``WriteSet``, and sends its ``records``. It passes each owner's report to
+``note_siblings``, and at its quorum calls ``note_wrong_expiries``. If anything is ``missed`` then,
+it calls ``take_finished`` (only for a batch of several calls), ``why_not_reissue`` and ``reissue``,
+and sends the records again. Before any other further attempt, it calls ``merge_locally``.
+
+A *token* is a context as the application holds it. A writer gives one, and gets a new one back. An
+increment gives the constant ``INCREMENT`` in its place.
 """
 
 from __future__ import annotations
@@ -35,16 +47,18 @@ from dynamokv.wire.stored.counters import INCREMENT
 from dynamokv.wire.stored.keys import partition_of
 
 SPLIT_BATCH: Final = FailedCode.NO_COPY
-"""The failure of a batch that is not applied, but whose keys may succeed one by one. It shares the
-number at which the senders of all releases repeat each name alone."""
+"""The failure of a batch that is not applied, but whose keys may succeed one by one. It has no code
+of its own, because senders of all releases react to ``NO_COPY`` by sending each key alone."""
 
 
 class WriteSet:
     """The records that one put replicates.
 
     Args:
-        made: for each key, its new record with the context for its writer, or why it was refused.
-        given: the contexts that the writer gave, if any. ``None``: never reissue this write.
+        made: for each key, its new record with the new token for its writer, or why it was
+            refused. It is empty if the whole batch is too large.
+        given: the tokens that the writer gave, if any.
+            ``None``: never reissue this write.
 
     Attributes:
         keys, records: what is replicated, without the keys that were refused.
@@ -68,8 +82,9 @@ class WriteSet:
         if PutError in map(type, made):
             self.errors = [it if isinstance(it, PutError) else 0 for it in made]
         if self.errors or not made or (given and given[1:]):
-            # The last record of a key includes its earlier ones. It takes the place of the first,
-            # as in the fast path's message, to which the owners' answers refer.
+            # Drop the keys without a record, and the repetitions of a key, which only a batch with
+            # several tokens can have. The last record of a key includes its earlier ones. It takes
+            # the place of the first, as in the fast path's message, to which the answers refer.
             last = {keys[at]: at for at, it in enumerate(made) if type(it) is NewVersion}
             self._keep(last.values())
         self.missed: dict[int, Context] = {}
@@ -106,18 +121,21 @@ class WriteSet:
         rows: list[Row] = []
         for at, (key, record) in enumerate(zip(self.keys, self.records, strict=True)):
             if not is_replica(state.ring, state.node_id, key):
-                # The key has moved away. A merge would find this node's earlier writes missing,
-                # and wrongly conclude that its disk has lost them.
+                # The key has moved away. A merge that brings a write of this node which the store
+                # lacks concludes that the disk has lost it. Here that would be wrong.
                 continue
             # ``merge_valid`` skips the check for timestamps from the future. This node's own record
             # could fail it, if the clock has been set back.
             joined = state.store.merge_valid(key, record, records.context_of(record))
-            # If the merge changes nothing, write the stored record again unless it is durable.
+            # ``joined`` is the new record, unless the merge adds nothing or the record is below the
+            # horizon. Then the stored record is written again if it is not durable yet, so that the
+            # acknowledgement waits for it.
             merged = joined if isinstance(joined, bytes) else state.store.unsynced(key)
             rows += [(key, merged)] if merged is not None else []
             if abstained:
                 # Repair may have restored lost writes since. Note them as missed, just as if
-                # another owner had reported them as siblings.
+                # another owner had reported them as siblings. ``beside`` makes such a report: the
+                # context of ``held`` if that has siblings, else nothing.
                 held = merged or state.store.peek(key) or record
                 is_increment = self._token(at) == INCREMENT
                 self._note(at, held if is_increment else records.beside(record, held))
@@ -145,7 +163,7 @@ class WriteSet:
             self.missed[at] = join_contexts(self.missed.get(at, {}), context)
 
     def _token(self, at: int) -> bytes:
-        """The context that the writer gave for this record; ``INCREMENT`` for that of a counter."""
+        """The token that the writer gave for this record; empty if it gave none."""
         return self._given[self._positions[at]] if self._given else b""
 
     def note_wrong_expiries(self, state: NodeState, request: PutRequest) -> None:
@@ -154,12 +172,18 @@ class WriteSet:
             if key in self.counters:
                 merged = records.decode(self.counters[key])
                 sent = sent_increment(state, request, self._positions[at], self.records[at])
+                # ``sent`` is the increment as this node has made it. ``corrected`` returns a new
+                # version for it only if ``merged`` calls for another expiry.
                 if sent.corrected(merged, state.dots.actor, state.clock.wall_ms()):
                     self.missed[at] = merged.context
 
     def take_finished(self) -> WriteSet:
-        """Move the keys that have missed nothing to a write set with a reply of its own. In each
-        of the two replies, the keys of the other one have the code ``ELSEWHERE``."""
+        """Move the keys that have missed nothing to a write set with a reply of its own. So the
+        calls that share this batch need not wait for the reissue of another call's key.
+
+        Both replies have an entry for every key. Those of the other reply have the code
+        ``ELSEWHERE``, at which the runtime, which answers each call, lets that call wait on.
+        """
         finished, missed, count = copy(self), self.missed, len(self.contexts)
         finished._keep([at for at in range(len(self.keys)) if at not in missed])
         self._keep(missed)
@@ -180,6 +204,8 @@ class WriteSet:
         has_left = not all(is_replica(state.ring, state.node_id, key) for key in keys)
         if has_left or unfit is eligibility.UNPREPARED:
             # Without a copy, it does not know its own later writes, which a new dot would cover.
+            # The other reasons do no harm: a member that has lost writes has taken a new actor id,
+            # and one with a stalled disk still sees the writes that it has staged.
             return "the key moved to other owners while it was being written concurrently"
         return None
 
@@ -191,6 +217,7 @@ class WriteSet:
             key, position = self.keys[at], self._positions[at]
             first = NewVersion(self.records[at], self.contexts[position])
             if key in self.counters:
+                # Merge the owners' reports into the local copy, and correct the expiry there.
                 sent = sent_increment(state, request, position, first.record)
                 self.records[at] = make_increment_again(state, key, sent, self.counters[key])
             else:

@@ -34,7 +34,15 @@ from dynamokv.wire.stored.record import ABSENT, digest
 
 
 class FastAtomicRead(FastRead):
-    """One such read. ``found`` is this member's ballot, record, and the register in that record."""
+    """One such read. The constructor of its base class keeps the ``request``, its ``origin``, its
+    ``keys``, and the ring's ``epoch``.
+
+    Attributes:
+        found: the ballot that this member has promised, its record, and the register in that.
+        asked, yes: the peers that were sent ``prepare``, and the owners that agree so far.
+        sent: the messages, kept for retransmission.
+        updater: applies requests to registers. Only the general operation needs it.
+    """
 
     prepare: Prepare | PrepareAll
 
@@ -85,7 +93,8 @@ class FastAtomicRead(FastRead):
         _, record, register = self.found
         outcome = read(register, state.clock.wall_ms())
         if outcome is None or self.epoch != state.ring.epoch:
-            return None  # the value has expired, which takes a write, or the topology has changed
+            return None  # it has expired or a transaction holds it, or the topology has changed
+        # As the coordinator, this member may have proposed a later value meanwhile.
         if self.origin.peer and not _is_newest(state, self.keys[0], record):
             return None
         held = AcknowledgedRecords(

@@ -120,11 +120,13 @@ class AtomicRouting:
             return False
         if not others and state.round_trips.distances:
             return False  # some members are far away, so a near owner may be quicker
+        # It is *silent* if its answer to an earlier request is overdue.
         return not state.load.credit.is_silent(first, state.clock.monotonic())
 
     def _support_submit(self, others: Owners) -> bool:
         """Whether submitted writes are enabled, and these one or two members run a release that
         understands them."""
+        # The tuple ``(0, 0)`` gives ``get`` its default for each of the two members.
         lowest = min(map(self._state.features.levels.get, others, (0, 0)))  # 0 if unknown
         return lowest >= _ONE_ROUND_TRIP and self._state.settings.one_round_trip
 

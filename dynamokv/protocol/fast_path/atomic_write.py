@@ -35,7 +35,14 @@ _WRITE_FAILED: Final = e.WriteFailed(id=0, reason="")  # of no request; the runt
 
 class FastAtomicWrite(FastWrite):
     """One call, or a batch of calls, that this member answers itself. ``FastQuorums`` counts the
-    owners that accept it into ``yes``, and sends the reply that is prepared here."""
+    owners that accept it into ``yes``, and at a majority sends the ``reply`` that is prepared here.
+
+    Attributes:
+        accept, sent: the proposal, and the effects that carry it, kept for retransmission.
+        outcomes: the result of each call.
+        asked, coordinator: the owners that may answer, and the one that must: this member.
+        written: the new records, for read leases.
+    """
 
     accept: Accept | AcceptAll
 

@@ -93,7 +93,9 @@ def _if_current(
 ) -> FastHandler:
     """Serve only messages that name this member's topology, and have not timed out in the queue."""
     ring, is_over = state.ring, state.load.queue_delay.is_over
-    large = state.load.large_records  # While it defers writes, a barrier must not pass them.
+    # While ``large.is_busy``, some writes wait for memory. A *barrier*, a write whose answer says
+    # that all earlier ones are durable, must not overtake them. The general path sees to that.
+    large = state.load.large_records
 
     def handle(peer: bytes, message: Any) -> list[Effect] | None:
         if message.version != ring.version or is_over(peer, message.budget_ms):

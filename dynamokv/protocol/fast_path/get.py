@@ -103,7 +103,10 @@ class FastGet(FastRead):
         return [answer(self.origin, done)]
 
     def full(self, state: ExtendedState) -> GetOp:
-        """The general operation that takes over."""
+        """The general operation that takes over. It is not started, but put into the state in
+        which its ``start`` would have left it: ``reads`` has the local answer, ``waiting`` the peer
+        that was asked, and ``spare`` the owner that a hedge asks, at the time ``turn``. ``backoff``
+        is the pause between hedges."""
         kind = SloppyGet if self.request.level in SLOPPY else GetOp
         get = kind(self.id, self.origin, self.request, self.began)
         get.epoch, get.version, get.quorum = self.epoch, self.version, self.quorum(state)

@@ -65,7 +65,8 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     # Each key's stored record is read. Its version is the record that replaces it, with the
     # causal context for the caller.
     if request.contexts:
-        # If the general path has to begin again, the logical clock is set back to this reading.
+        # If the general path has to begin again, the logical clock is set back to this reading, so
+        # that both paths make the same versions.
         clock = state.hybrid.last, state.hybrid.needs_ceiling
         put.versions, put.keeps_siblings = make_all(state, request, keys), all(request.contexts)
         # Siblings that an owner reports need no further round if each key has a context. But for
@@ -117,13 +118,20 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
 
 
 class FastPut(FastWrite):
-    """A put that waits for the owners to store its new ``versions``, one for each key."""
+    """A put that waits for the owners to store its new ``versions``, one for each key.
+
+    ``FastQuorums`` adds each owner that has stored them to ``yes``. With this member and one more,
+    it sends ``reply``. ``awaits_own_disk``: two peers are not enough. ``keeps_siblings``: an
+    owner's report of siblings counts as a plain acknowledgement.
+    """
 
     versions: Sequence[NewVersion | PutError]
     awaits_own_disk = True
 
     def full(self, state: ExtendedState) -> PutOp:
-        """The general operation that takes over."""
+        """The general operation that takes over. It is not started, but put into the state in
+        which it waits for acknowledgements: ``writes`` has the records that were sent, ``quorum``
+        the answers so far, and ``stored`` says whether the local write is durable."""
         kind = SloppyPut if needs_no_owner(self.request) else PutOp
         put = kind(self.id, self.origin, self.request, self.began)
         put.writes = WriteSet(self.keys, self.versions, self.request.contexts)

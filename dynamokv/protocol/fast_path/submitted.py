@@ -48,7 +48,11 @@ _LOST: Final = "the coordinator's proposal was lost"
 
 
 class FastSubmission(FastWrite):
-    """A submitted write while all goes well. ``FastQuorums`` counts the answers into ``yes``."""
+    """A submitted write while all goes well. ``FastQuorums`` counts the answers into ``yes``.
+
+    It takes them from the owners in ``asked``, and only once ``on_proposal`` has set ``reply``. At
+    a majority it sends that, when no holder of a read lease has older records than ``written``.
+    """
 
     is_light = True  # no answer to it causes background work
     proposal: SubmittedAccept | None = None
@@ -124,6 +128,10 @@ class SubmittedWrite(ForwardOp):
     remembers the unique ids (*tokens*) of its recent writes, and applies none twice. If it may
     have forgotten the token, the retry fails as uncertain.
 
+    Of the parent class, ``take_over`` makes an operation whose request was already sent to one
+    owner, and ``_end`` fails it. Its own handlers pass the coordinator's reply to the caller, try
+    the next owner after a failure, and fail at the deadline.
+
     Attributes:
         yes, no: the owners that have stored the proposal, and those that will not.
         proposal: the coordinator's Accept, once it has arrived here.
@@ -166,6 +174,7 @@ class SubmittedWrite(ForwardOp):
         if type(message) is Replicated or type(message) is Siblings:  # both mean "stored"
             if peer not in self.yes:
                 self.yes.append(peer)
+            # The coordinator has stored its proposal, so no reply of its own will follow.
             if self.asked == [peer] == [self.coordinator]:
                 self.asked = []
             return self._settle(state)
@@ -213,6 +222,7 @@ class SubmittedWrite(ForwardOp):
             if {*self.no, self.coordinator}.issuperset(self.owners):
                 return self._repeat(state, "no majority of the owners accepted the write")
             return []
+        # It is decided. A holder of read leases gives its own disk a moment to store it too.
         if me not in yes and me not in self.no and state.leases.leased:
             self.turn = min(self.turn, state.clock.monotonic() + OWN_DISK_SECONDS)
             return []
