@@ -11,6 +11,11 @@ id for version vectors, and the *clock ceiling*, an upper bound of all timestamp
 a split brain there are two *histories*, of which one is *outranked* and *gives way*. A member is
 *in doubt* about partitions in which it may have lost writes.
 
+A member that gives way *sets its store aside*: the runtime moves it away, and may join again as a
+new member. ``health.refusal`` is the reason why a member serves nothing, and is empty otherwise.
+The effect ``Ready`` tells the runtime that the member serves, and ``JoinFailed`` that it never
+will. ``TopologyStored(0)`` and ``IdentityStored(None)`` report writes that the disk has refused.
+
 Rules:
     - Before the identity row of this run is durable, the node creates no version and asks for no
       place (``identity.py``). A member that forgets its identity could never return.
@@ -142,6 +147,8 @@ class IdentityRows:
         """Save the Merkle trees. Then record the clean shutdown, and the state that the next run
         may reuse, in one batch."""
         state = self.state
+        # More trees remain to be saved. The store adds them to this empty batch, and then this
+        # event comes again.
         if state.saved_trees.stop():
             return [e.Write(e.NO_ROWS, event, event)]
         identity = self.write(clean=True)
@@ -150,6 +157,7 @@ class IdentityRows:
 
     def on_amnesia(self) -> list[Effect]:
         """The store lacks a write that this node has made: make a new actor id durable."""
+        # The actor id may also change without a lost write. That needs no warning.
         if not self.state.dots.on_actor_written():
             return [self.write()]
         self.state.counters["amnesia"] += 1
@@ -381,9 +389,12 @@ class Lifecycle(Mechanism):
             news = self.reach.on_disk_refused()
             return [e.Report("storage", "ERROR", text), *news] if news else []
         self.state.hybrid.raise_ceiling(event.ceiling)
+        # ``is_passed_over``: eviction has found too little space, although this small write fitted.
         self.state.health.on_disk(takes_writes=not self.reach.is_passed_over)
         self.identity.has_failed_write = False
+        # ``speaks``: the failure detector may answer probes now.
         self.identity.is_durable = self.reach.speaks = True
+        # The new actor id is durable, so the store need not report its lost data again.
         effects: list[Effect] = [e.LossAcknowledged()] if self.state.health.store_forgot else []
         self.state.health.on_loss_handled()
         if self.seeker is not None:
@@ -428,6 +439,8 @@ class Lifecycle(Mechanism):
         topology = self.state.ring.topology
         if self.phase is not Phase.CHECKING or topology is None:
             return self.phase is Phase.JOINING
+        # In a ring of two, a member that stops leaves its partitions to the other
+        # (``stepped_aside``), and is no newcomer for that.
         return self.state.node_id not in stepped_aside(topology).union(*topology.owners)
 
     def _moves(self) -> bool:
@@ -492,6 +505,7 @@ class Lifecycle(Mechanism):
         if it has stored writes already. A full member stops."""
         state, before = self.state, self.state.ring.topology
         mine = before.member(state.node_id) if before is not None else None
+        # ``left``: it has left on request, and was not removed against its will.
         left = mine is not None and mine.state is MemberState.LEAVING and not self.manager.stays
         left |= self.hand_over.leaving_since() is not None or self.phase is Phase.LEFT
         # A member that has left forwards calls to the ring, which a copy must not do.

@@ -8,6 +8,11 @@ member's own host to ``HandOver``, the loss of members to ``Recovery``, the end 
 ``RegionDrops``, and the wish for fewer sets of owners to ``Regrouping``. An ``Origin`` names a
 caller; its peer is ``LOCAL`` if that is in this process.
 
+An ``RpcCaller`` keeps one ``open`` request for each subject, and matches its answers. The effect of
+its ``send`` to ``ANY_LEADER`` is dropped here, because ``_ask_leader`` sends the request to whoever
+leads at the time. A call ends as ``done``, as ``refused``, as ``undecided`` if the change may still
+come, or as ``not_here``, which sends a client to another member.
+
 Rules:
     - A call for a departure ends when the topology does not name the member any more. Its
       partitions have other owners by then.
@@ -145,6 +150,7 @@ class Manager:
         found: list[RingMember] = []
         region = self.state.ring.region
         if request.action == m.Management.PLAN_IN_REGION and request.members:
+            # This action carries the newcomers' region as the last of its names.
             region = request.members[-1]
             request = request._replace(action=m.Management.PLAN, members=request.members[:-1])
         for name in request.members:
@@ -324,6 +330,7 @@ class Manager:
         for number in range(newcomers):
             node_id = NodeId(self.state.rng.randbytes(16))
             names[node_id] = f"newcomer {number + 1}"
+            # A made-up member, whose address cannot be a real one.
             after = after.with_member(RingMember(node_id, f"\0{number}", "", 1, region=region))
         for name in due_regions(after, names.keys()):
             after = after.with_region(name)

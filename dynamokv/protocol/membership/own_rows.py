@@ -111,6 +111,7 @@ class OwnRowRepair:
         state = self.state
         for partition in state.trees.by_partition.keys() & held:
             if _overlaps(quarantined, row_keys.partition_range(partition)):
+                # Drop its horizon, which would refuse the old writes that repair brings back.
                 state.horizons.doubt(partition)
                 state.health.on_failed_read([partition])
 

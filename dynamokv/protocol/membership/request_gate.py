@@ -11,12 +11,13 @@ Rules:
     - With the number of all partitions, and not only of its own, a request is compared by two
       integers in the usual case. The price is that it may wait for a topology that did not concern
       it.
-    - A refusal names the epoch only. Its receiver fetches the topology once, and not with each
-      refusal.
+    - A refusal (``Refresh``) names the epoch only. Its receiver fetches the topology once, and not
+      with each refusal.
     - A partition is compared with others only when the topology is on the disk. It is there behind
       all earlier writes, so the comparison cannot miss one that is acknowledged later.
-    - So is a vote. It replaces the vote for the present topology, which may be the only copy.
-    - Both also wait until no process reads what it has cached before a move.
+    - A vote for the next topology waits for the disk too. It overwrites the stored vote for the
+      present one, which until then may be the only durable copy of that. Comparisons and votes also
+      wait until no holder of a read lease or loan reads what it has cached before a move.
     - Only members send records. Tombstones are collected without a member that was removed, so its
       records could bring deleted values back, or be taken for deleted themselves.
 """
@@ -112,6 +113,7 @@ def catch_up_soon(state: NodeState, refused: m.Message) -> None:
     partitions soon. The other owners may have decided it, and the coordinator does not wait for
     this one's answer then."""
     if isinstance(refused, Accept | AcceptAll):
+        # ``unhinted`` has the partitions with missed writes, which anti-entropy compares first.
         state.hints.unhinted.update(map(partition_of, refused.keys))
 
 
@@ -128,6 +130,7 @@ def has_to_wait(state: NodeState, message: Any) -> bool:
         if state.has_outdated_caches():
             return True
         known = state.ring.stored_epoch
+    # The second test holds only for ``NEED_DISK``: the present topology is not stored yet.
     return known < version_of(message) or known < state.ring.epoch
 
 
@@ -184,6 +187,7 @@ class RequestGate(Mechanism):
                 return [Send(peer, m.Refused(message.id, m.RefusedReason.EXPIRED, EXPIRED))]
             if state.ring.topology is None or state.health.refusal:  # it serves nothing
                 return [Send(peer, _of_no_member(state, peer, message))]
+            # This member's disk hangs, so it queues no more writes.
             if state.health.holds_off_writes and _is_held_off(state, message):
                 catch_up_soon(state, message)
                 id = getattr(message, "id", 0)
@@ -212,6 +216,7 @@ class RequestGate(Mechanism):
         """The same for requests of votes, which only have to wait."""
 
         def serve(peer: bytes, message: Any) -> list[Effect]:
+            # Without a topology, it votes only in epoch 0, in which the seeds elect a founder.
             if (self.state.ring.topology is None and message.epoch) or self.state.health.refusal:
                 return []
             if has_to_wait(self.state, message):

@@ -38,7 +38,8 @@ from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 
 SAMPLES: Final = 512
-"""Answer times from which the percentiles are taken: 25 of them lie above the 95th."""
+"""Answer times from which the percentiles are taken: 25 of them lie above the 95th, which hedging
+uses."""
 
 FIRST_SAMPLES: Final = 8
 RECOMPUTE_SAMPLES: Final = 64
@@ -69,7 +70,7 @@ class RecentAnswers:
         usual: their lower quartile, which holds even if most peers are slow.
         late: seconds after which an answer adds to its peer's lag.
         outlier: seconds after which a lagging peer is not waited for.
-        tail: their 99th percentile; 0 until it is known.
+        tail: their 99th percentile; 0 until it is known. A forwarded get is hedged after it.
         due: answers until the next computation.
     """
 
@@ -95,7 +96,8 @@ class AnswerTimes:
     """The answer times of the peers of one process.
 
     Args:
-        on_reads: is given the sorted times of replicas' reads, whenever they are computed.
+        on_reads: is given the sorted times of replicas' reads, whenever they are computed. Hedging
+            takes its delay from their 95th percentile.
         trips: the measured round trips. Its ``distances`` is empty in a local network.
 
     Attributes:
@@ -103,7 +105,8 @@ class AnswerTimes:
         gets: the answers of coordinators to gets.
         lags: by peer, its lag in seconds and when that expires. An expired lag stays until the
             peer answers in time.
-        heard_at: by peer, when its last answer came.
+        heard_at: by peer, when its last answer came. The failure detector makes no extra probe of a
+            peer that has just answered.
     """
 
     def __init__(self, on_reads: Callable[[list[float]], None], trips: RoundTrips) -> None:
@@ -127,12 +130,15 @@ class AnswerTimes:
             return
         self.heard_at[peer] = now
         if peer in self._round_trips.rising:
-            # The peer's round trip seems to grow. A quick answer shows that it does not.
+            # The peer's latest probes were slow, and a few more would raise its distance. If this
+            # answer is clearly quicker, they only met a queue, and ``refute_rise`` drops them.
             self._round_trips.refute_rise(peer, seconds)
         if self._round_trips.distances:
+            # Take off the peer's distance.
             seconds = self._round_trips.beyond(peer, seconds)
             if seconds > NEAR_SECONDS and kind in (m.GetDone, m.PutDone):
-                # Allow for the coordinator's own wait: two round trips to the farthest member.
+                # Allow for the coordinator's own wait. ``patience(x)`` is ``x`` plus two round
+                # trips to the farthest member.
                 seconds -= self._round_trips.patience(0.0)
                 if seconds <= 0:
                     return  # It has asked far owners, which says nothing about its own speed.
@@ -167,6 +173,7 @@ class AnswerTimes:
 
     def _average(self, peer: bytes, excess: float, now: float) -> None:
         """Move a peer's lag halfway to ``excess``, and drop it once it is negligible."""
+        # An expired lag counts too: one timely answer halves it, as it would a current one.
         before, _ = self.lags.pop(peer, (0.0, now))
         lag = (before + excess) / 2
         if lag > MARGIN_SECONDS / 2:

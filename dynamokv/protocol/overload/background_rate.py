@@ -168,6 +168,7 @@ class BackgroundRate:
         if self.pace is Pace.PATIENT:
             return limits.BACKGROUND_FLOOR / 4  # Several members copy at once, so floors add up.
         if self.pace is Pace.URGENT:
+            # A fixed number of bytes per second, which only a deadline lets exceed the base rate.
             restoring = limits.RESTORING_BYTES_PER_SECOND / self._base_rate
             allowed = restoring if self.has_deadline else min(1.0, restoring)
             return max(limits.BACKGROUND_FLOOR, allowed)
@@ -190,6 +191,7 @@ class BackgroundRate:
         nothing. A node that serves no requests starts higher, and relies on its peers' notices."""
         start = limits.BACKGROUND_BYTES_PER_SECOND / self._base_rate
         self.share = max(self.floor, limits.BACKGROUND_FLOOR if self._is_serving else min(1, start))
+        # With this ``_calm``, the rate about doubles at the next decision.
         self._calm = 1 / GROWTH if self._is_serving else math.inf
 
     # --- measurements of the foreground -----------------------------------------------------------
@@ -236,6 +238,7 @@ class BackgroundRate:
             self._calm = 0
             return min(self.share, max(1.0, used)) / 2
         self._calm += 1
+        # A notice just after a decrease: neither lower the rate again, nor raise it.
         if self.hinders_peer:
             return self.share
         grown = self.share * min(GROWTH_MAX, 1 + self._calm * GROWTH)

@@ -178,6 +178,7 @@ class Credit:
         if window is None:
             return False
         for _, asked, deadline in window.questions.values():
+            # ``forward_late`` is the time after which a coordinator's answer is late.
             if asked + self._round_trips.forward_late >= now:
                 return False  # and those after it were asked later
             is_passed = at_one and asked < window.answered
@@ -188,6 +189,7 @@ class Credit:
     def refusal(self, peers: Iterable[bytes]) -> Refusal:
         """Why none of these peers can be asked; the text describes the one with most bytes
         outstanding."""
+        # Reversed, each pair is compared by its bytes first.
         messages, held = max(map(self.outstanding, peers), key=lambda each: each[::-1])
         return Refusal(
             "overloaded_owners",

@@ -167,6 +167,8 @@ class Custody:
         if ring.topology is None:
             self._replicated, self.proofs, self._noted = None, {}, 0
             return
+        # ``replicas`` are the members that take a partition's writes, in a joint move also its next
+        # owners.
         replicated = {p for p in changed if ring.node_id in ring.replicas(p)}
         self._replicated = ((before or set()) - changed) | replicated
         if before is None:
@@ -181,6 +183,7 @@ class Custody:
         # note the keys that are written from now on.
         for partition in sorted(filter(ring.holds, replicated)):
             self._forget(partition)
+            # ``requested`` is a ``JointOwners`` while the partition's move is joint.
             owners = ring.requested[partition]
             if type(owners) is JointOwners and ring.node_id not in owners.next_owners:
                 version = ring.record.versions[partition]
@@ -212,6 +215,7 @@ class Custody:
 def _may_have_rows(reader: Reader, start: bytes, end: bytes) -> bool:
     """Whether this key range has a row, or cannot be read at once."""
     try:
+        # ``attempt`` raises ``WouldBlock`` instead of waiting for the disk.
         return reader.working_set.attempt(any, reader.scan(start, end))
     except (StorageError, WouldBlock):
         return True

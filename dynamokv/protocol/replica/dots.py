@@ -47,7 +47,7 @@ class DotSource:
 
     def unused_counter(self) -> int:
         """Return a Paxos ballot counter above all that were used so far. An acceptor that may have
-        lost its promises refuses all ballots up to it.
+        lost its promises refuses all ballots up to it, which covers whatever it had promised.
 
         It lies a fixed time ahead of the clock. So it exceeds the earlier results of this member,
         and those of other members as far as their wall clocks agree with this one.

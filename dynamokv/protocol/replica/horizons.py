@@ -164,6 +164,8 @@ class HorizonTable:
             # Nothing proves yet that the version was deleted, so the whole record is refused.
             self._counters["fenced"] += 1
             return KeptOut.FENCED
+        # This leaves out the versions below the horizon that ``ours`` does not cover. It returns
+        # the same object if there are none.
         admitted = horizon_rules.admit(incoming, ours, self.adopted.get(partition, 0))
         if admitted is incoming:
             return incoming

@@ -77,8 +77,11 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
                     doubtful.append(key[prefix_bytes:] + digest(record).to_bytes(DIGEST_BYTES))
                 elif is_atomic:
                     found.append(key[prefix_bytes:])
+                # An ordinary item is listed if a value outlives the coordinator's time,
+                # ``wall_ms``.
                 elif not is_passing(record) or last_expiry_ms(record) > wanted.wall_ms:
                     found.append(key[prefix_bytes:])
+                    # This byte of a record counts its versions.
                     if record[VERSION_COUNT] > ONE_VERSION:
                         doubtful.append(key[prefix_bytes:])
             is_full = len(found) == wanted.limit or not rows_left or bytes_left <= 0

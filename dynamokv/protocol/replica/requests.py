@@ -114,6 +114,7 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
     if (full := state.health.memory_full) and grows(state, message):
         state.counters[full.counter] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, full.text, NO_ROOM)
+    # ``found`` are the incoming records, one for each key.
     id, _, _, keys, found, purpose = message
     times = direct_times(state, keys, found, purpose)
     # The short way below is for direct writes that await an answer, and need not be passed on.
@@ -301,6 +302,7 @@ def _is_below_floor(held: bytes, incoming: bytes) -> bool:
     this one for replaced, and drop it. It must not be acknowledged. This happens only if its
     coordinator has lost its stored promise to create no writes that old.
     """
+    # The floor is stored as the entry of the reserved actor ``FLOOR``.
     if not (floor := records.context_of(held).get(FLOOR)):
         return False
     newest = max(records.dots_of(incoming), key=attrgetter("time"), default=None)

@@ -175,6 +175,7 @@ class ReplicaStore:
             held = held if adds_nothing else self.read_for_write(key)
         horizons, actor = self._horizons, self._dots.actor
         ours = records.context_of(held) if held else {}
+        # Leave out the unknown versions below the horizon, which were deleted.
         admitted = horizons.admit(key, incoming, ours)
         if isinstance(admitted, KeptOut):
             return admitted
@@ -191,6 +192,7 @@ class ReplicaStore:
             self._ring.may_use(Feature.FLOORS)
         if adds_nothing:
             return None
+        # The merge itself. It returns the same object ``held`` if nothing changes.
         joined = records.join_checked(held, ours, admitted, theirs)
         if joined is held:
             return None

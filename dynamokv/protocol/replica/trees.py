@@ -457,6 +457,7 @@ class MerkleTrees:
                 build.error = str(error)
 
         # Between two batches, each change is either in the snapshot or reported afterwards.
+        # ``at_rest`` calls ``take`` at such a moment.
         self._reader.at_rest(take)
         return build
 

@@ -51,7 +51,7 @@ class Ballots:
     """The votes and the attempts of one node.
 
     Attributes:
-        seeds: the voters while there is no record (``founding``).
+        seeds: the voters while there is no record, and the seeds elect the founder of a ring.
         forgot: this node has lost its votes, and must not vote.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
@@ -89,6 +89,8 @@ class Ballots:
             self._above = max(self._above, self.state.dots.mint().to_bytes(8))
         votes, self._prepare = self.acceptor.new_ballot(self.state.node_id, self._above)
         stored = BallotStored(self._prepare)
+        # The own promise is stored first, so that no ballot is used twice. A node that has lost its
+        # votes stores nothing.
         return self.on_ballot_stored(stored) if self.forgot else [self._write(votes, stored)]
 
     def outlive_lost_votes(self) -> list[Effect]:
@@ -100,6 +102,7 @@ class Ballots:
             # It had no vote, or no record is chosen without it.
             self.forgot = False
             return []
+        # Without steps, ``batched`` returns the same record in the next epoch.
         return self.propose(codec.encode(encode(topology.batched())))
 
     def row(self) -> Row:
@@ -135,7 +138,9 @@ class Ballots:
         votes, answer = voted
         here = peer == self.state.node_id
         if votes is None:  # a refusal, which need not wait for the disk
+            # A refusal chooses no value, so only the effects matter.
             return self.on_answer(peer, answer)[0] if here else [Send(peer, answer)]
+        # The vote counts once it is durable. The own one comes back as the completion ``Voted``.
         return [self._write(votes, Voted(answer) if here else Send(peer, answer))]
 
     def on_answer(self, peer: bytes, answer: VoteAnswer) -> tuple[list[Effect], bytes | None]:

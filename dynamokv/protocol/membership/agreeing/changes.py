@@ -13,6 +13,11 @@ to its *next owners* in three phases, as in Raft's joint consensus::
 A *lost* member is one that the ring has given up. A member *in memory* has no data directory. In a
 ring of two, a member that stops *steps aside*: the other is the only owner until it returns.
 
+The record's methods, such as ``marked``, ``begun`` and ``joint``, are such steps, and ``batched``
+joins any number of them into one epoch. A ``Presence`` lists the members that are ``up``, and those
+that have announced a stop: ``exiting`` for good, or ``pausing`` until they restart. ``peers.full``
+are the members whose disks refuse writes.
+
 Rules:
     - One record carries all changes that are due. So the number of records hardly grows with the
       number of members that join at once.
@@ -260,6 +265,7 @@ class Changes:
             self.due = now + HURRIED_SECONDS
         self._first_since = min(self._first_since, now)
         pause = HURRIED_SECONDS if self._is_hurried else TAKEOVER_SECONDS
+        # The later this node is among the voters, the longer it waits before it takes over.
         leads_at = self._first_since + pause * topology.voters.index(self.state.node_id)
         if now < leads_at:
             self.due = min(self.due, leads_at)
@@ -292,6 +298,8 @@ class Changes:
                 for step in wanted.steps:
                     changed = step(changed)
             except ValueError as error:
+                # The open proposal may contain this change, so have a record chosen before
+                # refusing.
                 if self._has_open_proposal(topology):
                     steps.append(RingRecord.batched)  # a record that changes nothing will do
                     after = after.batched()
@@ -312,6 +320,7 @@ class Changes:
                 steps.append(step)
         if steps:
             return effects, topology.batched(*steps)
+        # Nothing is due, so the first idle job that has a record may propose it.
         return effects, next(filter(None, (find(topology) for find in self.when_idle)), None)
 
     def _has_open_proposal(self, topology: RingRecord) -> bool:
@@ -329,6 +338,8 @@ class Changes:
         silent = [member for member in down if self._is_silent(member, limits.REMOVE_SECONDS, now)]
         lost = [member for member in down if member in ended]
         if silent and not lost:
+            # Silence says nothing in a region of which at least half is out of reach. Of the
+            # others, ``expendable`` keeps those whose partitions have enough owners left.
             reached = [it for it in silent if not is_cut_off(after, after.region_of[it], up)]
             lost = lost_owners.expendable(after, reached)
         staying = [m for m in after.members if m.state is MemberState.UP and m.node_id not in lost]
@@ -381,6 +392,7 @@ class Changes:
             if move is None or after.versions[partition] != version:
                 continue
             new = set(move.next_owners) - set(topology.owners[partition])
+            # For each region: the next owners that are not lost, and how many of them are needed.
             quorums = [
                 (set(part) - lost, min(len(set(part) - lost), replicas_needed(QUORUM, len(part))))
                 for part in topology.by_region(move.next_owners).values()
@@ -441,11 +453,14 @@ class Changes:
         nothing new to plan unless members change or copies are missing, and a plan would delay
         requests."""
         is_calm = any(after.moves) and not self._is_hurried and after.replicas == after.n
+        # ``basis`` is what a plan depends on. While moves go on calmly, a new epoch alone is no
+        # reason to plan again.
         basis = (after.members, after.regions), self._presence, 0 if is_calm else after.epoch
         if self._planned == basis and (is_calm or after is topology):
             return
         # A newcomer has just asked for its place, though there is no link to it yet.
         new = {m.node_id for m in after.members if topology.member(m.node_id) is None}
+        # The planner returns new next owners, by partition that should move otherwise than now.
         next_owners = replan(after, self._presence._replace(up=self._presence.up | new))
         # Another record may be chosen, or none. Then the moves are planned again.
         self._planned = None if next_owners else basis
@@ -478,6 +493,7 @@ class Changes:
         be more."""
         up = self.state.peers.up
         kept = {it for it in after.voters if not self._is_silent(it, limits.VOTER_SECONDS, now)}
+        # ``voters_of`` lists the members that may vote, and ``choose_voters`` picks up to five.
         able = {it for it in voters_of(after) if it in up or it in kept}
         # If the voters change anyway, none is chosen that is down.
         if able & up and choose_voters(after, able) != after.voters:

@@ -1,8 +1,10 @@
 """Durable version negotiation: the feature level that each other member has last named.
 
-The ring's level is the lowest feature level that it admits, and rises to ``FINISHED_LEVEL`` at the
-end of an upgrade. ``RingLevel`` raises it only if the release of every member is known. So it has
-each member store the levels that it has heard (``features.last_levels``) in a row of its own.
+The ring's level is the lowest feature level that it admits, and rises to ``FINISHED_LEVEL``, that
+of release 0.7, when an operator finishes an upgrade. The mechanism ``RingLevel`` raises it only if
+the level of every member is known, also of those that are down. So each member stores the levels
+that it has heard (``features.last_levels``) in one row. The row is loaded at the start, and
+``RingLevel`` calls ``store`` once a second. It uses ``of_absent`` if ``may_count``.
 
 Without this row, a deploy would make the ring forget the release of a member that is down. The ring
 record cannot hold the levels, because the earlier release has to read it until the upgrade is
@@ -30,7 +32,8 @@ from dynamokv.wire.messages.features import FINISHED_LEVEL
 from dynamokv.wire.stored.keys import RELEASES_ROW
 
 CONNECT_SECONDS: Final = 2.0
-"""Time for running members to connect after a start. A call with the usual timeout outlasts it."""
+"""Time for running members to connect after a start. It is shorter than the usual timeout, so a
+call that comes right after the start can wait for it."""
 
 _ENTRY: Final = Struct(">16sQ")
 """A node id, and its level."""
@@ -43,6 +46,7 @@ class KnownReleases:
         self._state = state
         self._started = state.clock.monotonic()
         self._levels: dict[bytes, int] = {}
+        # The disk was refusing writes at the last ``store``, so the row may lack ``_levels``.
         self._has_failed = False
 
     def load(self) -> None:
@@ -51,7 +55,9 @@ class KnownReleases:
 
     @property
     def may_count(self) -> bool:
-        """Whether the row may stand in for answers."""
+        """Whether the row may stand in for the members that are down. Just after a start, or
+        without a majority of the voters (``can_decide``), they may be running, and only not be
+        connected."""
         state = self._state
         has_waited = state.clock.monotonic() >= self._started + CONNECT_SECONDS
         return has_waited and GroupService(state.ring.record, state.member_ids_up()).can_decide()

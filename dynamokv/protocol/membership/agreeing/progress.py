@@ -74,11 +74,13 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
         cure = ": start it; remove it from the ring if it is permanently gone"
         return text if node_id in state.peers.up else text + cure
     lost = lost_members(topology)
+    # The partitions whose remaining owners may lack an acknowledged write.
     if incomplete := without_quorum(topology, lost):
         return (
             f"{len(incomplete)} partitions have too few owners to copy from: start the members "
             f"that are down; {recover_advice(state.contact)}"
         )
+    # This member's store is at its size limit, so it cannot take partitions.
     if (bound := state.health.memory_full) and node_id == state.node_id and not leaves:
         return bound.text
     # The members that its moves wait for if they are down, or if their disks are full. Old owners
@@ -109,6 +111,8 @@ def filling(life: Lifecycle) -> dict[str, Any] | None:
     if not new:
         return None
     seconds = state.clock.monotonic() - copies.began
+    # ``copies.moving`` has the partitions that this member copies. The counters run since the
+    # start, so their values from when the copying ``began`` are taken off.
     rows = state.counters["repaired_by_exchange_fetched"] - copies.rows_before
     size = state.counters["copied_bytes"] - copies.bytes_before
     sources = {owner for partition in new for owner in state.ring.owners[partition]}

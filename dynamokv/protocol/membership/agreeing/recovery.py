@@ -10,6 +10,13 @@ epoch above all that a lost member may know::
                              <── RecoverState ───  its record, and the one that it has accepted
                   that member adopts the forced record, and announces it
 
+A call ends as ``done``, as ``refused`` if nothing has changed, or as ``undecided`` if the change
+may still come. ``lost_members`` are those that a record has given up, and ``without_quorum`` lists
+the partitions that have too few owners without some members. ``can_decide`` says whether a set of
+members has a majority of the voters. The leader's ``Changes`` proposes each ``Wanted``: steps from
+one record to the next, and a test of whether a record has the change. A member is ``displaced`` if
+another process answers at its address.
+
 Rules:
     - In a forced recovery, every remaining member has to answer. A silent member may know a newer
       record, and may vote for another one.
@@ -97,6 +104,7 @@ class VotedRecovery:
         request = m.ManageRequest(state.new_id(), 0, 0, m.Management.RECOVER, names, 0, accept_loss)
         is_forwarded = state.ring.is_member(origin.peer)
         self._calls[origin] = _WaitingCall(request, lost, now + CHOICE_SECONDS, is_forwarded)
+        # Register the request for its answers, but drop the effect: ``_pursue`` sends it.
         self._requests.send(origin, ANY_LEADER, request)
         return self._pursue(origin, now)
 
@@ -112,6 +120,7 @@ class VotedRecovery:
         if state.ring.topology is not None and _is_done(state.ring.topology, call.lost):
             # Until its comparisons end, this member is *in doubt*: it may lack acknowledged writes.
             doubt = doubt_status(state)
+            # Do not wait for comparisons with owners that cannot be reached.
             is_comparing = doubt is not None and not doubt["unreachable"]
             return [] if is_comparing else self._end(origin, [done(origin, {})])
         if not call.was_asked:
@@ -205,6 +214,7 @@ def _given_up(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
         replace(member, state=MemberState.LOST) if member.node_id in lost else member
         for member in after.members
     ]
+    # ``with_voters`` has raised the epoch, and ``with_what_is_left`` does so again. Undo one.
     after = replace(after, epoch=record.epoch, members=tuple(members))
     return with_what_is_left(after, without_quorum(after, lost_members(after)))
 
@@ -301,6 +311,7 @@ class Recovery:
         if not waited or without_quorum(topology, ended | lost_members(topology)):
             ended = self._departures.confirmed()
         first = state.leader() or min(state.member_ids_up())
+        # Only one member acts, and only if those that have ended are a majority of the voters.
         if first != state.node_id or not GroupService(topology, ended).can_decide():
             return effects
         recovery = self._ask([], frozenset(ended), accept_loss=True)

@@ -10,7 +10,7 @@ Rules:
     - The ring has to be *stable*: for ``STABLE_SECONDS`` its members were the same, and none was
       down, stopping, full or in doubt. Otherwise each step of a deploy would move data in vain.
       Every member keeps that time, so that a new leader can go on.
-    - A request ends the wait, but only while all members are in order.
+    - An operator's request ends the wait, but only while all members are in order.
     - Only a ring of the level ``Feature.REGROUPING`` regroups. A new ring has that level, and an
       upgraded one gets it by its first request, so an upgrade alone moves no data. The level also
       keeps out earlier releases, whose planners would scatter the sets again.
@@ -58,6 +58,7 @@ class Regrouping(Mechanism):
     def is_running(self) -> bool:
         """Whether partitions are moving, and all of them for regrouping."""
         record = self._state.ring.topology
+        # A move's ``began`` is the epoch of the record that started it.
         return record is not None and {it.began for it in record.moves if it} == {self._round}
 
     def is_done(self) -> bool:
@@ -145,8 +146,10 @@ class Regrouping(Mechanism):
             return None
         if not is_enabled:
             all_know = all(map(self._knows_regrouping, self._others()))
+            # ``needing`` returns the next record, with the ring's level raised to this one.
             return record.needing(Feature.REGROUPING.value) if all_know else None
         if not (moves := self._next_moves()):
             return None
+        # ``begun`` returns the next record, in which these moves start. ``tick`` announces it.
         self._round, self.due = record.epoch + 1, now
         return record.begun(moves)

@@ -10,6 +10,11 @@ A member *names* its own level to each peer that connects. The ring's level rise
 
     application ── RaiseLevel ──> any member ── WantLevel ──> leader ── next record ──> voters
 
+``state.features`` has the ``levels`` that connected members have named, the ``last_levels``, which
+outlive a connection, the members whose answers are still ``awaited``, and those that are
+``refused`` as too old. The leader's ``Changes``, which proposes records, calls ``_next_record``
+when it has nothing else to propose.
+
 Rules:
     - By itself, the level rises only as far as a feature needs. The ring can go back to any release
       that has its level.
@@ -87,6 +92,7 @@ class RingLevel(Mechanism):
             if not why_too_old(state.ring.topology, features.last_levels[peer]):
                 del features.refused[peer]
                 effects += self._greet(e.PeerUp(peer))
+        # ``wants_level``: some code on this member has found the level too low for a feature.
         if not state.ring.wants_level or not self._all_have(RAISED_LEVEL):
             return effects
         return effects + self._tell_leader(WantLevel(RAISED_LEVEL))
@@ -97,6 +103,7 @@ class RingLevel(Mechanism):
     def _warn_if_no_way_back(self) -> list[Effect]:
         """Say once that ``rollback_to`` comes too late."""
         state, release = self._state, self._way_back
+        # ``named_level`` is that of the release, unless the ring already needs a higher one.
         if not release or state.ring.topology is None or state.named_level == RELEASES[release]:
             return []
         self._way_back = ""
@@ -112,8 +119,10 @@ class RingLevel(Mechanism):
         if ring.record.level < request.level:
             if obstacle := self._obstacle(request.level):
                 return [e.answer(origin, Failed.because(origin.id, *obstacle))]
+            # Only a leader whose level is known is sure to understand the message.
             if self._state.leader() in self._named_levels(request.level):
                 effects = self._tell_leader(WantLevel(request.level))
+        # This says only that the wish was heard. The level has risen once a record has it.
         return [*effects, e.answer(origin, LevelWanted(origin.id, ring.epoch))]
 
     def _obstacle(self, level: int) -> tuple[FailedCode, str] | None:

@@ -68,6 +68,7 @@ class TopologyGossip:
             return encode(topology)
         topology = self._for_strangers(topology)
         if level < Feature.REGIONS:
+            # The peer's release cannot read a record with regions.
             topology = without_regions(topology)
         # With the level, a client passes over the members that the ring refuses.
         needed = min(needed_level(topology)[0], level) if level >= Feature.RING_LEVELS else 0
@@ -87,6 +88,8 @@ class TopologyGossip:
             effects = [Send(peer, TopologyReply(0, self.topology_for(peer)))]
         elif is_first and member in state.peers.linked:
             effects = [Send(member, KnownEpoch(state.ring.epoch))]
+        # With ``greet``, the sender asks to be greeted again, because it lacks this member's
+        # horizons.
         if (is_first or message.greet) and state.ring.is_member(peer):
             effects += self._greet(member)
         return effects

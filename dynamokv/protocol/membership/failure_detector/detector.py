@@ -10,6 +10,11 @@ Every message also carries *updates*, the gossip that a member is alive, slow, s
 *full* probe and its answer carry all of them. The ``MemberTable`` keeps the updates and this node's
 own evidence, and derives the *verdict* on each member: up, slow or down.
 
+Of the table's entry for a peer, this module uses ``linked`` (the connection works; ``None`` if
+unknown), ``asked`` (a probe is outstanding), ``timed`` (the id of the probe whose round trip is
+measured), ``vouched_at`` (when a helper last reached it) and ``given_up`` (it is declared down, and
+not connected). Adding a peer to ``touched`` has its verdict renewed at the end of the step.
+
 Rules:
     - Once a period, the next member of a shuffled round is probed. So each member finds a failed
       one within two rounds, and some member finds it within about a period.
@@ -138,6 +143,7 @@ class FailureDetector:
         known = member_table.peers.get(peer)
         if known is not None:
             known.heard_at = now
+            # The sender has not seen the latest update about itself, so later messages carry it.
             known.behind = updates[0].rank < known.update.rank
             member_table.touched[peer] = None
         if type(message) is Probe:
@@ -281,6 +287,8 @@ class FailureDetector:
         deadline = now + self._timeout(id) * self.health.timeout_factor
         self._asked[self._id] = Asked(id, deadline, full=full, thorough=thorough)
         if linked:
+            # The first ``full`` is a field, which asks for a full answer. The second attaches all
+            # updates.
             self._send(id, Probe, self._id, full, full=full)
         else:
             self._ask_others(self._id, now)
@@ -346,12 +354,14 @@ class FailureDetector:
             self._forget(id)
             if asked.full:
                 self._full_at = now + self.settings.full_every
+            # A timely answer improves the local health.
             if self.member_table.answered(peer):
                 self.health.change(-1)
         self.member_table.answered_late(peer, id)
         known = self.member_table.peers.get(peer)
         if known is not None and known.timed == id:
             known.timed = 0
+            # ``measure`` returns whether it wants another sample at once.
             if self.round_trips.measure(peer, now - known.probed_at):
                 self._check(peer, now)
 

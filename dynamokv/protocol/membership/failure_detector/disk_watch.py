@@ -110,6 +110,7 @@ class DiskWatch(Mechanism):
         withdraws = lasts and (is_slow or had_withdrawn) and self._can_be_spared()
         is_backlogged = is_stalled and state.reader.backlog_bytes() > BACKLOG_BYTES_MAX
         state.health.on_stall(withdraws=withdraws, is_backlogged=is_backlogged)
+        # It has withdrawn, or too many writes wait.
         if state.health.holds_off_writes:
             # Repair would queue further writes, and its scans could block the event loop.
             state.load.background_rate.suspend(now + limits.UPKEEP_SECONDS)
@@ -133,6 +134,7 @@ class DiskWatch(Mechanism):
         """Whether each majority that this member counts for is reached without it."""
         ring, peers, me = self._state.ring, self._state.peers, self._state.node_id
         silent = {it for it in peers.slow if self._reach.is_silent(it)}
+        # Sound members answer probes, have a working disk, and have lost no writes.
         sound = peers.up - silent - peers.full - peers.stalled - peers.in_doubt
         # Late in a move, requests also need a majority of the partition's next owners.
         moving = [it for it in ring.requested if type(it) is JointOwners]

@@ -19,8 +19,9 @@ Rules:
     - If a member is up again, it may have missed writes. So may one that was slow, because the
       queue to a peer that does not answer is bounded. ``on_return`` is the one place that starts
       the repair.
-    - The hybrid clock continues from the boot time of this run. So every later run from the same
-      store gets a later boot time, whatever its wall clock shows.
+    - Gossip about a member is ordered by its *boot time*, so each run needs a later one. The hybrid
+      clock continues from the boot time of this run. So every later run from the same store gets a
+      later boot time, whatever its wall clock shows.
 """
 
 from __future__ import annotations
@@ -76,6 +77,8 @@ class Reachability(Mechanism):
         self._full_until = -inf
         self._recheck_at = inf  # when a late peer may have fallen silent
         peers, table = state.peers, self.detector.member_table
+        # The detector's table keeps these sets current: the members whose disks refuse writes,
+        # those whose disks hang, and those that are not to be asked because of that.
         peers.full, peers.stalled, peers.withdrawn = table.full, table.stalled, table.withdrawn
         table.address_of = state.ring.address_of
         self.handlers = dict.fromkeys(PROBES, self.on_message)
@@ -146,6 +149,7 @@ class Reachability(Mechanism):
             if peer in state.peers.linked:
                 out += self.detector.on_link(peer, True, now)
         out += self.detector.tick(now)
+        # Other periodic work aligns its ticks with the detector's periods.
         state.deadlines.beat_origin = self.detector.origin
         return self._route(out)
 
@@ -202,6 +206,7 @@ class Reachability(Mechanism):
 
     def tick(self, now: float) -> list[Effect]:
         """Run the failure detector, and probe the members whose answers to requests are late."""
+        # Coordinators put the peers whose answers are late into ``peers.late``.
         late_peers, self.state.peers.late = self.state.peers.late, {}
         self._recheck_at = inf
         if now >= self._full_until and self.detector.member_table.refuses_writes:
@@ -276,6 +281,7 @@ class Reachability(Mechanism):
             return []
         if peer not in peers.up:
             peers.up.add(peer)
+            # ``seen_up`` are the members that have been up before in this run.
             if peer in peers.seen_up:
                 peers.returned[peer] = now
             peers.seen_up.add(peer)
@@ -288,8 +294,8 @@ class Reachability(Mechanism):
 def next_boot(state: NodeState) -> Incarnation:
     """The boot time of this run, later than that of every earlier run from the same store.
 
-    The clock starts at the last ceiling, or at the last time of a clean stop. That time may be just
-    before the boot time of the earlier run.
+    The hybrid clock starts at its stored upper bound, or at the last time of a clean stop. That
+    time may be just before the boot time of the earlier run, hence the 2 ms.
     """
     hybrid = state.hybrid
     boot_ms = min(BOOT_MS_MAX, max(state.clock.wall_ms(), wall_ms_of(hybrid.last) + 2))

@@ -59,6 +59,7 @@ class VitalSigns(Mechanism):
     def own_lead_ms(self) -> int:
         """The lead of this member's clock if most others refuse its writes, or else 0."""
         leads = sorted(self._own_lead_ms.values())
+        # The lower median is above 0 only if more than half of the leads are.
         return leads[(len(leads) - 1) // 2] if leads else 0
 
     def why_ahead(self) -> str:
@@ -81,6 +82,7 @@ class VitalSigns(Mechanism):
         if abs(wall_ms - now * 1000 - self._offset_ms) > JUMP_MS or is_full != self._was_full:
             self._offset_ms, self._was_full = wall_ms - now * 1000, is_full
             told_at.clear()
+        # Longest untold first. A peer that has complained of this clock is asked again at once.
         turns = sorted(
             (told_at.get(peer, -inf), peer)
             for peer in state.member_ids_up() - state.peers.slow - {state.node_id}

@@ -85,8 +85,10 @@ def lacks_copies(state: NodeState) -> bool:
     record, settings = state.ring.topology, state.settings
     if record is None or record.replicas == record.n:
         return False
+    # Hosts leave when they exit, and find each other by one name.
     is_elastic = settings.leave_on_exit and len(settings.seeds) == 1
     expected = settings.expect_members or (record.n if is_elastic else 1)
+    # ``replicas`` is the fewest owners that a partition has in a region now.
     return record.replicas < max(expected, len(settings.seeds), len(voters_of(record)))
 
 
@@ -133,6 +135,7 @@ def why_hints_full(state: NodeState) -> str:
 
 def losses(before: RingRecord, after: RingRecord) -> list[str]:
     """Log lines if the ring went on without most voters, or without most copies of a partition."""
+    # ``recoveries`` counts the records that were forced without a majority of the voters.
     forced = after.recoveries > before.recoveries
     if not forced and after.epoch != before.epoch + 1:
         # Members that are missing after several records may have left in good order.

@@ -61,6 +61,7 @@ class HealthLog(Mechanism):
         record, regions = state.ring.record, region_healths(state)
         # A region of which no member answers is one fault, and not one for each member.
         cut_off = {it for region in regions if region.is_cut_off for it in region.members}
+        # ``missing_since`` has the members that the failure detector finds slow or down.
         names = [
             f"member {state.ring.address_of(it)} is {'slow' if it in state.peers.up else 'down'}"
             for it in life.reach.missing_since
@@ -75,6 +76,7 @@ class HealthLog(Mechanism):
             "the ring has lost a majority": alerts.why_no_majority(state),
             "some keys cannot be read": self._why_unreadable(),
             HINTS_FULL: alerts.why_hints_full(state),
+            # ``meetings`` detects a split brain, and ``vitals`` a clock that is too far ahead.
             "there are two rings": life.meetings.split,
             "the seeds are gone": life.meetings.why_gone(),
             "new data is refused": size_limit.text if size_limit else "",

@@ -121,6 +121,7 @@ def _ready_in_doubt_at(life: Lifecycle) -> tuple[int, ...]:
     if state.health.refusal or life.phase is not Phase.SERVING or _other_fault(life):
         return ()
     doubt = doubt_status(state)
+    # The doubt ends only after a comparison with owners, some of which are ``unreachable``.
     is_lasting = doubt and doubt["unreachable"] and not _is_starting(life)
     others = life.reach.answering() - {state.node_id} if is_lasting else set()
     return tuple(sorted(SLOPPY.intersection(levels_served(state, others))))
@@ -144,6 +145,8 @@ def _other_fault(life: Lifecycle) -> str:
 
 def _why_no_owner(life: Lifecycle) -> str:
     state, topology, me = life.state, life.state.ring.record, life.state.node_id
+    # ``is_arriving``: it owns nothing, or is new and has yet to get partitions that lack copies. It
+    # waits only if some are moving to it (``newcomers``), or will be (``has_share``).
     if not state.is_arriving or not (newcomers(topology)[me] or has_share(topology, me)):
         return ""
     blocked = blocked_by(life, me, leaves=False)
@@ -174,6 +177,7 @@ def _was_missed(life: Lifecycle, peer: NodeId) -> bool:
     of dead members too, and forgets them only if all members stop."""
     peers, before = life.reach.detector.member_table.peers, life.state.clock.wall_ms()
     before -= round(START_SECONDS * 1000)
+    # Gossip has the peer as down, and some member has been running for a while.
     return peers[peer].update.state == ProbedState.DOWN and any(
         it.known and it.update.boot_ms < before for it in peers.values()
     )

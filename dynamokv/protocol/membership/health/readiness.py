@@ -8,6 +8,11 @@ one of them, the *founder*, creates it.
 2. After a restart, the member checks that no other ring or copy of it has taken over.
 3. The voters record its address, zone and weight, if these are new.
 4. A new member copies its partitions.
+
+The seeker's ``search`` is ``REFETCHING`` for a member whose stored topology is damaged, and
+``REJOINING`` on a host that has left a ring. ``hearsay_ends`` is in the future while a process that
+waits itself has told of a ring. ``health.refusal`` is the reason why a member serves nothing, if
+there is one.
 """
 
 from __future__ import annotations

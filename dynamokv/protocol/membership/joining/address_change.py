@@ -5,13 +5,18 @@ weight, has its entry in the topology corrected.
 member sends a join request under its old id. The leader checks it (``join_server.py``), and has the
 voters choose a topology with the new entry.
 
+``region_names`` has the rules for a region's name. ``renames`` says that another name in this
+member's settings would rename its whole region, and not move the member. Each ``why_not_...``
+returns an obstacle as text, or an empty one: ``why_not_moved`` if the member may not take the name
+at all, and ``why_not_yet`` if some member's release has no regions.
+
 Rules:
     - The member first asks who runs at its old address, because its directory may be a copy
       (``meetings.py``).
     - It then asks all other members, also those that it has met at its seeds. If all members have
       moved, these are the only current addresses. The leader connects to the new address at once.
-    - Until the entry is corrected, it tells clients who it is. If most voters are lost, that takes
-      a forced recovery (``recover()``), for which a client has to reach it.
+    - Until the entry is corrected, it tells clients who it is, because they cannot find it by the
+      topology. If most voters are lost, a client has to reach it to call ``recover()``.
     - It serves once the entry is corrected. During a network partition, the voters may be out of
       reach. It then serves once most other members of its region, and all that it reaches, have
       connected to it. A peer keeps one connection for each node id, and prefers the one that it

@@ -66,6 +66,7 @@ class AddressChecks:
             f"checking which process runs at {request.address}: members must reach this process "
             "there, so check its advertise setting and the firewall"
         )
+        # ``no`` refuses the request, and ``BUSY`` makes its sender repeat it.
         effects = [*no(origin, JoinReason.BUSY, text), e.Connect(link, request.address)]
         # A link that exists already does not come up again, so the question is repeated here.
         return effects if last is None or last.passed else effects + self.on_link_up(link)
@@ -75,6 +76,7 @@ class AddressChecks:
         state, ring, check = self.state, self.state.ring, self._checks.get(link)
         if check is None:
             return []
+        # ``needed_level`` returns the ring's level, 0 for none, and the reason for it.
         asks_level = needed_level(ring.topology)[0] and not ring.is_member(check.request.node_id)
         return [Send(link, state.features.question if asks_level else Identify(0))]
 

@@ -1,23 +1,29 @@
 """Bootstrap of a ring: its first topology record, and the Paxos election of its founder.
 
-The *founder* is the seed that writes the first record; ``seeker.py`` calls this module while no
-ring is known. Usually the seed with the lowest address founds. An election is held if the setting
+A *seed* is a configured address at which a process looks for its ring. If no seed knows a ring, one
+of them, the *founder*, writes the first record, which ``founding_topology`` makes. Usually that is
+the seed with the lowest address, and the others wait for it. An election is held if the setting
 ``expect_members`` asks for a majority of the seeds, but not for all. Then any such majority founds
 a ring, and two majorities never found one each. The seeds vote by address, in epoch 0 of the Paxos
-that later chooses the records (``agreeing/ballots.py``).
+that later chooses the records. ``Ballots`` runs that Paxos.
+
+The caller is the ``Seeker``, which searches for a ring. It reports each answer of a seed to
+``heard``. The lowest seed is a candidate from the start, and any other becomes one when
+``is_turn_of`` says so. A candidate calls ``stand`` at each tick. When Paxos has chosen, or a seed
+reports that this process was chosen, the seeker sets ``winner``. Only the winner founds.
 
 Rules:
-    - A ring begins at the lowest feature level that its founders name (``ring_level.py``), so that
-      no call has to raise it later. Releases before 0.7 name none, and their ring begins without.
-    - Without ``expect_members``, all wait for the seed with the lowest address. That seed
-      may be a ring of one that restarts with two new seeds, which cannot know of the ring.
+    - The record's ``level`` is the lowest feature level that the ring admits. It begins at the
+      lowest that the first members announce, so that no call has to raise it later. With a member
+      from before 0.7, it is 0.
+    - Without ``expect_members``, there is no election. The lowest seed may be the only member of an
+      existing ring, and be restarting. Two new seeds would be a majority, and found a second ring.
     - The processes behind a shared DNS name hold no election, because their addresses change.
-    - The elected value is the founder's seed, not its record. A record that another seed completed
-      could name a process that has exited, and the ring could not be changed without that member.
-    - The lowest seed is a candidate at once. Another seed is one when all lower seeds have been
-      silent for a while, if it has a data directory. Without one, it may have forgotten a ring.
-    - A seed that learns of another winner reports that winner. The winner may have restarted since
-      the election, and would wait for the lower seed forever.
+    - The elected value is the founder's address, not its record. Paxos may choose the value of a
+      proposer that has exited. Its record would name a dead voter, without whom it could not be
+      changed.
+    - A seed stands in for lower ones only if it has a data directory (is ``durable``). Without one,
+      it may have been in a ring before, and have forgotten that.
 """
 
 from __future__ import annotations
@@ -44,15 +50,20 @@ def founding_topology(
     the first member. ``level`` is the lowest feature level of the others."""
     settings, rng = state.settings, state.rng
     count, now_ms = settings.partitions, state.clock.wall_ms()
+    # ``named_level`` is the feature level that this process announces.
     founder, level = members[0], min(level, state.named_level)
     members = tuple([replace(it, region=it.region or founder.region) for it in members])
+    # In a durable ring, only members with a data directory own data or vote.
     durable = any(it.durable for it in members if it.region == founder.region)
     record = RingRecord(
+        # ``is_guess``: with seeds, an older ring may exist and only be down. The id says so, so
+        # that the new ring gives way if the older one appears soon.
         cluster_id=new_ring_id(rng.randbytes(16), now_ms, is_guess=bool(state.seeds)),
         cluster=settings.cluster,
         epoch=1,
         partitions=count,
         n=settings.n,
+        # This ``seed`` is no address: it is the random seed of the ring's hashes.
         seed=int.from_bytes(rng.randbytes(8)),
         context_key=rng.randbytes(16),
         durable=durable,
@@ -65,13 +76,16 @@ def founding_topology(
         level=level if level >= Feature.RING_LEVELS else 0,
     )
     # So far the founder owns everything, which only makes the record valid. Add the regions that
-    # have ``n`` members, and plan the real owners of each region from an empty table.
+    # have ``n`` members. Then plan each region as if its partitions had no owners, so that the
+    # planner places all copies at once. A partition's owners are those of all regions together.
     ids = record.region_of.keys()
     record = replace(record, regions=(*record.regions, *due_regions(record, ids)))
     empty = ((),) * count
     plans = [plan_region(it._replace(owners=empty), ids) for it in regions_in(record).values()]
     owners = tuple([sum([plan[partition] for plan in plans], ()) for partition in range(count)])
     record = replace(record, owners=owners)
+    # Choose the voters among the members that may vote. ``with_voters`` returns a record of the
+    # next epoch, so only its voters are taken.
     return replace(record, voters=record.with_voters(voters_of(record)).voters)
 
 
@@ -105,6 +119,8 @@ class FounderElection:
         # ``state.seeds`` maps each seed to the addresses that its name stands for.
         is_fixed = all(addresses == (seed,) for seed, addresses in state.seeds.items())
         expected = state.settings.expect_members or 0
+        # Processes behind a shared name hold no election. Others do if ``expected`` is a majority
+        # of the seeds, but not all.
         return is_fixed and expected < len(state.seeds) < 2 * expected
 
     def heard(self, seed: bytes) -> None:
@@ -112,11 +128,13 @@ class FounderElection:
         self._heard_at[seed] = self._state.clock.monotonic()
 
     def is_turn_of(self, own: Collection[str], now: float) -> bool:
-        """Whether the process with these addresses has won, or stands in for silent seeds."""
+        """Whether this process, whose addresses are ``own``, has won the election, or may stand in
+        it because all lower seeds have been silent for ``SILENT_SECONDS``."""
         if self.winner:
             return self.winner in own
         if not (self.is_held and self._state.settings.durable):
             return False
+        # A seed that was never heard, such as this one, counts as silent since the search began.
         for seed in sorted(self._state.seeds):
             if now - self._heard_at.get(seed.encode(), self._began) < SILENT_SECONDS:
                 return False
@@ -125,10 +143,12 @@ class FounderElection:
         return False
 
     def stand(self, own: set[str], others: Collection[bytes]) -> list[Effect]:
-        """Ask the ``others`` for their votes, unless an attempt is in progress. ``own`` has this
-        process's addresses, and the least seed among them is proposed."""
+        """Propose this process as the founder, unless an attempt is in progress. ``own`` has its
+        addresses, of which the lowest seed is proposed. ``others`` are the other seeds' addresses,
+        which name their connections."""
         ballots = self._ballots
         if ballots.is_busy:
             return []
+        # Without a record, ``Ballots`` takes these as the voters. It knows its own vote by node id.
         ballots.seeds = (self._state.node_id, *others)
         return ballots.propose(min(own.intersection(self._state.seeds)).encode())

@@ -6,6 +6,11 @@ grant a request, the leader hands ``Changes`` a ``Wanted``: steps, each a functi
 to the next, which the voters then choose. A member's ``ChangeRequest``, to mark a member as leaving
 or as lost (removed), takes the same way.
 
+A *lost* member is one that the ring has given up. It stays in the record until its partitions are
+copied. ``changes.wanted`` has the granted changes that await their vote, by node id. A step refuses
+its change by raising ``ValueError``. ``checks.hold_back`` returns the effects that make an asker
+wait until it has answered at its address, and nothing once it has.
+
 Rules:
     - Only the leader admits members. Other members answer with the leader's address.
     - A process gets an address only if it answers there (``address_check.py``).
@@ -117,6 +122,7 @@ class JoinServer:
     ) -> list[Effect]:
         topology = self.state.ring.record
         if known is None:
+            # A new process is evidence that a member without a data directory has ended.
             self.changes.departures.on_newcomer(request.node_id, request.address)
         if known is not None and known.state is MemberState.LOST:
             text = f"member {request.address} was replaced, and cannot rejoin: {AS_NEW}"
@@ -139,6 +145,7 @@ class JoinServer:
         holder = next((it for it in living if it.address == request.address), None)
         if known is not None:
             return self._change(origin, known, request)
+        # The setting ``replace`` names the member whose place the asker wants.
         if request.replace:
             holder = named(topology, request.replace)
             if holder is None:
@@ -177,6 +184,7 @@ class JoinServer:
         if wanted is MemberState.LEAVING:
             steps = [lambda record: self._leaving(record, node_id, if_spare=if_spare)]
         if wanted is MemberState.LOST and able:
+            # Other members take over its vote first.
             steps.insert(0, voting_without(self.state.peers, topology, [node_id]))
 
         def is_done(record: RingRecord) -> bool:
@@ -259,6 +267,8 @@ class JoinServer:
         assert known is not None
         if entry.region == known.region or not region_names.renames(record, known):
             return self.want(origin, entry)
+        # The member asks for a new name of its whole region. That needs the requests of all its
+        # members, and releases that know regions. Until then, only the rest of the entry changes.
         all_agree = self._renames.count(record, known, entry.region, self.state.clock.monotonic())
         if all_agree and not region_names.why_not_yet(self.state.ring, self.state.features):
             return self.want(origin, entry, [lambda it: it.renamed(entry.region)])
@@ -288,8 +298,8 @@ class JoinServer:
         self, origin: Origin, holder: RingMember, request: m.AnyJoinRequest
     ) -> list[Effect]:
         """A process without the data of a member asks for its place."""
-        # If the holder is this member, it has moved: ``turn_away`` has refused any process that
-        # claims its present address.
+        # If the holder is this member, it has moved: the caller has refused any process that claims
+        # its present address.
         if holder.node_id in (self.state.node_id, *self.moved) and not request.replace:
             text = f"the member at {holder.address} has moved: waiting for its new address"
             return no(origin, m.JoinReason.BUSY, text)

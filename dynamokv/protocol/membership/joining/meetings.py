@@ -16,6 +16,13 @@ member where another process answers, at its own old address, and where a peer's
 (``record_check.py``). The process that is asked judges too, so it is enough if one side knows the
 other.
 
+An introduction has the node id (``member``), the ``address``, the ``ring`` id (empty without a
+ring), the ``epoch``, the ``reach`` (whether that ring has a minority, has a majority, or is
+``SERVING``) and the ``stake`` (what it would lose). Its ``intent`` is a ``QUESTION``, which wants
+one back, an ``ANSWER``, or a ``RELAY`` of a rival's by a fellow. ``AskAnyRing`` sends a message
+that a process of another ring accepts too. ``health.on_refusal`` stops this member with a reason,
+or lets it serve again with an empty one.
+
 Rules:
     - A member that restarts asks before it serves. It waits for slow addresses (``seeds.py``).
       Absent ones delay it for a moment, and are asked whenever a process appears there.
@@ -30,10 +37,9 @@ Rules:
     - Ports of one machine are reused by unrelated rings with the default name. So another ring is a
       rival only at a seed, or if all hosts have the same settings.
 
-The loser of a meeting stops serving, and relays the rival's introduction to the other members of
-its ring. It gives way after a second, unless one of them objects: it still serves, or has writes in
-a ring that seemed unwritten. A member of release 0.3 or earlier only names its id and epoch, and
-judges no meeting.
+A fellow objects by answering that it still serves, or has writes in a ring that seemed unwritten.
+That changes the facts of ``me``, and so the verdict. A member of release 0.3 or earlier only names
+its id and epoch, and judges no meeting.
 """
 
 from __future__ import annotations
@@ -121,6 +127,7 @@ class Meetings:
         """Whether an answer may be on its way that would keep this member from serving."""
         state, answers, me = self._state, self._answers, self._profile.sketch()
         # A process at the old address may be the original, however long it takes to say so.
+        # The default ``me`` only tells a link that is down from one without an answer (``None``).
         if state.health.refusal or answers.get(_link(self._old_address), me) is None:
             return True
         if self.why_behind():
@@ -204,6 +211,8 @@ class Meetings:
             self._remembered.on_original_absent(old_address)
         # Later, the links to members tell when another process takes their addresses.
         wanted -= set() if is_starting else {*members.values()}
+        # ``stand_ins`` are former peers that take the place of seeds. ``displaced`` are the members
+        # at whose address another process answers.
         wanted |= self._remembered.stand_ins if is_starting else set()
         wanted |= {old_address, *(members[peer] for peer in state.peers.displaced & members.keys())}
         wanted |= {*self._remembered.unconfirmed, self._address_of_copy()}
@@ -248,6 +257,8 @@ class Meetings:
         """A process of another ring has refused the question. If it is a rival, it is asked again
         in a frame without a ring tag."""
         state, address = self._state, self.asked[link]
+        # ``finds_address``: no address is configured, so all hosts may have the same settings.
+        # Without a cluster name, the process is ignored as one of another site.
         is_claim = state.settings.finds_address or address in seeds.addresses(state).values()
         it = self._profile.of_other_ring(address, message.cluster if is_claim else "")
         text = f"a process of another ring, {message.cluster!r}, answers at {address}"
@@ -256,6 +267,8 @@ class Meetings:
     def on_introduction(self, peer: bytes, it: wire.Introduction) -> list[Effect]:
         """Note what a process says of itself, or a fellow of a rival, and act on the verdict."""
         state, me = self._state, self._profile.sketch()
+        # The address may become confirmed: by its record, because a seed has led to it, or because
+        # the process there has called.
         if self.asked.get(peer) in self._remembered.unconfirmed:
             self._remembered.on_answer(self.asked[peer], me, it)
         elif peer in self.asked:
@@ -270,6 +283,7 @@ class Meetings:
         if self._is_unconfirmed(peer, it):
             return self._judge(repeats=False)
         if is_fellow(me, it):
+            # What a fellow has at stake, this member has too.
             self._profile.share(it)
         verdict, effects = meet(me, it), list[Effect]()
         invites = state.settings.finds_address and not self.may_be_copy

@@ -54,6 +54,7 @@ class Profile:
         self._is_home = addresses_of(stored).get(state.node_id, address) == address
         # Only a clean shutdown takes back the lead of the ceiling. With it, a snapshot would seem
         # later than the shutdown that followed.
+        # A running member stores its ceiling ``CLOCK_CEILING_STEP_MS`` ahead of the clock.
         lead_ms = 0 if state.health.was_clean else CLOCK_CEILING_STEP_MS
         self._used_ms = max(0, wall_ms_of(state.hybrid.ceiling) - lead_ms)
         self._started_ms = state.clock.wall_ms()
@@ -70,7 +71,9 @@ class Profile:
             lineage=xxh3_64_intdigest(b"".join(peer + at.encode() for peer, at in members.items())),
             size=len(members),
             is_durable=ring.durable,
+            # The ring was founded lately, and only because no seed knew of another.
             is_provisional=is_provisional(ring.cluster_id, state.clock.wall_ms()),
+            # It may set its store aside, and join a rival as a new member.
             rejoins=state.settings.rejoins and state.settings.durable,
             # Once its fellows write to it here, a stale original must not oust it.
             is_home=self._is_home or (self.has_served and len(members) > 1),
@@ -99,6 +102,7 @@ class Profile:
         """Whether anything was ever written to this store."""
         reader = self.state.reader
         try:
+            # ``attempt`` raises ``WouldBlock`` instead of waiting for the disk.
             found = (reader.working_set.attempt(any, reader.scan(*rows)) for rows in _TRACES)
             return any(found) or not self.state.hints.is_empty
         except (StorageError, WouldBlock):  # only writes put these ranges into a table

@@ -4,7 +4,7 @@ so that it does not serve beside a copy of its directory that has taken its plac
 A peer sends all that is meant for a member to the address in its own record. So a process at an
 earlier address gets neither answers nor gossip. But two questions are answered on the connection by
 which they came, by every release: the greeting of a new link, whose answer names the peer's epoch,
-and an anonymous request for the record.
+and an *anonymous* request for the record, which has no node id, as if from a client.
 
 Rules:
     - A member that restarts waits for each peer's epoch, unless the connection has failed. Once one
@@ -113,6 +113,7 @@ class RecordCheck:
 
     def address_of_copy(self) -> str:
         """Where another process may run as this member; empty if there is no address to ask."""
+        # A peer that must not pass an address on sends a placeholder (``is_withheld``).
         if self._remembered.unconfirmed or is_withheld(self._elsewhere):
             return ""
         is_searching = self._state.clock.monotonic() < self._search_ends
@@ -129,6 +130,8 @@ class RecordCheck:
         if message.node_id != peer or peer in self._epochs:
             return []
         self._epochs[peer] = message.epoch
+        # The peer's older record may have this member elsewhere, so begin to watch whether it
+        # answers under this member's id.
         if 0 < message.epoch < self._state.ring.epoch:
             self._unanswered_since = min(self._unanswered_since, self._state.clock.monotonic())
         return [] if message.epoch in (0, self._state.ring.epoch) else [self._ask(peer)]
@@ -164,6 +167,7 @@ class RecordCheck:
         unheard = sorted(self._unheard() & state.peers.linked) if is_starting else []
         effects: list[Effect] = [Send(peer, Identify(0)) for peer in unheard]
         effects += [Send(peer, state.features.topology_request) for peer in ahead[:1]]
+        # Ask for the feature levels again: an answer ends the state of being passed over.
         effects += state.features.repeat(self._epochs) if self._is_passed_over else []
         missing = self._reach.missing_since
         due = [peer for peer in self._epochs if peer in ahead or missing.get(peer, now) <= since]

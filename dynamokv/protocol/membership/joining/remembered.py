@@ -67,16 +67,20 @@ class RememberedAddresses:
         """
         state, members = self._state, addresses_of(stored)
         here = state.settings.address
+        # Three rows: the addresses that an earlier run left unconfirmed; the member's last address,
+        # for when the record has dropped it; and the seeds that once were members' addresses.
         noted = words_in(state.reader, row_keys.UNCONFIRMED_ROW)
         last = words_in(state.reader, row_keys.LAST_ADDRESS_ROW) or [here]
         home = members.get(state.node_id, last[0])  # where the directory ran before
         self._has_row = bool(noted)
         self._former_seeds = state.seeds.keys() & words_in(state.reader, row_keys.FORMER_SEEDS_ROW)
+        # The directory is at a new address, and no seed is known to name its ring.
         if home != here and not self._former_seeds:
             self.unconfirmed = {home, *members.values(), *successors, *noted} - {here}
             if state.settings.moves_without_seeds and state.node_id in members and not successors:
                 self.stand_ins = {*members.values()} - {home, here, *noted}
         else:
+            # A member that runs at one of the noted addresses is back in the original ring.
             self.unconfirmed = set() if here in noted else {*noted}
         self.on_seeds(seeds.addresses(state).values())
 
@@ -135,6 +139,8 @@ class RememberedAddresses:
         """A process at an unconfirmed address has introduced itself as ``it``; ``me`` is this
         member. Equal epochs and lineages mean the same record. A former member names no cluster."""
         members = addresses_of(self._state.ring.topology)
+        # The record has this member at its present address, or has a member that the seeds have led
+        # to, or that has called.
         is_led_to = members[self._state.node_id] == me.address or self._met & {*members.values()}
         if it.ring != me.ring or not it.cluster:
             self.sightings.pop(address, None)
@@ -172,6 +178,7 @@ class RememberedAddresses:
         return [Write(self._state.reader.stage(rows))]
 
     def _keep(self, unconfirmed: Iterable[str]) -> None:
+        """Leave only these addresses unconfirmed."""
         self.unconfirmed = {*unconfirmed}
         self.sightings = {at: it for at, it in self.sightings.items() if at in self.unconfirmed}
 

@@ -11,6 +11,12 @@ of them, the *founder*, writes the first topology. The states of the search::
 
 A process that was in a ring before is ``REJOINING`` or ``REFETCHING`` for the whole search.
 
+``seeds.founding_addresses(state)[0]`` is the lowest address of the lowest seed. ``no`` builds a
+refusal. If ``expect_members`` is a majority of the seeds, but not all, the ``election`` is held: a
+seed that would found first has to ``stand`` in it, and be the ``winner``. ``is_turn_of`` lets a
+seed stand when all lower ones are silent. ``former_ring`` has the addresses of a ring that this
+host has left.
+
 Rules:
     - The seed with the smallest address founds, whatever the order of the list (``seeds.py``),
       unless the seeds elect another one (``founding.py``). It founds only if no other seed
@@ -188,6 +194,7 @@ class Seeker:
                 record = founding_topology(state, (this_member(state), *others), self.lowest_level)
                 done = e.TopologyStored(record.epoch, record)
                 rows = state.reader.stage([topology_row(record)])
+                # The epoch 0 reports that the disk has refused the write.
                 return [e.Write(rows, done, e.TopologyStored(0, record), synced=True)]
         return effects + [effect for seed in self.seeds for effect in self.ask(state, seed)]
 
@@ -284,6 +291,8 @@ class Seeker:
             self._with_region = True
             self._told_of_ring(state, peer)
             return self.ask(state, peer)
+        # The setting ``rollback_to`` has made this process name too low a level. From now on it
+        # names its true one.
         if 0 < level_named_by(message.id) < FEATURE_LEVEL and m.Cause.TOO_OLD in message.cause:
             state.features.waives_rollback = True
             return []
@@ -355,6 +364,8 @@ class Seeker:
             return no(origin, m.JoinReason.WAITING, "is waiting to join the ring too")
         if self.search is SearchState.FOUNDING:
             return no(origin, m.JoinReason.WAITING, "is founding the ring")
+        # The winner may have restarted since the election, and would wait for the lowest seed
+        # forever.
         if self.election.winner and not self.is_founder:
             return no(origin, m.JoinReason.ELECTED, self.election.winner)
         # Only a founder sends this request. So if this process founds as well, the other must learn

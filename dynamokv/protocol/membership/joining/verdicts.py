@@ -152,6 +152,8 @@ def _is_mistake(me: Introduction, it: Introduction) -> bool:
 
 def _is_original(it: Introduction, me: Introduction) -> bool:
     """Which of two processes with one node id is that member."""
+    # The first case: one is alone in its record, and the other has a later record with more
+    # members.
     if any(p.size == 1 < q.size and p.epoch < q.epoch for p, q in ((it, me), (me, it))):
         # One is from before the ring grew. It may serve, but no other member counts on it.
         return it.size > 1
@@ -159,6 +161,8 @@ def _is_original(it: Introduction, me: Introduction) -> bool:
         # Other members hold the writes, so it only matters which process they count on.
         its, mine = ((p.reach, p.is_home, p.epoch, -p.started_ms, p.run) for p in (it, me))
         return its > mine
+    # Both are only members. The one that started first stays, unless the other has a later state of
+    # the directory.
     first, second = sorted((it, me), key=lambda p: (p.started_ms, p.run))
     is_home = second.is_home > first.is_home
     # After a crash, the time of use is some seconds early, so a snapshot may have the same. Then
@@ -171,6 +175,7 @@ def _is_original(it: Introduction, me: Introduction) -> bool:
 
 def _may_follow(me: Introduction, it: Introduction) -> bool:
     """Whether a process that is outranked gives way without an operator."""
+    # ``suits``: the rival's ring has the same layout, and is on disk if this one is.
     serves, suits = it.reach == Reach.SERVING, _fit(me, it) and it.is_durable >= me.is_durable
     if me.ring != it.ring and me.stake == Stake.NOTHING:
         return suits and (serves or it.stake > me.stake)

@@ -58,6 +58,7 @@ class Departures:
         """Those of them that may be given up even if data is lost with them."""
         ended, before = self.ended(), self._clock.monotonic() - CONFIRM_SECONDS
         since = min((self._linked_at[member] for member in ended), default=math.inf)
+        # The new processes that have asked since the first of these links broke, and not just now.
         successors = sum(since <= asked <= before for _, asked in self._newcomers.values())
         if successors >= len(ended):
             return ended

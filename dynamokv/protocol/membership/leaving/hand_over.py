@@ -19,6 +19,9 @@ An *heir* is a member that stays, and takes the data. A worker may mistake its o
 end of its host, and so stop *on a guess*. That host may be the only heir. So members without an
 heir wait up to 12 seconds for it to return.
 
+Each member's ``attendance`` collects the notices. Its ``presence()`` gives the ``heirs`` in a
+region (``home_of`` a member), and the members that are down but ``awaited`` back in a moment.
+
 Rules:
     - It asks to leave only while another member stays. If all stop, each keeps its data.
     - If the only one that stays has just crashed, it waits for its restart. That member alone
@@ -181,6 +184,7 @@ class HandOver:
             return []
         effects: list[Effect] = []
         told = [peer for peer in peers if state.features.supports(peer, Feature.HAND_OVER)]
+        # It steps aside only if all peers understand the notice.
         if stop.for_good or told == peers:
             self._note(me, notice)
             effects += [Send(peer, notice) for peer in told]
@@ -188,6 +192,7 @@ class HandOver:
         heirs = self._changes.attendance.presence().heirs(home_of(record, me))
         # A member of a region that owns no data (``is_idle``) needs no heir.
         if has_listened and (heirs or state.ring.is_idle) and not _is_leaving(record, me):
+            # ``LEAVING_IF_SPARE`` is granted only if ``n`` other members stay.
             wanted = LEAVING_IF_SPARE if self._is_mixed else MemberState.LEAVING
             effects += self._ask_leader(ChangeRequest(0, me, wanted))
         return effects

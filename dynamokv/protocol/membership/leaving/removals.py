@@ -7,6 +7,9 @@ Every member counts the time, so that another leader can go on; the leader's set
 A member is *in doubt* if it may have lost writes that it has acknowledged. It is *displaced* if
 another process answers at its address.
 
+``Lifecycle`` calls ``tick`` about once a second. ``Absence`` and ``GivenUp`` tell a member that has
+just returned what this one has counted.
+
 Rules:
     - The time counts while this node runs and reaches most members. A node that was paused, or cut
       off for ``remove_after``, cannot tell who was away, and begins again. So it does when the
@@ -128,6 +131,7 @@ class Removals:
             self._cut_off_since = now
         is_cut_off = now - self._cut_off_since >= self.state.settings.remove_after
         since = {} if was_paused or is_cut_off else self._away_since
+        # Time that does not count moves the beginning of each absence forward.
         uncounted = 0.0 if counts else now - self._ticked_at
         away = self._away(record, also=self._displaced)
         away = [peer for peer in away if not self._is_in_lost_region(record, peer)]
@@ -144,6 +148,7 @@ class Removals:
 
         def company(peer: NodeId) -> set[NodeId]:
             near = {it for it in absent - {peer} if region_of[it] == region_of[peer]}
+            # A quorum has at least one owner, so a member that owns nothing needs one as company.
             return near if peer in owners else near & owners
 
         self._away_with = {it: self._away_with.get(it, set()) | company(it) for it in away}
@@ -292,6 +297,8 @@ class Removals:
         """The members that may have a copy which has counted towards a quorum."""
         ring, owners = self.state.ring, _owners(record)
         departing = filter(self._reports.may_hold_hints, ring.departing)
+        # ``stand_ins`` are the members whose hints count as copies. A ``departing`` one owns
+        # nothing any more, but may still have hints.
         return owners.union(ring.stand_ins(tuple(owners)), departing)
 
 

@@ -1,5 +1,5 @@
 """Clean shutdown: from the request to stop until the clean-shutdown record is written. That record
-lets the next run trust its store, and keep its actor id in version vectors.
+lets the next run trust its store, and keep its actor id in vector clocks.
 
 The node first drains its requests (``coordinator/request_drain.py``), and then calls ``begin``.
 When the write of ``begin`` has ended, the event ``WriteCleanShutdown`` has the record written.
@@ -51,6 +51,7 @@ def _farewell(state: NodeState) -> list[Effect]:
         deciding = [voter for voter in topology.voters if voter in others]
         request = m.ChangeRequest(0, me, MemberState.LOST)
         return [Send(voter, request) for voter in deciding[:1]]
+    # One next record with both changes.
     without = topology.batched(
         lambda record: record.with_voters(others),
         lambda record: record.marked(me, MemberState.LOST),
