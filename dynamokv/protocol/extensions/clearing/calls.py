@@ -11,6 +11,10 @@ versions. The caller sends two requests, so that a late duplicate clears nothing
 Both poll the members with ``AskVersion``, which each answers with the version on its disk. A reply
 that is not done tells the caller to ask again, with the version that it names.
 
+A mark's ``epoch`` is the version that it has brought. ``prefix`` and ``lengths``, together its
+``selection``, say which keys it hides. A member answers ``AskVersion`` only once it has stored the
+asker's topology, and its read leases of earlier ones have ended.
+
 Rules:
     - The version comes from a majority of the owners of each partition. So no write was
       acknowledged under a later one, and any later mark will do, also that of another caller.
@@ -161,6 +165,8 @@ class ClearCalls:
         peers = sorted(state.member_ids_up() - {state.node_id})
         # This member may have missed a record.
         effects: list[Effect] = [Send(peer, KnownEpoch(ring.epoch)) for peer in peers]
+        # Both steps poll the versions. Between them, the leader is asked for the mark, which names
+        # as absent the members that are not expected to confirm it.
         if call.mark is not None or not request.after:
             able = [peer for peer in peers if state.features.supports(peer, Feature.CLEARS)]
             effects += [Send(peer, wire.AskVersion(id, ring.epoch)) for peer in able]
@@ -187,7 +193,8 @@ class ClearCalls:
         return ""
 
     def _fit(self) -> set[NodeId]:
-        """The members that are expected to confirm a mark."""
+        """The members that are expected to confirm a mark. They are up, their disks take writes
+        (they are not ``full``), and they are not in doubt."""
         state, health = self._state, self._state.health
         fit = state.member_ids_up() - state.peers.full - state.peers.in_doubt
         return fit if health.writable and not health.doubt.partitions else fit - {state.node_id}

@@ -13,8 +13,9 @@ Rules:
     - The marks go when every owner has found no cleared value, for several rounds, and no partition
       moves. One round is not enough, because repair may copy a value behind an owner's sweep.
     - A copy that comes later still cannot bring back a value that was acknowledged or read. A
-      majority held that value, and each of them is clean only with a register that outranks it. So
-      every quorum sees such a register, until tombstone collection refuses so old a copy.
+      majority held that value, and each of them is clean only once it stores a later Paxos write of
+      the key. Every quorum sees that write, and prefers it. By the time it is collected as a
+      tombstone, the owners refuse so old a copy.
 """
 
 from __future__ import annotations

@@ -6,15 +6,17 @@ value. So while there are marks, each member scans their ranges in *passes*, and
 each hidden value. It tells the leader whether a pass was *clean*, that is, found none. When all
 are, the leader removes the marks.
 
-The base class calls ``step``, which goes on only when the last step's requests have ended. A large
-entry is stored as a *head* that lists its *parts*, each under a key of its own.
+The base class calls ``step``, which goes on only when the last step's requests have ended. Its
+``has_turn`` asks the rate limit of background work, and its ``scan`` reads a page, or returns
+``None`` while that is fetched from the disk. A large entry is stored as a *head* that lists its
+*parts*, each under a key of its own.
 
 Rules:
-    - A value goes by a delete whose condition never holds. That only has the clearing decided, and
-      spares a value that was written meanwhile.
-    - A key that a transaction holds refuses deletes. It gets a release that names no
-      transaction, which also only has the clearing decided. Otherwise a dead caller would keep the
-      mark for ever.
+    - The round is started by a delete whose condition never holds. So the round removes a hidden
+      value, and the delete itself spares one that was written meanwhile.
+    - A key that a transaction holds (its content is an ``INTENT``) refuses deletes. Its round is
+      started by a release that names no transaction, and so does nothing by itself either.
+      Otherwise a dead caller would keep the mark for ever.
     - The first owner that is up deletes for all. The others only report what they still hold, and
       anti-entropy brings them level.
     - Watched keys come first, and do not wait for the background rate: a watcher reads its key
@@ -152,10 +154,12 @@ class ClearSweep(BackgroundTask):
         self._ranges[-1:] = [(page.following, end)] if page.following else []
         keys = [key for key, row in page.rows if has_cleared_value(state.ring.clears, key, row)]
         state.load.background_rate.spend(now, 0, 1 + len(keys))
+        # A copy that is unfit for listings may lack rows, so finding nothing in it proves nothing.
         if keys or state.health.why_not(eligibility.LIST, [partition]):
             self._is_clean = False
-        # Taken from the end: one key alone, which wins the ballot that a batch needs; the batch;
-        # and singly whatever is left, because a batch is refused as a whole.
+        # Taken from the end. First one key alone, because only a single request can win the Paxos
+        # ballot that a batch needs. Then the batch. Then singly whatever is left, because a batch
+        # is refused as a whole.
         self._deletes = [(keys, False), (keys, True), (keys[:1], False)] if keys else []
         return self._end_pass_if_done()
 

@@ -8,10 +8,15 @@ would then be useless.
 Near the bound, the router passes each write to ``hold`` first. Ticks call ``release``, which has
 the waiting writes routed again.
 
+The messages that write are the requests of callers (``PutRequest``, ``AtomicRequest``,
+``AtomicBatch``), and those by which a coordinator sends its records to a replica. A write *grows*
+if it would add data. The evictor begins at its ``start_share``; ``wake`` has it run, and ``expect``
+tells it the size of the values for which room is needed.
+
 Rules:
     - A write waits before any work is done for it, as if the network were slow. So waiting breaks
       no rule of the protocol. Only a *barrier*, a dummy delete by which a worker waits for earlier
-      writes, relies on their order. So it waits behind the others.
+      writes, relies on their order. So a barrier waits behind the writes before it.
     - Whatever adds no data never waits. An eviction is such a write.
     - The last part of the room is for unmarked data. If nothing can be evicted, a coordinator
       refuses marked values early, so that a cache does not take the room of sessions.
@@ -173,7 +178,9 @@ class WaitingWrites:
             self._evictor.wake(now, is_urgent=True)
 
     def _share_with(self, size_bytes: int, now: float) -> float:
-        """The used share of the store, counting the writes on their way and this many bytes."""
+        """The used share of the store, counting the writes on their way and this many bytes. A new
+        ``used_share`` is taken to include the writes admitted so far, so their count begins
+        again."""
         share, queued_bytes = self._store.used_share, self._state.reader.queued_bytes
         if share != self._share or (now >= self._counts_until and not queued_bytes):
             self._share, self._admitted_bytes = share, 0
@@ -184,6 +191,7 @@ class WaitingWrites:
     def _has_to_wait(self, write: _Waiting, now: float) -> bool:
         if self._state.health.closing:
             return False
+        # A barrier waits as long as any write before it does.
         if not write.size_bytes:
             return bool(self.writes)
         if self._share_with(write.size_bytes, now) < write.share_max:
@@ -216,7 +224,8 @@ class WaitingWrites:
         # A large cache entry is written as several keys, its *parts*.
         is_part = type(message) is atomic.AtomicRequest and parts_beside(message.names[0])
         if is_part and _is_marked(message):
-            # No other owner is tried after this code. Its copy would empty this member's cache.
+            # ``USAGE`` is final, so no other owner is tried. If one took the part, it would
+            # replicate it to this member, whose cache would be emptied in vain.
             veto = m.Failed.because(origin.id, m.FailedCode.USAGE, full.text, m.NO_ROOM)
             return [e.answer(origin, veto)]
         return self._pending.pass_on(origin, message, full)

@@ -11,8 +11,8 @@ store's own figures.
 Rules:
     - A member that has used half of its bound tells the other owners that bound. So members on
       equally crowded volumes evict in time, and none of them becomes full.
-    - An owner that says nothing has room. So has one that is down, or the restart of a second host
-      would empty the cache.
+    - An owner that says nothing has room. So has one that is down, because otherwise a crowded
+      member would begin to evict, and empty the cache, whenever another owner restarts.
     - A member that is passed over acts as if its disk refused writes. As a coordinator it would
       have to store each value that it has missed, even to read it.
     - A crowded member whose disk refuses writes never evicts. Only the others would lose the value.
@@ -64,6 +64,7 @@ class EvictionBudget:
         """The used part of the bound; 0 while the member abstains, so that nothing is evicted."""
         if self._volume is None:
             return self._store.used_share
+        # ``cache_bound`` has the bound in ``bytes``, and says whether the volume ``is_crowded``.
         bound = self._volume.cache_bound  # once, because another thread replaces it
         return 0.0 if self._abstains(bound) else self._volume.data_bytes / bound.bytes
 
@@ -90,6 +91,7 @@ class EvictionBudget:
         return bound.is_crowded and (not health.writable or self._majority_has_room(bound))
 
     def _majority_has_room(self, bound: CacheBound) -> bool:
+        """Whether, in each partition of this member, a majority of the owners has more room."""
         self._follow_owners()
         enough_bytes = MORE_ROOM * bound.bytes / self._partitions
         short = {peer for peer, (room, _) in self._heard.items() if room < enough_bytes}

@@ -148,7 +148,8 @@ class Eviction(Mechanism):
                 evictor.has_hope = False  # no room will be made, so the writes stop waiting
             effects += waiting.release(now)
             if is_done:
-                # Writes that wait for a purge would wake it again at once, without end.
+                # The evictor is at its target, but writes may still wait for the store to free the
+                # space. Without this pause, they would wake it again at once, without end.
                 evictor.due = max(evictor.due, now + CHECK_SECONDS)
         return effects
 
@@ -180,18 +181,21 @@ class Eviction(Mechanism):
         assert self.uses is not None
         if kind in READS:
             self.uses.note(message.names)
+        # A ``Fetch`` has the purpose ``CALL`` if it serves a get, and not repair.
         elif kind is PrepareAll or kind is Prepare or (kind is Fetch and message.purpose is CALL):
             # Another coordinator reads this replica for a caller. These messages have row keys.
             self.uses.note([key[ROW_PREFIX_BYTES:] for key in message.keys])
         return None
 
     def _hold(self, origin: Origin, write: Any) -> list[Effect] | None:
+        """The effects of a write that waits or is refused; ``None`` if it may go on."""
         if self._near is None or self._budget is None:
             return None
         evictor, waiting = self._near
         if self._budget.abstains and not waiting.writes:
             return None
         due, effects = evictor.due, waiting.hold(origin, write)
+        # Tell the node that the next tick may be due sooner than it has planned.
         if effects is not None or due != evictor.due:
             self._state.deadlines.report(self.due)
         return effects

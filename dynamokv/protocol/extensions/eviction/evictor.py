@@ -14,6 +14,10 @@ expire. ``wake`` starts the evictor, and each ``tick`` takes one step of a round
    reads is *spared*.
 3. Have the ``Remover`` delete the others at all owners, and poll it until that has ended.
 
+A sample ``is_fresh`` for a while, and serves several rounds. ``select`` lines up its victims, and
+``victims`` hands them out. It ``is_crowded`` if tombstones take much of the store. A value is
+*small* if it takes less room than its tombstone will.
+
 Rules:
     - Each member draws the share at which it starts. Owners fill at the same pace, and would
       otherwise all evict the same values.
@@ -21,8 +25,8 @@ Rules:
       late, or of an earlier release, has no say.
     - After several samples of which all were spared, none is. Otherwise reads could keep a store
       full.
-    - In a store that is crowded with tombstones, small values go only for larger ones. For their
-      like, they would free so little that the cache would end up empty.
+    - In a store that is crowded with tombstones, small values go only for larger ones. To make room
+      for other small values, so many would have to go that the cache would end up empty.
     - Often read values are protected from eviction. They lose that only as the *last resort*, if
       nothing else keeps room for unmarked data.
     - If nothing can be removed, writes do not wait, and the evictor rests.
@@ -226,7 +230,8 @@ class Evictor:
         question, clock = self._question, self._state.clock
         if question is None or question.id != answer.id:
             return
-        # Otherwise a late answer would make a known read look like a new one.
+        # The answer has the age of each last read. Add the time since the question, or a late
+        # answer would make a known read look like a new one.
         delay_ms = round((clock.monotonic() - question.began) * 1000)
         # After its id, the answer has three parallel lists.
         reported = zip(question.asked.pop(peer, ()), *answer[1:], strict=False)
@@ -242,6 +247,7 @@ class Evictor:
         return self._remover.begin(question.victims, now)
 
     def _rest(self, now: float, scan_seconds: float) -> list[Effect]:
+        """Stop after a search in vain. Only a write that waits ends the pause early."""
         self._rests_until = now + max(REST_SECONDS, REST_SCANS * scan_seconds)
         self.due, self.has_hope, self._sample, self._samples_in_vain = inf, False, None, 0
         return []

@@ -8,6 +8,10 @@ and knows others only by *spans*: key ranges that have to be scanned. The base c
 which reads a few of those rows, or has the ``Remover`` turn the expired values among them into
 tombstones at all owners. The remover has ``victims`` until that has ended.
 
+The base class's ``has_turn`` asks the rate limit of background work. Its ``look_up`` and ``scan``
+read a page of rows, or return ``None`` while those are fetched from the disk, or after
+``on_damage``. A page's ``following`` is the key at which the next begins; empty after the last.
+
 Rules:
     - A value is freed ``tombstone_grace`` after its expiry, as collection would do.
     - Of the owners that are up, the first one frees it for all.
@@ -63,6 +67,7 @@ class ExpirySweep(BackgroundTask):
     def begin_if_needed(self, now: float) -> None:
         """Begin a sweep, if a member has been away for a while. It is called once a second."""
         state = self.state
+        # While all members are up, and at the first call, keep putting off the first sweep.
         if state.peers.up.issuperset(state.ring.member_ids) or self._next_at == inf:
             self._next_at = now + limits.COLLECT_SECONDS
             self._read_up_to.clear()
@@ -126,7 +131,11 @@ class ExpirySweep(BackgroundTask):
         while self._partitions and not (self._keys or self._ranges):
             self._partition = partition = self._partitions.popleft()
             index = state.trees.expiry_index(partition)
+            # The ``coordinator`` of a partition is its first owner that is up.
             if index is not None and state.proposer.coordinator(partition) == state.node_id:
+                # The listed rows that have expired by ``horizon``, without those read before. Spans
+                # are scanned only if that promises enough such rows; ``at`` is a span's earliest
+                # expiry.
                 self._keys = index.dead(horizon, self._read_up_to.get(partition, -1))
                 self._read_up_to[partition] = horizon
                 is_worth = index.is_worth_sweeping(horizon, state.settings.tombstone_grace)

@@ -4,7 +4,8 @@ A store has a size limit, its *room*. Near it, eviction removes *marked* values,
 application has written as cache entries, and expired ones. All other data *stays*. A large entry is
 written as several keys, its *parts*, whose names tell the size of the whole.
 
-Before a large write waits for eviction, its coordinator asks ``refused_bytes``.
+Before a large write waits for eviction, its coordinator asks ``refused_bytes``. Eviction begins
+when the share ``START`` of the room is used, and ends at the share ``TARGET``.
 
 Rules:
     - A part is judged as its whole entry, or as much of that as this member owns. Each part alone
@@ -70,6 +71,7 @@ class Oversize:
         """The size of an entry of this request that cannot fit; 0 if there is none."""
         store = self._store
         for name, value_bytes, is_marked in _values_in(request):
+            # If this is a part, ``parts_beside`` has the sizes of all parts of its entry, by name.
             parts = parts_beside(name) or {name: value_bytes}
             owned = {it: size for it, size in parts.items() if self._ring.owns(it)}
             share = sum(owned.values()) / store.limit_bytes
@@ -89,7 +91,8 @@ class Oversize:
         needed = sum(size for name, size in parts.items() if name not in self._staying)
         if is_marked:
             return staying + needed <= room * TARGET
-        # A member that is not full takes one more value.
+        # A member that is not full takes one more value, however large, so the largest part need
+        # not fit. If nothing is removable, admitting the entry evicts nothing, and does no harm.
         is_stored = needed <= room and staying + needed - max(parts.values()) < room
         return is_stored or not self._removable_bytes
 
@@ -111,10 +114,13 @@ class Oversize:
                     sample += record[: PACKED_BYTES - len(sample)]
                     self._staying.add(key[ROW_PREFIX_BYTES:])
         used = self._store.used_share * self._store.limit_bytes
-        # ``used`` may count garbage, and compressed rows by less than their length.
+        # The rows' lengths are too high if the store compresses them. So take what it has ``used``,
+        # less the other rows, but at least the compressed size of the staying rows (``least``), and
+        # at most their length, because ``used`` may count garbage too.
         least = staying * len(zlib.compress(sample)) / max(1, len(sample))
         of_all = min(staying, max(least, used - (read - staying)))
-        # A survey that has ended early is too small a sample, so only what it has seen counts.
+        # A survey that has reached its size limit is extrapolated to the whole store. One that has
+        # run out of time is too small a sample, so only what it has seen counts.
         self._staying_bytes = of_all if scanner.turns or is_late else used * staying / read
         self._removable_bytes = removable
 

@@ -1,24 +1,29 @@
 """Removal of evicted and expired values from all owners, by requests that a member makes itself.
 
-Eviction chooses the *victims*: values that have expired, or are *marked* as cache entries. Each is
-*judged* as it was at that moment, and has to stay if it is written meanwhile. The caller passes
-them to ``begin``, and calls ``poll`` until ``victims`` is empty.
+Eviction chooses the *victims*: values that have expired, or are *marked*, which means that the
+application wrote them with a prefix that says "cache entry". Each is *judged* as it was at that
+moment, and has to stay if it is written meanwhile. The caller passes them to ``begin``, and calls
+``poll`` until ``victims`` is empty.
 
-A *dot* is the writer and time that identify a version, and a record's *context* is its vector
-clock. A *touch* extends a value's expiry. The *horizon* is the time below which tombstones are
-collected.
+An ordinary key's removal builds on two rules of the store. A *touch* extends a version's expiry and
+keeps its dot, so two copies of one dot may differ. Their merge keeps the one that expires later,
+where 0 means never, and in a tie the tombstone. And a record of tombstones and expired values is
+dropped (*collected*) once the partition's horizon has passed all its times. The owners raise that
+horizon only while they hold the same records.
 
 Rules:
-    - An atomic key gets a conditional delete of the judged version, through its coordinator. For an
-      unmarked value, the condition never holds: the request only has the expiry decided, by the
-      coordinator's clock and after any touch.
+    - A marked atomic key gets a delete with the condition that it still has the judged version. For
+      an unmarked one, the delete has a condition that never holds. But any request makes the key's
+      coordinator erase a value that has expired by its clock, so a touched one stays.
     - An ordinary value becomes a tombstone *with its own dot*. A new dot would hide a concurrent
       write, as a delete does. No version at all would uncover an older sibling.
-    - The tombstone of an unmarked value expires just after it, so a touch wins against it.
+    - The tombstone of a marked value never expires, so it wins every merge with that value. That of
+      an unmarked one expires 1 ms after the value: it beats the value, but loses against a touch.
     - The record's context gets a new time of this member. So it is collected only below a later
       horizon, for which all owners must have it.
-    - That time is not after the value's expiry. Owners that have collected the value refuse its
-      tombstone, so they would never agree on a later horizon.
+    - That time must not postpone the collection of a value that expires. An owner that has
+      collected the value refuses the tombstone, whose dot is below its horizon. If the others kept
+      the tombstone for a later horizon, the records would differ, and that horizon never come.
     - The own store says what came of the requests, and nobody reads their answers.
 """
 
@@ -96,6 +101,7 @@ class Remover:
         effects: list[Effect] = []
         for part in self._groups([it for it in victims if it.version]):
             calls = [atomic.encode_call(self._delete(it)) for it in part]
+            # The zeros are the id and the ring's version, set on sending. The last field is unused.
             batch = AtomicBatch(0, 0, BUDGET_MS, [it.name for it in part], calls, [])
             effects += self._coordinate(self._origin(now), batch)
         for part in self._groups([it for it in victims if not it.version]):
@@ -107,6 +113,8 @@ class Remover:
         state = self._state
         if self._is_cold:
             return self.begin(self.victims, now)
+        # ``is_changing`` says whether a write in a range of rows is on its way to the disk. The
+        # range up to ``key + b"\0"`` has only that key.
         is_running = now < self._deadline and (
             any(ticket in self._pending.by_ticket for ticket in self._tickets)
             or any(state.reader.is_changing(it.key, it.key + b"\0") for it in self.victims)
@@ -136,17 +144,20 @@ class Remover:
         state, groups = self._state, dict[object, list[Candidate]]()
         for it in victims:
             coordinator = state.proposer.coordinator_of(it.name) if it.version else None
+            # ``locate`` returns the row key and the owners.
             groups.setdefault((state.ring.locate(it.name)[1], coordinator), []).append(it)
         return [*groups.values()]
 
     def _origin(self, now: float) -> Origin:
         """The origin of one more request, with a ticket that no caller waits for."""
         self._deadline = now + BUDGET_MS / 1000
+        # The core's own tickets lie below this negative number, so they equal no caller's.
         self._tickets.append(BACKGROUND_TICKETS - self._state.new_id())
         return Origin(LOCAL, self._tickets[-1])
 
     def _delete(self, victim: Candidate) -> AtomicRequest:
-        """The conditional delete of an atomic key. The condition 0 asks for a key without value."""
+        """The conditional delete of an atomic key. The condition 0 asks for a key without value.
+        Such a key has nothing to delete, so that condition makes the delete itself do nothing."""
         state = self._state
         token = atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES))
         expected = victim.version if victim.is_marked else 0
@@ -157,6 +168,7 @@ class Remover:
     def _free(self, victims: list[Candidate], now: float) -> list[Effect]:
         """Turn the values of ordinary keys with the same owners into tombstones."""
         state, names = self._state, [it.name for it in victims]
+        # A member whose disk refuses writes, or whose copy is in doubt, makes no versions.
         if state.health.why_not(eligibility.COORDINATE, [partition_of(it.key) for it in victims]):
             return []
         owners = state.ring.locate(names[0])[1]
@@ -176,18 +188,24 @@ class FreeOp(PutOp):
     victims: Sequence[Candidate] = ()
 
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
+        """The hook by which ``PutOp`` gets the records that it stores and sends to the other
+        owners. A victim that has changed since it was judged is left out."""
         freed, made = [], []
         for victim in self.victims:
             if is_unchanged(state.store, victim):
                 held = state.store.read_for_write(victim.key) or records.ABSENT
                 versions, context = records.decode(held)
                 tombstones = tuple([_tombstone(it, is_marked=victim.is_marked) for it in versions])
+                # A new time of this member. ``ends`` is the lowest horizon at which the old record
+                # can be collected (``None``: never), and a horizon has to be above a record's
+                # times.
                 time = state.dots.mint(context)
                 if (ends := collectable_at(held)) is not None:
                     time = min(time, ends - 1)
                 context = {**context, state.dots.actor: time}
                 freed.append(victim.key)
                 made.append(NewVersion(records.encode(KeyState(tombstones, context)), token=b""))
+        # No caller needs a context (``token``), and ``None`` says that the put is never repeated.
         return WriteSet(freed, made, None)
 
 
@@ -203,6 +221,8 @@ def _tombstone(version: Version, *, is_marked: bool) -> Version:
 
 
 def _has_no_value(store: ReplicaStore, victim: Candidate) -> bool:
+    """Whether the removal has left its tombstone, for the counters. A row that is absent or
+    unreadable does not count, because it shows no such result."""
     record = store.peek(victim.key)
     if not record:
         return False

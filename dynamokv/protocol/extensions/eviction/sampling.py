@@ -11,6 +11,10 @@ go.
 A value is *cleared* if the application has emptied its cache, and the background sweep has yet to
 delete it. A large entry is stored as a *head* that lists its *parts*, each under a key of its own.
 
+``ring.clears`` lists the clears that are being swept. A cleared value is given the expiry
+``CLEARED_MS``, which is long ago by any clock. A value is *small* if it takes less room than its
+tombstone will.
+
 Rules:
     - A sample is read in steps of a few milliseconds, between which requests are served.
     - A candidate is judged again when its turn comes. One that was written or read since is spared.
@@ -90,6 +94,7 @@ class RowScanner:
         except StorageError:
             # Reads and repair deal with the damage.
             self._span = 1
+            # One partition alone is skipped. Of several, the next call tries only the first.
             if first == last:
                 self._pass(last)
             return []

@@ -9,6 +9,9 @@ ordinary evictions, so no older value returns.
 a page for *marked* values (cache entries), or polls the ``Remover`` that deletes them at all
 owners.
 
+The remover has ``victims`` until it has ended. The base class's ``scan`` reads a page, or returns
+``None`` while that is fetched from the disk; ``sleep`` ends the steps until the next call.
+
 Rules:
     - Only as many orphans are shed as would be late at the pace so far. It begins with the last,
       because the next owners begin with the first.
@@ -93,7 +96,9 @@ class Shedding(BackgroundTask):
         return max(waiting, default=None) if is_late and elapsed >= START_SHARE * grace else None
 
     def _orphans(self) -> set[int]:
-        """Those that are still being copied, and for which this member is responsible."""
+        """Those that are still being copied, and for which this member is responsible. These are in
+        the first phase of their move, have no owner that is up and not leaving, and have this
+        member as their first owner that is up."""
         state, record = self.state, self.state.ring.record
         staying = state.peers.up & {m.node_id for m in record.members if m.state is MemberState.UP}
         return {

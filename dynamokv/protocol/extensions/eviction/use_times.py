@@ -8,7 +8,8 @@ value that it ranks. Owners exchange their histories by ``report`` and ``learn``
 
 As in a CPU's cache, the hash selects a *set* of ``WAYS`` slots, and its top bits are the *tag* that
 identifies the key there. A *stamp* is the low 32 bits of the wall clock's milliseconds. The *table
-of copies* holds the records that callers read under a read lease.
+of copies* is the read table, from which callers read under a read lease. It has stamps too, whose
+four lowest bits (``COUNT_MASK``) are replaced by a count of reads.
 
 Rules:
     - Reads in quick succession count once. They are the steps of one request.
@@ -63,8 +64,9 @@ class UseTimes:
         self._table = table
         self._sets = slots // WAYS
         self._slots = bytearray(self._sets * _SET_BYTES)
+        # ``note_uses`` has the table of copies begin to count reads, in this many slots.
         if table is not None:
-            table.note_uses(WAYS * slots)  # Its slots have no tags, so they need to be more.
+            table.note_uses(WAYS * slots)  # Keys share its untagged slots, so it needs more.
 
     def note(self, names: Iterable[bytes]) -> None:
         """These keys are being read. Any thread may call."""
@@ -83,7 +85,8 @@ class UseTimes:
             # The low bits of that table's stamp count the reads since it was last asked.
             read_ms = wall_ms - age_of(stamp & ~COUNT_MASK, wall_ms)
             # A later stamp is at least one read, because another key of the same slot may have
-            # taken the count. A read within the last known burst is not counted again.
+            # taken the count. A read within the last known burst is not counted again. Each of the
+            # two comparisons counts as one read if it is true.
             more = max(stamp & COUNT_MASK, read_ms > last_ms) - (abs(read_ms - last_ms) < BURST_MS)
             if more > 0:
                 self._store(tag, at, reads + more, first_ms or read_ms, max(last_ms, read_ms))
@@ -91,7 +94,8 @@ class UseTimes:
         return History(*known)
 
     def report(self, id: int, names: Iterable[bytes]) -> Reads:
-        """The answer to another owner that asks about these keys."""
+        """The answer to another owner that asks about these keys. A key that was not read has the
+        greatest age, ``UNUSED_MS``."""
         found = [self.history(name) for name in names]
         wall_ms = self._clock.wall_ms()
         ages_ms = [min(max(0, wall_ms - it.last_ms), UNUSED_MS) for it in found]
@@ -107,6 +111,8 @@ class UseTimes:
             read_ms = wall_ms - age_ms
             is_new = read_ms - last_ms >= BURST_MS
             if is_new or reads > known:
+                # Of the own history and the reported one, as (reads, time of the first), keep that
+                # with more reads. The own one gains a read if the reported last read is new.
                 busier = max((known + is_new, first_ms), (max(1, reads), read_ms - span_ms))
                 self._store(tag, at, *busier, max(last_ms, read_ms))
 
@@ -131,7 +137,8 @@ class UseTimes:
         _SLOT.pack_into(self._slots, at, tag, reads, span_ms, last_ms & STAMP_MASK)
 
     def _least_read(self, start: int, wall_ms: int) -> int:
-        """The offset of the slot to give away. Squared, a count outweighs the speed of a scan."""
+        """The offset of the slot to give away. The count is squared, so a key with 8 reads outlasts
+        one that a scan has read once, until it has been idle 64 times as long."""
         slots = _SLOT.iter_unpack(self._slots[start : start + _SET_BYTES])
         rates = [reads * reads / (age_of(stamp, wall_ms) + 1) for _, reads, _, stamp in slots]
         return start + rates.index(min(rates)) * _SLOT.size

@@ -57,7 +57,7 @@ class FeedSession(Generic[T]):
     Attributes:
         key: the subscriber's link, and its id for the session.
         number: that of the last poll.
-        version: the latest version of a partition that the subscriber knew when it began.
+        version: the ring's version, as the subscriber knew it when the session began.
         subjects: what each handle is subscribed to.
         changed: the handles that have news, oldest first.
         hold: seconds for which its polls may wait.

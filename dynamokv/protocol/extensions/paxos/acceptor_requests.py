@@ -59,6 +59,7 @@ def awaits_repair(
     unfit = state.health.why_not(use, map(partition_of, (key,)))
     # A partition without a Merkle tree may just have been repaired, so it is not reported again.
     # Rebuilding its tree reads all its records, and finds any damage that remains.
+    # (``on_failed_read`` is that report, and has the other owners repair the partition.)
     if unfit is eligibility.DAMAGED and partition_of(key) in state.trees.by_partition:
         state.health.on_failed_read([partition_of(key)])
     return unfit is not None
@@ -156,7 +157,8 @@ def serve_accept(
     # Only ``_store`` enforces the memory limit, and starts the expiry timer of a lock.
     if state.health.memory_full or is_lock_row(keys[0]):
         return _store(timers, state, peer, message)
-    # A record that directly follows the stored one needs no merge.
+    # A record that directly follows the stored one needs no merge, and is written as it is.
+    # ``direct_times`` returns 0 for any other. ``CALL``: the write is no repair.
     if not all(direct_times(state, keys, proposed, CALL)):
         return _store(timers, state, peer, message)
     # The write may be this member's own request, for which another owner is the proposer.
@@ -182,6 +184,7 @@ def _store(
     """Validate, merge and acknowledge accepted records like those of an ordinary write."""
     id, version, budget_ms, _, keys, proposed = message
     effects = serve_replicate(state, peer, Replicate(id, version, budget_ms, keys, proposed, CALL))
+    # ``serve_replicate`` returns a ``Write`` first if it stores anything, and else only an answer.
     if effects and type(effects[0]) is Write:
         # This member may be the next coordinator, which has to know when each lock expires.
         for key, record in effects[0].rows:

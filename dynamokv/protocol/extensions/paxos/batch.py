@@ -14,6 +14,12 @@ same for one call. A call's unique token, stored with its key, keeps it from bei
 A key's stored *record* holds its *register*: the value, the ballot that wrote it, and the recent
 tokens. The base class sends the messages and counts the answers in ``quorum``. It calls
 ``_on_promised`` or ``_on_accepted`` when a phase has its majority.
+
+The base class has these helpers. ``_enter`` begins a phase with a new ``quorum``, and ``_head`` is
+a message's first three fields. ``_send_prepare`` asks a majority, and keeps the other owners for
+``_send_spare``. ``_send_accept`` stores the records, asks all owners, and sets ``proposed``.
+``_advance`` checks the quorum, and ``_answer`` replies once no holder of a read lease can show
+anything older. ``_updater.apply`` returns a call's result, and the record to propose, if any.
 """
 
 from __future__ import annotations
@@ -61,7 +67,8 @@ class AtomicBatchOp(PaxosRound):
         self.changed: dict[bytes, bytes] = {}
 
     def _restore(self, keys: list[bytes], sent: Any, own: Any) -> None:
-        """Continue writes whose ``AcceptAll`` the fast path has sent. ``own``: their outcomes."""
+        """Continue writes whose ``AcceptAll`` the fast path has sent. ``own``: their outcomes. The
+        base class calls this in place of ``start``."""
         self.keys, self.changed = keys, dict(zip(sent.keys, sent.records, strict=True))
         self.outcomes = [atomic.encode_outcome(*outcome) for outcome in own]
 
@@ -108,6 +115,8 @@ class AtomicBatchOp(PaxosRound):
         """Have a majority confirm the ballots and the records, this member first."""
         digests = [*map(records.digest, self.records.values())]
         message = PrepareAll(*self._head(state), [*self.ballots.values()], [*self.records], digests)
+        # ``agrees`` is the check that each owner makes. It fails unless a single request has won
+        # the ballots before.
         if not agrees(state, message):
             return self._fail("the coordinator has no Paxos ballot for these keys yet")
         self._enter(state, RoundStage.PREPARING, self.owners)
@@ -143,6 +152,7 @@ class AtomicBatchOp(PaxosRound):
         for key, call in zip(self.keys, self.calls, strict=True):
             ballot, record = self.ballots[key], self.changed.get(key) or newest[key]
             held = self.registers[key] if record == self.records[key] else latest(record)
+            # A rival with a higher ballot has written the key.
             if held is not None and held.ballot > ballot:
                 return self._fail(_PREEMPTED)
             # Three kinds of call are left to a single request: a read that has to hear from all

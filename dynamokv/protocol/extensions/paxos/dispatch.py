@@ -6,6 +6,9 @@ proposers do not compete.
 
 The router calls ``AtomicCoordinator.begin`` for each request that the fast path has not taken. A
 request's ``origin`` says who gets the reply: a peer, or this process's application (``LOCAL``).
+
+There are three kinds of round: ``AtomicOp`` for one request, ``AtomicBatchOp`` for several, and
+``AtomicReadsOp`` for reads at any owner, which need no coordinator.
 """
 
 from __future__ import annotations
@@ -99,7 +102,9 @@ class AtomicCoordinator:
                 return effects
         now = state.clock.monotonic()
         operation = kind(state.new_id(), origin, request, now, self.updater)
-        # A batch over large values delays the queue by itself. Its calls wait, and are not shed.
+        # The member is busy if large records fill their share of memory, or if its queue of
+        # requests is late. A batch over large values may cause the latter by itself. So the request
+        # waits for its turn, and is not refused as overload.
         is_busy = state.load.large_records.is_busy or state.load.queue_delay.late_since is not None
         return pending.start(self._in_turn(operation) if is_busy else operation, now)
 

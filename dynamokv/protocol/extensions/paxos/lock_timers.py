@@ -1,8 +1,9 @@
 """Lock timers: when the lease of a lock or an election expires, by this node's own clock.
 
 A lock is an atomic key, whose *register* (its stored state) has the ``ttl`` of the lease as its
-value. Other values expire at a wall time set by one Paxos proposer, which the next one compares
-with its own clock. A lease that ended early for that reason would have two holders.
+value. Other atomic values expire at a wall time, ``expires_ms``, which one Paxos proposer sets and
+the next compares with its own clock. If that clock is ahead, the value expires early. A lock would
+then have two holders.
 
 So each replica counts the ``ttl`` on its monotonic clock, from the moment when it first sees a
 renewal. The holder counts from before it asked, so its time always ends first.
@@ -61,9 +62,9 @@ def kept_until_ms(register: Register, time: int, drift_max_ms: int) -> int:
     """The wall time until which garbage collection has to keep the record of a lease.
 
     ``time`` is the hybrid-clock timestamp of the write. Removing the record would end the lease
-    too. Collection removes what has expired before a time to which all members agree, and each
-    agrees only to a time at most ``drift_max_ms`` ahead of its clock. Adding that margin ensures
-    that the ``ttl`` has passed on this node's clock by then.
+    too. Collection removes what has expired before a horizon to which all members agree, and this
+    node agrees to none that is more than ``drift_max_ms`` ahead of its clock. So once a horizon has
+    passed the lease's end plus that margin, this node's clock has passed the end.
     """
     return max(register.expires_ms, wall_ms_of(time) + ttl_ms_of(register)) + drift_max_ms
 
@@ -75,7 +76,8 @@ class LockTimers:
     before it applies a request to one.
 
     Args:
-        read: returns the stored record of a key; ``None`` if there is none.
+        read: returns the stored record of a key; ``None`` if there is none. It only serves to drop
+            the timers of collected records. The default, for tests, finds none collected.
     """
 
     def __init__(
@@ -101,13 +103,15 @@ class LockTimers:
 
     def localize(self, key: bytes, register: Register, wall_ms: int, *, own: bool) -> Register:
         """Return the register with ``expires_ms`` set to the present (``wall_ms``) plus what is
-        left on its timer. ``own`` says that no other node can have written it."""
+        left on its timer. ``own`` says that this node is the *sole writer*: it is the key's only
+        owner, and was so when the lease was written."""
         ttl_ms = ttl_ms_of(register)
         if not ttl_ms:
             return register
         # A node without a timer has restarted, missed the renewal, or dropped the timer. It counts
         # the whole ``ttl`` from now. Only a sole writer trusts the stored time, which is of its own
-        # clock. Otherwise a short-lived program would never see the lease end.
+        # clock. Without that exception, a program that embeds the only member, and runs for less
+        # than the ``ttl`` each time, would never see the lease end.
         self.start(key, register, min(ttl_ms, register.expires_ms - wall_ms) if own else ttl_ms)
         left_ms = ceil((self._timers[key].deadline - self._clock.monotonic()) * 1000)
         return register._replace(expires_ms=wall_ms + max(0, left_ms))

@@ -11,6 +11,11 @@ and the same record. That is the Prepare phase of a batch, from which this opera
 base class calls ``_read_own``, sends the question in ``_prepare``, and calls ``_on_promised`` once
 a majority has confirmed. A key that cannot be read this way gets the outcome ``ALONE``: its caller
 asks the coordinator for it. If no majority confirms, the same goes for all keys.
+
+Inherited are also ``ballots``, ``records`` and ``registers``, which say by key what is to be
+confirmed, and ``outcomes``, with one entry for each of ``keys``. ``_prepare`` asks only a majority,
+and keeps the questions to the other owners in ``spare``. ``_split`` has the caller send each read
+by itself, and ``_answer`` replies once no holder of a read lease can show anything older.
 """
 
 from __future__ import annotations

@@ -9,6 +9,10 @@ propose, and makes the answer::
 Either phase may be skipped. A round does no I/O: it is told of each answer, failure and timer, and
 returns effects. The table of pending requests makes these calls. It fires the round's timer at the
 time in ``turn``, and for the last time at ``deadline``.
+
+A ``Quorum`` counts the answers of one phase. It lists the owners that have agreed (``yes``) or
+``failed``, and its ``result`` is ``WON``, ``LOST`` or ``PENDING``. ``missing`` says how many more
+of some owners it needs. The base class's ``_end`` fails the request with an error code.
 """
 
 from __future__ import annotations

@@ -16,6 +16,10 @@ Reads and repairs are paid from the *background rate*, the token bucket that pro
 budget* cuts each read to one page. A record's *head* is the part without its values, which is
 enough to compare it. A *cold* row has to be fetched from the disk, and its read raises
 ``WouldBlock``.
+
+After each action, the session reports to the ``Exchange`` (``on_answer``, ``on_settled``,
+``on_rows``, ``on_repaired``), which then has another ``next``. A fetch or a push may cover only
+some of its keys, so ``_page_keys`` says how many to take off the list when it has ended.
 """
 
 from __future__ import annotations
@@ -294,6 +298,8 @@ class ExchangeSession:
             found, self._batch_keys = found[: self._mergeable], self._mergeable
         rows: list[tuple[bytes, bytes]] = []
         self._page_keys, self._page_changes = len(found), 0
+        # An empty record means that the peer has none. ``merge_valid`` returns the merged record if
+        # the merge changes the own one, and otherwise ``None`` or a reason (``KeptOut``).
         for key, record in zip(sent.keys, found, strict=False):
             try:
                 taken = store.merge_valid(key, record, store.validate(record)) if record else None

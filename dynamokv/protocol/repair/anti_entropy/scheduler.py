@@ -20,6 +20,11 @@ A partition *moves* when it gets other owners. The move waits until each future 
 its copy, which means that exchanges have shown it to hold all that present owners do.
 
 The *background rate* is the token bucket that keeps repair from delaying client requests.
+
+An ``ExchangeSession`` runs one exchange. It gets ``step`` when it is ``due``, and its answers by
+``on_outcome``, until it is ``over``. It may have ``failed``, perhaps because the peer ``refused``.
+It counts the keys that it has ``repaired``, those ``skipped`` as unrepairable, and among these the
+``unpushed`` ones, which the peer would not store. It is ``at_the_root`` until its first answer.
 """
 
 from __future__ import annotations

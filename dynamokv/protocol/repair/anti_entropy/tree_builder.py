@@ -8,6 +8,10 @@ holds the known trees (``by_partition``), the partitions without one (``unknown`
 Each partition has a time *slot* in the weekly *pass* of the scrub, by the wall clock. So a member
 that restarts goes on with its pass, and an idle one writes no cursor. The setting
 ``tree_check_interval`` replaces that by one partition in each interval.
+
+A build reads a snapshot of the partition. ``trees.begin`` asks for that, and the build's ``rows``
+are ``None`` until it has come. ``trees.grow`` adds a page, and ``trees.finish`` installs the tree,
+and returns the one that it replaces.
 """
 
 from __future__ import annotations

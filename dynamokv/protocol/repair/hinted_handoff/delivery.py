@@ -20,6 +20,10 @@ owners.
 be gone, so that owners refuse unknown older versions as deleted. It does not rise while a member
 has a hint of the partition. Members *abroad* are those of other regions. The *background rate* is
 the token bucket at which repair takes turns, so that it does not delay client requests.
+
+A ``HintPage`` has the hints' own ``rows``, the ``keys`` and ``records`` to send, the hints by
+reference whose records are ``gone``, and the cursor of the ``next`` page. ``hints.by_target`` has
+the totals of each target with hints, and ``hints.forget`` returns the rows that delete hints.
 """
 
 from __future__ import annotations
@@ -120,7 +124,8 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         return _take_page(state, peer, message)
     if state.node_id in state.ring.departing:
         return refuse(peer, message.id, m.RefusedReason.NOT_READY, DEPARTING)
-    # These writes may be of any age, because their hints have kept the horizons below them.
+    # The sender is leaving, and passes its hints on. These writes may be of any age, because no
+    # horizon has risen past them while it had the hints.
     is_handed_on = peer in state.ring.departing
     # A ``Renewal`` extends the expiry of a version. That version is old, but its age as a hint
     # counts from ``read_at``, when an owner found it alive. The *watermark* is the time below which
@@ -265,7 +270,7 @@ class HintDelivery(Mechanism):
             return []
         self.due = state.deadlines.next_upkeep(now)
         if state.ring.topology is None or state.health.refusal:
-            return []  # A member without a place keeps its hints as they are, for ``rescue``.
+            return []  # It has no place in a ring. Its hints stay for ``dynamokv rescue``.
         busy = self.calls.open.keys() | hints.by_target.keys()
         self.progress = {target: it for target, it in self.progress.items() if target in busy}
         effects: list[Effect] = []

@@ -13,6 +13,10 @@ has two phases:
       once it was compared, in this phase, with N - W + 1 of the N old owners of each region, itself
       included if it is one. One of them has each write that W owners had acknowledged, and an owner
       that has answered in this phase acknowledges no more writes of an earlier topology.
+
+Here a copy has *equalled* an owner's once it has all that the owner held. That counts only for
+owners in ``horizons.heard`` (see ``_ask_for_horizons``). ``ring.holds`` is true of a partition that
+this member owns, or has begun to copy, which it does only after the old rows are gone.
 """
 
 from __future__ import annotations

@@ -134,6 +134,8 @@ class OwnershipHandoff(BackgroundTask):
         for partition in partitions:
             if left <= 0 or room <= 0:
                 break
+            # The rows that the owners may lack, from behind the last receipt. ``scan`` returns
+            # ``None`` while they are fetched from the disk, or after ``on_damage``.
             rows = partial(state.custody.unproved_rows, partition)
             if not (read := self.scan(partition, rows, left, room)):
                 left -= limits.TREE_BEGIN_ROWS
@@ -187,6 +189,8 @@ class OwnershipHandoff(BackgroundTask):
         return effects
 
     def _advance(self, partition: int, following: bytes) -> None:
+        """A page needs no more sending. ``following`` is the first key of the next; empty if the
+        partition is done."""
         self.failed.pop(partition, None)
         self.state.custody.on_receipt(partition, following)
         if not following:

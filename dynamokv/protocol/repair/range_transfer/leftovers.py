@@ -67,6 +67,7 @@ class Leftovers:
                     continue
                 partition = int.from_bytes(key[len(row_keys.COPIES) :])
                 _, began = _COPY.unpack(value)
+                # Otherwise the data was deleted, and no copy is under way.
                 if began:
                     state.ring.copying[partition] = began
                 self._held_before.add(partition)

@@ -18,6 +18,9 @@ Anti-entropy copies a partition instead if it has fewer than 64 rows and a near 
 failures in a row, or unless both sides have the default engine.
 
 The *background rate* is the token bucket that keeps copying from delaying client requests.
+
+``_build`` and ``_install`` return effects, whose completions arrive at ``on_built`` and
+``on_installed``. There is one table at a time. A stream ends when its last block is installed.
 """
 
 from __future__ import annotations

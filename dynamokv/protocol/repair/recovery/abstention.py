@@ -49,6 +49,7 @@ def abstain(state: NodeState, peer: bytes, message: Any) -> list[Effect] | None:
 def _relies_on_this_copy(ring: RingMap, peer: bytes, message: Any) -> bool:
     """Whether the sender would assume that this copy has every write that it has acknowledged."""
     kind = type(message)
+    # These read and write a replica. Their ``purpose`` says whether for a request or for repair.
     if kind is m.Fetch or kind is m.Replicate:
         # Repair goes on. Otherwise a ring whose members are all in doubt would never recover.
         return message.purpose is not m.REPAIR

@@ -52,6 +52,8 @@ class HighWaterTable(dict[NodeId, HighWaterCounters]):
         self._reader = reader
 
     def __missing__(self, peer: NodeId) -> HighWaterCounters:
+        # The entry is cached before the read. That is safe, because no step that gets here can be
+        # repeated: its read waits for the disk, and raises no ``WouldBlock``.
         counters = self[peer] = HighWaterCounters()
         try:
             row = self._reader.newest(marks_row(peer)) or b""
@@ -59,6 +61,7 @@ class HighWaterTable(dict[NodeId, HighWaterCounters]):
             # The counters begin at 0. At worst, this member then recovers without need.
             counters.was_unreadable = True
             return counters
+        # A row of another size or version counts as absent, and not as damage.
         if len(row) == _ROW.size and row[0] == MARKS_VERSION:
             _, counters.told, counters.heard = _ROW.unpack(row)
         return counters
@@ -68,7 +71,8 @@ class HighWaterTable(dict[NodeId, HighWaterCounters]):
         return marks_row(peer), _ROW.pack(MARKS_VERSION, counters.told, counters.heard)
 
     def keep_only(self, members: Collection[NodeId]) -> list[Row]:
-        """Forget former members. Returns the deletions of their rows."""
+        """Forget former members. Returns the deletions of their rows. Only entries in memory are
+        seen, so the row of a member whose counters were not needed in this run stays."""
         former = [peer for peer in self if peer not in members]
         for peer in former:
             del self[peer]

@@ -104,6 +104,7 @@ class StaleDiskDetection(Mechanism):
         state, ring = self._state, self._state.ring
         # All members with which this one owns some partition.
         shared = {one for owners in set(ring.owners) if state.node_id in owners for one in owners}
+        # Each ``Mark`` also says whether its sender is in doubt, which ``peers.in_doubt`` records.
         if state.settings.remove_after and ring.topology is not None:
             # The leader removes absent members by itself, so it has to know who is in doubt.
             shared.update(ring.topology.voters)

@@ -32,6 +32,10 @@ Why it is safe: what a plain round proves for a whole partition at once is prove
     - Nothing depends on the pauses, or on which keys are listed. If a write takes longer than a
       pause, the roots differ, and a later round tries again. They also differ if a coordinator's
       first write of a busy key since C is still on its way at ``CONFIRM``.
+
+Each pause ends in ``resume``, so the driver's order is ``start``, ``_ask_to_settle`` (of the base
+class), ``_settled``, ``_list_busy_keys``, and the base class's ``_settled``. From ``_notes``,
+``changed`` returns the keys noted so far, and ``roots_below`` the roots that are compared.
 """
 
 from __future__ import annotations

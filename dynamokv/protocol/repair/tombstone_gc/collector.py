@@ -22,6 +22,11 @@ step too, as its own ``peer``.
 
 Times are those of the hybrid logical clock. ``state.horizons`` keeps the promise, the fences and
 the horizons. ``ring.members_epoch`` is the epoch at which the ring's members last changed.
+
+A row is *dead* below a time if it has only tombstones and values that have expired by then.
+``horizons.adopted`` has this member's horizons, and ``horizons.collected`` those that all owners
+are known to have, below which the sweeper deletes. A fence is known by its time and its driver, and
+expires by itself if the round is not heard of again.
 """
 
 from __future__ import annotations

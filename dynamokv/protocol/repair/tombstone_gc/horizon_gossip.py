@@ -12,6 +12,10 @@ hold deleted values, which ``Resync`` removes first.
 The tombstone collector sends a statement over each new connection, and now and then to a random
 member. Its lists are parallel, with one entry for each partition. A statement describes its sender
 at the time of sending. So it stays true even if the sender has lost data since.
+
+In ``state.horizons``, the three times are ``watermark``, ``adopted`` and ``collected``. Its methods
+``promise``, ``adopt`` and ``collect`` raise them, and return the rows to store. ``lift`` removes a
+fence. In a statement, ``trees`` are the Merkle roots.
 """
 
 from __future__ import annotations

@@ -7,10 +7,13 @@ is called. The subscribers here are members, which pass the messages on to appli
 
 Each member long-polls this owner in a *session*, in which a number, the *handle*, stands for each
 subscription. The base class keeps the sessions, and a bounded queue for each: ``put`` adds to a
-queue, and ``take`` removes the entries for the answer to a poll.
+queue, and ``take`` removes the entries for the answer to a poll. It calls ``subscribe`` and
+``unsubscribe`` for the changes that a poll names, and ``contents`` to answer one.
 
 A message carries its publisher's id, its own ``number``, and the number of that publisher's
-``previous`` message on the channel. By this chain, subscribers detect lost messages.
+``previous`` message on the channel. By this chain, subscribers detect lost messages. A publisher's
+numbers are unique across all its channels. It may change to another owner at any time, so a member
+subscribes at all owners of a channel.
 
 Rules:
     - An owner takes messages only while it reaches a majority of the channel's owners. So the
@@ -18,7 +21,8 @@ Rules:
       the smaller side, once the partition is noticed.
     - If the previous message has not passed through this owner, ``previous`` gets the flag
       ``ELSEWHERE``. Otherwise a subscriber that has had nothing of that publisher could not tell
-      whether the previous message was lost, or was published before it subscribed.
+      whether the previous message was lost, or was published before it subscribed. With the flag,
+      it reports a gap if it may have been subscribed by then.
 """
 
 from __future__ import annotations
@@ -57,6 +61,8 @@ class OwnedChannels(QueuedSessions[bytes]):
     def fan_out(self, publish: wire.Publish) -> wire.Published | Failed:
         """Queue a message for all subscribers of its channel. The caller sets the answer's id."""
         ring, name = self._ring, publish.names[0]
+        # ``groups`` are the owners, and in a joint move also the next owners. Each needs a
+        # majority.
         if not is_majority(self._peers.up, ring.groups(partition_of(ring.locate(name)[0]))):
             return Failed.because(0, FailedCode.UNAVAILABLE, NO_MAJORITY)
         self._counters["messages_published"] += 1

@@ -110,7 +110,8 @@ class ChannelPublisher:
         id, now = self._state.new_id(), self._state.clock.monotonic()
         if not request.publisher:
             numbers = self._state.requests.message_numbers
-            # The publisher's id is random, and never 0, which means that a message has no number.
+            # ``give`` fills in the publisher's id, the number and the previous one. The id is
+            # random. It is never 0, because that says that a message has yet to be numbered.
             numbers.identity = numbers.identity or int.from_bytes(self._state.rng.randbytes(8)) | 1
             request = numbers.give(request, now)
         self.calls[id] = PendingPublish(id, origin, request, now)

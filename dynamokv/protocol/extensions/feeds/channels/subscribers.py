@@ -199,6 +199,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
             self._tell(channel, GAP)
 
     def _on_subscribed(self, channel: SubscribedChannel, owner: NodeId, asked: float) -> None:
+        """An owner has confirmed the subscription, as of the time ``asked``. If it was not heard
+        before, messages may have passed through it unseen."""
         if owner not in channel.heard:
             channel.source = self._serving(channel)
             self._tell(channel, GAP)
@@ -248,7 +250,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         )
 
     def _is_gone(self, owner: NodeId) -> bool:
-        """Whether neither this member reaches an owner, nor those that it has asked to try."""
+        """Whether neither this member reaches an owner, nor those that it has asked to try. Gossip
+        tells the latter: the states from ``SUSPECT`` on say that their probes have failed too."""
         if owner in self.state.peers.up:
             return False
         gossiped = self._reach.gossiped_state(owner)

@@ -23,6 +23,11 @@ The state that is shown is the *agreed* one: a majority has it or a later one, a
 or an earlier one. The copies of a busy key may never agree. Then a *sample*, the merged copies of a
 majority, is shown once a majority has all of it.
 
+The module ``agreement`` compares the copies. ``agreed`` returns the agreed state, if there is one;
+``stays`` says that a majority has a record or a later one; ``not_ahead`` lists the owners that have
+nothing beyond a record; and ``majority_time`` is the latest time that a majority has reached.
+``self.polls`` keeps the polls at the owners, and calls ``on_news`` and ``on_session_lost``.
+
 Rules:
     - A new subscriber gets a state that is confirmed up to its arrival, even if the key is watched
       already. So it sees the writes that it has made, or has heard of.
@@ -120,7 +125,8 @@ class KeySessions(FeedSessions[KeyWatch]):
         self._confirmed: dict[NodeId, float] = {}
         # When each owner was asked for the keys that it has not reported yet, oldest first.
         self._asked: defaultdict[NodeId, dict[int, float]] = defaultdict(dict)
-        # The keys that the owners' times do not speak for: when to repair each, and the next pause.
+        # The keys with an owner that is ahead, or without a majority of reports. The times in
+        # ``_confirmed`` do not confirm these. For each: when to repair it, and the last pause.
         self._unsettled: dict[KeyWatch, tuple[float, float]] = {}
         self._starting: dict[KeyWatch, None] = {}  # the keys with newcomers
         self._repair_due = inf
@@ -355,6 +361,7 @@ class KeySessions(FeedSessions[KeyWatch]):
             self._asked[owner].pop(watch.handle, None)
 
     def _follow_topology(self) -> None:
+        """Owners have changed, which ends all sessions at them. Ask for every key again."""
         self._version = self.state.ring.version
         for known in (self.polls, self._by_groups, self._confirmed, self._asked):
             known.clear()

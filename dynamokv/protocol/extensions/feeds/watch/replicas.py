@@ -101,6 +101,7 @@ class WatchedReplicas(FeedSessions[bytes]):
             session.changed.pop(handle, None)
             try:
                 # After a miss, a session with many keys must not fetch them all at once.
+                # ``attempt`` lets the read raise ``WouldBlock``, and not wait for the disk.
                 record = attempt(self._read, session.subjects[handle], bool(cold))
             except WouldBlock:
                 record = None
