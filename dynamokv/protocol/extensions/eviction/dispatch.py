@@ -181,7 +181,7 @@ class Eviction(Mechanism):
         assert self.uses is not None
         if kind in READS:
             self.uses.note(message.names)
-        # A ``Fetch`` has the purpose ``CALL`` if it serves a get, and not repair.
+        # A ``Fetch`` has the purpose ``CALL`` unless anti-entropy or read repair sends it.
         elif kind is PrepareAll or kind is Prepare or (kind is Fetch and message.purpose is CALL):
             # Another coordinator reads this replica for a caller. These messages have row keys.
             self.uses.note([key[ROW_PREFIX_BYTES:] for key in message.keys])

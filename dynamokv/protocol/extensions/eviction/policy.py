@@ -69,11 +69,13 @@ def rate(candidate: Candidate, size_bytes: int, reads: History, wall_ms: int) ->
     uses, first_ms, last_ms = reads
     if not uses or candidate.written_ms < first_ms:
         uses += 1
+        # A history has only the recent reads. With few, it is taken to reach back to the write.
         first_ms = candidate.written_ms if uses <= BUSY_USES else first_ms
     idle_ms = max(1, wall_ms - max(last_ms, candidate.written_ms))
     # Uses per millisecond: the frequency since the first use, plus a term for the last one alone.
     per_ms = (uses - 1) / max(1, wall_ms - first_ms) + RECENCY / idle_ms
     is_busy = uses >= BUSY_USES and wall_ms - last_ms < BUSY_MS
+    # At its usual pace, it is read again within half the time that its history spans.
     due_ms = last_ms + (last_ms - first_ms) // 2 if is_busy else 0
     return Rated(per_ms / sqrt(size_bytes), due_ms, uses > 1, size_bytes, candidate)
 

@@ -6,6 +6,11 @@ A member plays up to four roles at once, each in a folder of its own:
 - as a *grantor*, it has given them leases, and waits for them before it answers a write;
 - as a *lender*, it lets processes that are no owners cache some of its records;
 - as a *borrower*, it caches records that it does not own.
+
+The roles act on state that is kept in ``state.leases``: the lease time (``term``), the granted
+leases (``grants``), the answers that wait for holders (``answers``), what may be read locally
+(``copies``), and what is lent (``loans``). The ``TableGate`` closes the read table when the first
+lease or loan ends.
 """
 
 from __future__ import annotations
@@ -46,8 +51,9 @@ class ReadLeases(Mechanism):
         parts = self.grantor, self.lender, self.local, self.holder, self.borrower
         self.handlers = {kind: it for part in parts if part for kind, it in part.handlers.items()}
         self.gated, self.events = self.grantor.gated, self.grantor.events
-        # A new loan, or a lease that leaves an owner out, changes how replicas confirm writes. A
-        # refused loan changes ``due``.
+        # Three messages need that review. After a new loan, or a lease whose holder goes without an
+        # absent owner (``PartialLeaseRequest``), the router has to delay this replica's
+        # confirmations. So ``on_renewal`` takes only running loans. A refused loan changes ``due``.
         self.fast_handlers = self.handlers | {LoanRequest: self.lender.on_renewal}
         for kind in (PartialLeaseRequest, LoanRefused):
             self.fast_handlers.pop(kind, None)
@@ -92,7 +98,8 @@ class ReadLeases(Mechanism):
         if self.holder is not None:
             self.holder.on_run(peer, message.run)
         # A restarted peer takes the answer as proof that no copy of its earlier leases is left. So
-        # the borrowers have to drop theirs first.
+        # the borrowers have to drop theirs first. ``total`` has the open recalls of such copies,
+        # and ``after`` calls the function when they have ended.
         loans = self._state.leases.loans
         if recalls := loans.total():
             return loans.after(recalls, lambda: [Requeue(Received(peer, message))])

@@ -2,6 +2,12 @@
 
 Rule: only ``extensions/leases/`` and ``extensions/state.py`` use the parts, and the status reads
 them. So a change of the rules for leases stays within these.
+
+The *holder* of a read lease may show a *copy*, a record known to be the latest, without a quorum.
+The *grantor* therefore holds back the answer to a write until each holder has confirmed it. This
+class builds the objects that keep the state of these roles, and passes on what the core reports.
+``copies.clear`` drops all copies. ``copies.settled`` is what comparisons with the other owners have
+shown of each partition, and its ``forget`` discards that.
 """
 
 from __future__ import annotations
@@ -87,4 +93,4 @@ class Leases:
         if is_new or any(map(self.copies.settled.knows, partitions)):
             self.copies.settled.forget(partitions)
         if is_new:
-            self.copies.clear()  # a key in the table would vouch for its repaired, older record
+            self.copies.clear()  # repair may restore an older record, which must be no copy

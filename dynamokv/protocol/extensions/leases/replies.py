@@ -3,6 +3,9 @@
 Members and their workers call this, in any thread. A copy of an ordinary key is the checksum of its
 context (the *seal*), followed by its record. That of an atomic key is the encoded result of a read.
 A copy stands for a majority, so it serves only the levels that ask for no more.
+
+``reply_from`` builds the reply. The other public functions tell the router whether a copy could
+serve a request. ``MAJORITIES`` are the consistency levels that ask a majority of the owners.
 """
 
 from __future__ import annotations
@@ -90,12 +93,15 @@ def _records(
     # A write at LOCAL_QUORUM waits for no holder, so a read that has to see it cannot use a copy.
     if request.level == Consistency.ALL or request.level in ring.regional or not ring.topology:
         return None
+    # ``strict`` has the members whose release lacks the sloppy levels. Beside one, a read at such a
+    # level has to fail, also if its key happens to have a copy.
     is_refused = state.features.strict and not state.reads_locally_at(request.level)
     if is_refused or (copies := _copies(table, request.names)) is None:
         return None
     owners = ring.shared_owners or ring.locate(request.names[0])[1]
     needed = replicas_needed(request.level, len(owners))
-    # A reader that has missed the end of a move would name the wrong owners.
+    # The level asks for more than a majority, or the partition is in a joint move. In the latter
+    # case this reader may have missed the move's end, and would name the wrong owners.
     if needed > len(owners) // 2 + 1 or type(owners) is JointOwners:
         return None
     if ring.regional and overlaps_local_quorum(state, request.level, owners):

@@ -6,6 +6,9 @@ granted, and has measured no distance yet. One stored row tells it that they may
 
     long leases row = version u8 = 1         there while a longer lease or loan may be running
 
+The member calls ``start`` once, and ``adapt`` once a second. The time is stretched by at most the
+factor ``READ_LEASE_STRETCH_MAX``.
+
 Rules:
     - The time is ``ROUND_TRIPS`` times the longest round trip, if that exceeds ``read_lease``.
     - A member neither grants nor holds a longer lease before the row is durable.
@@ -65,6 +68,7 @@ class LeaseTerm:
             settings.read_lease * limits.READ_LEASE_STRETCH_MAX, settings.request_timeout / 2
         )
         wanted = min(ROUND_TRIPS * state.round_trips.farthest, longest)
+        # A long lease may just have been granted, so the row has to stay until that has ended.
         if self.seconds > settings.read_lease:
             self._needed_until = now + self._usual * limits.READ_LEASE_STRETCH_MAX
         self.seconds = settings.read_lease

@@ -59,7 +59,7 @@ def awaits_repair(
     unfit = state.health.why_not(use, map(partition_of, (key,)))
     # A partition without a Merkle tree may just have been repaired, so it is not reported again.
     # Rebuilding its tree reads all its records, and finds any damage that remains.
-    # (``on_failed_read`` is that report, and has the other owners repair the partition.)
+    # That report is ``on_failed_read``, which has the other owners repair the partition.
     if unfit is eligibility.DAMAGED and partition_of(key) in state.trees.by_partition:
         state.health.on_failed_read([partition_of(key)])
     return unfit is not None

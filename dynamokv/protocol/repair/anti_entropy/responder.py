@@ -10,6 +10,10 @@ at growing intervals (``StillReading``). A release without that message gets the
 read so far, and asks again for the rest.
 
 No state is kept between questions. If one is dropped or its answer is lost, the peer repeats it.
+
+``trees.tree`` is ``None`` while a partition's tree is being built, and for the damaged partitions
+in ``trees.unreadable``. A ``PartitionReader`` returns the next ``piece`` of rows from the listing's
+``start`` on. The listing's ``on_rows`` takes them, and returns the answer once it is complete.
 """
 
 from __future__ import annotations

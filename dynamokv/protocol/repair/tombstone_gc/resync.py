@@ -162,6 +162,8 @@ class Resync(BackgroundTask):
         rows: list[Row] = []
         for key, theirs in zip(self._keys, self._found, strict=False):
             try:
+                # ``ClockDrift``: the peer's record has a time too far ahead, so the row stays as it
+                # is.
                 row = None if theirs == records.SAME else self._row(key, theirs)
             except ClockDrift:
                 continue

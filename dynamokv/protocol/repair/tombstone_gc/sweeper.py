@@ -107,6 +107,7 @@ class TombstoneSweeper(BackgroundTask):
             del self._sweeps[partition]
             return 0
         keys = self._sweeps[partition]
+        # ``to_scan`` returns the next span that may have dead rows, and ``dead`` the listed ones.
         if keys is None and (span := index.to_scan(horizon)):
             rows = partial(self.state.reader.scan_heads, *span.within(partition))
             if not (page := self.scan(partition, rows, count)):

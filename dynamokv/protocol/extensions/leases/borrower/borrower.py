@@ -8,6 +8,12 @@ have missed a recall.
 Reads know nothing of loans: they find a copy in the table, or go their usual way. The borrower
 counts those misses, and asks for the frequent keys with its next renewal.
 
+The process calls ``tick`` to begin and renew loans. ``demand.frequent`` yields the keys that were
+missed ``READS_MIN`` times. ``_gate.set`` tells the read table when a lender's copies end. The table
+counts the hits of each key: ``last_use`` has that count in the bits ``COUNT_MASK``, and resets it.
+A ``Pauses`` object keeps a backoff for each lender: ``begin`` starts a pause, and ``left_ms`` is
+what remains of it. Savings are counted in round trips, and a renewal costs ``COST`` of one.
+
 Rules:
     - A loan counts from when it was asked for. A grant of another generation voids all copies of
       its lender.
@@ -20,7 +26,8 @@ Rules:
     - A loan is returned when it has cost more than its hits have saved. A recall costs one hit. A
       renewal costs a part of one, because no call waits for it, unless the loan has no keys. The
       farther the lender, the more a hit is worth beside a renewal.
-    - So is a loan that is not renewed in time, because its end would close the whole table.
+    - A loan that is not renewed in time is returned too. The read table has one deadline for all
+      its copies, so the end of that loan would close it.
     - A process that has just started borrows nothing: it may be a short script.
 """
 
@@ -123,11 +130,13 @@ class Borrower:
             wire.Recall: self._on_recall,
         }
         self._state, self._gate, self._table = state, gate, gate.table
+        # The id of this run, and the number of its last request.
         self._run, self._number = state.load.queue_delay.life, 0
         self._scale, now = state.settings.lease_time_scale, state.clock.monotonic()
         self.demand = Demand(now)
         self._period = limits.READ_LEASE_SECONDS / 4
         self._not_before = now + AGE_SECONDS_MIN * self._scale
+        # The lenders whose loans have not paid, and those that have renewed late.
         self._pauses = Pauses[bytes](PAUSE_SECONDS, self._scale)
         self._late = Pauses[bytes](LATE_SECONDS, self._scale)
         # By lender: until when it refuses, and the ``NoLoan``.
@@ -175,6 +184,8 @@ class Borrower:
         """Choose a lender for a key that was missed several times within these seconds."""
         state = self._state
         owners = state.ring.owners[partition_of(state.ring.locate(name)[0])]
+        # Prefer the owner that has lent the key already. Then the nearest, with late ones last, but
+        # none behind one that refuses all new borrowers.
         present = [it for it in owners if it in self.loans and name in self.loans[it].names]
         in_turn = sorted(state.nearest_first(owners), key=lambda it: self._late.left_ms(it, now))
         others = takewhile(lambda it: not self._refuses_newcomers(it, now), in_turn)
@@ -182,6 +193,8 @@ class Borrower:
         if lender is None or state.node_id in owners:
             return
         if lender not in self.loans:
+            # Begin a loan only once it would have saved ``lease_reads_min``: the reads so far, less
+            # the renewals that it would have needed meanwhile.
             saved, at = self._estimates.pop(lender, (0.0, now))
             saved = max(0, saved - (now - at) / self._period * COST)
             saved += READS_MIN * self._worth(lender)
@@ -215,6 +228,7 @@ class Borrower:
         cost = COST / self._worth(lender) if loan.names else 1
         loan.savings = min(loan.savings + hits - cost, SAVINGS_MAX)
         if loan.savings < 0:
+            # The pause makes ``_may_ask`` false, so the loan is returned below.
             self._pauses.begin(lender, now)
         is_late = loan.generation is not None and len(loan.asked) >= UNANSWERED_MAX
         if is_late:
@@ -224,6 +238,7 @@ class Borrower:
         self._number += 1
         wanted = dict(islice(loan.wanted.items(), ASKED_KEYS))
         if loan.generation is not None:
+            # Before the first grant, the keys stay wanted, because a lender may ignore requests.
             loan.wanted = dict(islice(loan.wanted.items(), ASKED_KEYS, None))
         loan.asked[self._number] = now, state.clock.wall_ms(), set(wanted)
         asks = [*wanted], [*wanted.values()]
@@ -257,6 +272,7 @@ class Borrower:
         self._period = grant.period_ms / 1000
         self._refusals.pop(lender, None)
         for name, copy in zip(grant.names, grant.copies, strict=True):
+            # A recall that has overtaken this grant has taken its keys out of ``wanted``.
             if name in wanted:
                 loan.names[name] = sent
                 loan.wanted.pop(name, None)
@@ -272,12 +288,14 @@ class Borrower:
             # It would delay the writes of the other lenders next.
             self._not_before = until
             return self.return_all()
+        # Without a pause, the lender has no leases yet, and the next renewal asks again.
         return self._return(lender) if refusal.pause_ms else []
 
     def _on_recall(self, lender: bytes, recall: wire.Recall) -> list[Effect]:
         if (loan := self.loans.get(lender)) is not None:
             loan.savings -= 1
             under_way = (name for _, _, wanted in loan.asked.values() for name in wanted)
+            # A recall without names is for all keys.
             self._drop(loan, recall.names or [*loan.names, *under_way])
         return [Send(lender, wire.Recalled(recall.id))]
 

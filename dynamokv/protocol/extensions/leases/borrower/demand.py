@@ -1,6 +1,8 @@
 """Which keys a process reads from others again and again, and should borrow a copy of.
 
 Readers only append the names that they miss. The borrower counts them at each renewal of its loans.
+
+A *miss* is a read that found no copy in the process's read table, and so had to ask an owner.
 """
 
 from __future__ import annotations
@@ -51,6 +53,8 @@ class Demand:
             name = self._latest.popleft()
             since, reads = self._reads.pop(name, (before, 0))
             if reads + 1 < READS_MIN:
+                # ``since`` lies in the future while the key is ignored, and the miss does not
+                # count.
                 self._remember(name, since, reads + (since <= now))
             elif not is_lease_name(name):  # locks are never lent
                 yield name, now - since

@@ -5,6 +5,13 @@ A holder confirms an answer in one of two ways. It replies to the request that i
 it has stored the write, or has the very record that was read. Or it replies to ``DropCopies``, by
 which it stops reading the key locally. Otherwise the answer waits until its lease has run out.
 
+A coordinator passes each answer to ``answer``, and later replies of owners to ``on_reply``. A
+holder may *go without* the lease of an owner that seems to be away. Such an owner does not wait for
+it as a coordinator, so this member does that as a replica, in ``confirm``. A lease is *assumed* if
+this member may have granted it before its restart. To *pause* a holder is to refuse its renewals
+for a while. A *barrier* is a dummy write, by which a worker waits out any write of a member that
+has crashed.
+
 Rules:
     - The leases that count are those at the moment of the quorum, not those at the start. A lease
       that begins later begins without trust in the holder's store.
@@ -108,6 +115,7 @@ class HeldAnswers:
     ) -> list[Effect]:
         """Answer a request that has its quorum, now or when the holders have confirmed it."""
         state = self._state
+        # ``shared_owners`` is set if all partitions have the same owners.
         now, owners = state.clock.monotonic(), state.ring.shared_owners or self._owners(shown.keys)
         if shown.keys and is_barrier_row(shown.keys[0]):
             # A barrier stands for any write of a crashed coordinator. So all copies are dropped.
@@ -118,10 +126,13 @@ class HeldAnswers:
             and state.node_id not in shown.confirmed
             and not is_atomic_row(shown.keys[0])
         ):
+            # A write has its quorum without this member's disk, so the own copy may be older.
             self._copies.drop_others(shown.keys, [*map(records.digest, shown.records)])
         leases = self._grants.unconfirmed(owners, shown.confirmed, now)
         effects: list[Effect] = []
         if self._loans.recalls and (recalls := self._loans.awaited(shown.keys)):
+            # A stand-in lease for the own recalls. It never runs out, and as an assumed one it is
+            # sent no ``DropCopies``.
             leases[state.node_id] = GrantedLease(ASSUMED, generation=0, until=inf)
             effects = self._loans.after(recalls, partial(self._on_recalled, operation.id))
             if type(operation) is _Confirmation:
@@ -135,6 +146,7 @@ class HeldAnswers:
             self.due = min(self.due, now + self._late, lease.until, operation.deadline)
             if holder not in shown.awaited:
                 effects += self._ask(holder, held)
+        # Have the node tick no later than that.
         state.deadlines.idle_until = min(state.deadlines.idle_until, self.due)
         return effects
 
@@ -157,6 +169,8 @@ class HeldAnswers:
         """Answer as a replica, and wait for the holders that go without this coordinator."""
         state, origin = self._state, Origin(peer, request.id)
         operation = _Confirmation(state.new_id(), origin, request, state.clock.monotonic())
+        # The coordinator itself waits for the holders that have its lease, so they count as
+        # confirmed here.
         known = [holder for holder, it in self._grants.leases.items() if peer not in it.without]
         shown = e.AcknowledgedRecords(
             request.keys, getattr(request, "records", ()), confirmed=known, awaited=()
@@ -216,6 +230,8 @@ class HeldAnswers:
         """Stop waiting for a holder, and note how long it took. The last releases the answer."""
         operation, message, shown, leases, since, _ = held
         if operation.id not in (lease := leases.pop(holder)).excused:
+            # ``due``: as long after the quorum as the quorum took, or later for a far holder. Only
+            # the wait beyond it counts against the holder, when its next renewal is judged.
             trips, due = self._state.round_trips, 2 * since - operation.began
             if trips.distances:
                 due = max(due, trips.patience(since, (holder,)))
@@ -238,7 +254,11 @@ class HeldAnswers:
         if shown.is_read and copies.partitions:
             copies.after_read(operation.began, shown.keys, shown.records, shown.confirmed)
         if shown.is_new and is_atomic_row(shown.keys[0]):
-            # The holders may settle the keys of a write. This one hurries for those of its table.
+            # An atomic write has ended, so its keys may be read locally again. Queue it for the
+            # notices to the holders (``answered``), and for this member's own copies (``ended``).
+            # Both are handled at once if the write took a key out of the own read table
+            # (``was_cached``), which shows that it is being read. A batch gets its notices at once
+            # too.
             digests = [*map(records.digest, shown.records)]
             self._grants.answered.append(write := (shown.keys, digests))
             copies.ended.append(write)
@@ -304,7 +324,8 @@ class HeldAnswers:
         for holder, lease in held.leases.items():
             is_excused = lease.is_assumed or held.operation.id in lease.excused
             if not is_excused and now - held.since >= self._state.patience(self._late, (holder,)):
-                # Or answers that give up early would let it keep its lease, and fail forever.
+                # Requests with short timeouts fail before the holder is overdue. Without this pause
+                # it would keep its lease, and they would fail forever.
                 self._grants.pause(holder, now)
         if type(held.operation) is _Confirmation:
             return []  # The time of its coordinator is over too.

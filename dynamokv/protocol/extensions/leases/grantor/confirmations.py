@@ -11,6 +11,11 @@ Usually the coordinator waits for the holders of read leases. But it does not kn
 
 The router wraps its handlers with ``guarded``, while ``is_needed`` says so.
 
+A replica's handler returns its confirmation as a ``Send``, or as the ``then`` of a ``Write``. For a
+Paxos promise, that is the event ``PromiseStored``, which contains the answer. ``delayed`` diverts
+these to ``on_confirm``, and ``answers.confirm`` holds them until the recalls have ended, and the
+holders have dropped their copies.
+
 Rules:
     - The holder is asked when the record is durable here. So its next read finds that record.
     - Repair and regional writes promise nothing to local readers, and locks are never read locally.
@@ -55,8 +60,10 @@ def delayed(state: ExtendedState, peer: bytes, request: Any, effects: list[Effec
     """The effects of a peer's request, with a confirmation that waits if it has to."""
     if not (peer in state.leases.grants.left_out or state.leases.recalls):
         return effects
+    # Any other purpose than ``CALL`` is repair or a regional write.
     if getattr(request, "purpose", CALL) is not CALL or all(map(is_lock_row, request.keys)):
         return effects
+    # The recalls that the handler's write has queued are sent first.
     diverted = state.leases.loans.flush()
     for effect in effects:
         if type(effect) is Send and type(effect.message) in CONFIRMING:

@@ -7,6 +7,10 @@ write before that holder has confirmed it, or its lease has ended. ``Grants`` ha
 A *run* is the id of one start of a member. After a restart, a grantor does not know what it has
 granted, and *assumes* that every other owner has a lease. A lease is *outdated* if it was granted
 under an earlier topology; moves wait until all of those have ended.
+
+A holder sends ``LeaseRequest`` several times in each lease time, and ``LeaseReturned`` when it
+stops. ``PartialLeaseRequest`` also names absent owners whose leases it goes without. The handlers
+from ``summaries`` let a holder compare its store with this one.
 """
 
 from __future__ import annotations
@@ -48,6 +52,7 @@ class Grantor:
     def start(self) -> None:
         """Assume the leases of the earlier run. A member without files has had none."""
         state = self._state
+        # True for a member with files, which may be restarting.
         if state.settings.has_witnesses:
             shared = [owners for owners in set(state.ring.owners) if state.node_id in owners]
             self._grants.assume(sorted(frozenset().union(*shared) - {state.node_id}))
@@ -66,6 +71,7 @@ class Grantor:
 
     def has_holders(self, now: float) -> bool:
         """Whether a lease is running that this run has granted."""
+        # An assumed lease has the number 0.
         return any(it.until > now for it in self._grants.leases.values() if it.number)
 
     def _on_request(
@@ -74,12 +80,16 @@ class Grantor:
         """Grant or refuse a lease. A request that is ignored comes again with the next renewal."""
         state, ring, holder = self._state, self._state.ring, NodeId(peer)
         now = state.clock.monotonic()
+        # Both need the same topology, and it has to be on the disk, so that this member knows after
+        # a restart whose leases to assume.
         if not request.epoch == ring.epoch == ring.stored_epoch or not ring.is_member(holder):
             return []
+        # A holder for which an answer has waited too long gets no renewal, so that the wait ends.
+        # Nor is anything granted while the own disk is stalled or far behind.
         if self._answers.is_overdue(holder, now) or state.health.holds_off_writes:
             return []
         if holder in self._grants.outdated:
-            state.deadlines.report()  # a move may have waited for this renewal
+            state.deadlines.report()  # tick soon: a move may have waited for this renewal
         lease, effects = self._grants.leases.get(holder), list[Effect]()
         if lease is not None and lease.run != request.run:
             if lease.until > now:  # workers may still read the table of the holder's earlier run

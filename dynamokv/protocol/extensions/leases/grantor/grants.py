@@ -5,6 +5,12 @@ until the lease runs out. Renewals keep its *generation*. After a write has ende
 holder, the next lease has a new one, at which the holder stops trusting its store. A holder may go
 *without* the lease of an absent owner; this member then waits for it in that owner's writes too.
 
+The grantor calls ``on_request`` for each renewal, ``unconfirmed`` before each answer, and ``end``
+when a lease is returned or has run out. The end of an atomic write is added to ``answered``.
+``make_notices`` sorts those by holder into ``untold``, and ``notices`` sends them along with
+another message. A lease is also a leaky bucket of its holder's delays: ``add_stall`` fills it, and
+``stalled`` is its level in seconds.
+
 Rules:
     - A lease belongs to one *run* (one start) of its holder. Another run gets one when that has
       ended, so no late message of an earlier run can return it.
@@ -58,9 +64,10 @@ class GrantedLease(StallBudget):
 
     Attributes:
         run, number: of the last request that was granted.
-        takes_notices: its holder is of a release that knows what it has missed.
+        takes_notices: its holder's release understands notices, which it shows by a ``stamp`` of 0.
         without: the owners whose leases the holder goes without.
-        behind_writes: the request that has last added to them, until its grant is sent; then 0.
+        behind_writes: the number of the last request that has added to ``without``, while its grant
+            waits for earlier writes; else 0.
         strikes: by how many its slow intervals between renewals outnumber its quick ones.
         waits: the seconds that each answer has waited for the holder since ``judged``.
         excused: by request id, until when the holder may wait for its borrowers.
@@ -136,14 +143,17 @@ class Grants:
         if lease is None:
             self._generation += 1
             lease = self.leases[holder] = GrantedLease(request.run, self._generation, now)
+        # A duplicate, or a request that was overtaken.
         if request.number <= lease.number:
             return []
         term_ms = min(request.term_ms, round(self.term.seconds * 1000))
         lease.number = request.number
+        # The grantor counts longer by ``MARGIN``, because the holder's clock may run slower.
         lease.until = max(lease.until, now + term_ms / 1000 * MARGIN)
         lease.takes_notices = not request.stamp
         self.make_notices()
         self.outdated.discard(holder)
+        # The id of this member's own run.
         run = self._state.load.queue_delay.life
         granted = wire.LeaseGranted(request.run, request.number, term_ms, run, lease.generation)
         without = frozenset(getattr(request, "without", ()))
@@ -153,6 +163,7 @@ class Grants:
             lease.without = without
             self._find_left_out()
         if lease.behind_writes:
+            # An empty write ends after all earlier ones. Its completion goes to ``on_due``.
             return [Write(NO_ROWS, GrantDue(holder, granted), GrantDue(holder, granted))]
         return [Send(holder, granted), *self.notices((holder,))]
 
@@ -194,6 +205,7 @@ class Grants:
         """Pause a holder that was slow again and again."""
         lease_seconds = self._state.settings.read_lease
         is_slow = sum(lease.waits) > len(lease.waits) * lease_seconds * SLOW_SHARE
+        # A slow interval adds a strike, and a quick one takes one back, if it had any answers.
         lease.strikes = max(0, lease.strikes + (1 if is_slow else -bool(lease.waits)))
         lease.add_stall(max(lease.waits) if is_slow else 0, STALLS_SHARE, now)
         lease.waits = []

@@ -12,6 +12,12 @@ proposals in its own store. A branch for which an owner knows this already is *d
 Without such a ballot, the holder sends ``TakeBallots`` to the partition's coordinator, which sends
 ``PromiseBallots`` to the other owners. Only the coordinator takes a ballot, so a comparison
 preempts no proposer.
+
+The holder sends ``AskSummary`` to each other owner, and compares the answers with its own
+``summary_of``. An owner may be a holder too. Then its ``settled`` has the branches that it knows to
+be ``decided``, and as exceptions the ``unsettled`` keys, such as those with a newer proposal. A
+promise is ``IN_MEMORY`` until it is on the disk, then ``DURABLE``, and ``IN_USE`` at the owner that
+proposes under it.
 """
 
 from __future__ import annotations
@@ -54,6 +60,7 @@ def _promise(state: ExtendedState, partition: int) -> tuple[bytes, int]:
     partition. One of an earlier version counts as none, because its requests are refused anyway."""
     ballot = state.acceptor.promised(partition)
     if ballot[:8] < state.ring.record.versions[partition].to_bytes(8):
+        # If no owner has a ballot, nothing can be proposed. ``IN_USE`` lets that case pass.
         return b"", wire.Promised.IN_USE
     if ballot != state.acceptor.durable.get(partition):
         return ballot, wire.Promised.IN_MEMORY
@@ -98,6 +105,7 @@ def take_ballots(state: ExtendedState, peer: bytes, message: wire.TakeBallots) -
         return []
     own, shared = dict[int, bytes](), dict[NodeId, dict[int, bytes]]()
     for partition, highest in zip(message.partitions, message.ballots, strict=True):
+        # After this, ``ballot`` returns an own ballot that is not below ``highest``.
         state.proposer.on_rival(partition, highest)
         own[partition] = state.proposer.ballot(partition)
         for owner in state.ring.other_owners(partition):

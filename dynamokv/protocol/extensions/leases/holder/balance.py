@@ -4,6 +4,10 @@ The holder reports its reads and writes at each renewal, and asks for leases whi
 The unit is a quorum read in a local network that was not made. A write costs a part of that,
 because it waits for the slowest holder, and so does a renewal. Between far members, a read is worth
 the time that it would take, and a write costs a part of the time by which this holder may delay it.
+
+Without leases, the holder calls ``estimate``, which sums what they would have saved. Once that
+reaches ``least``, they begin with the credit ``ADVANCE``. With leases it calls ``count``, and they
+end when the credit is used up. A *hit* is a read that they have saved.
 """
 
 from __future__ import annotations
@@ -23,8 +27,9 @@ COST: Final = 0.25
 
 WRITE_COST: Final = 1 / 8
 TRIAL_COST: Final = 1 / 5
-"""Of a write by any member, with leases and until they begin. The gap keeps them from flapping.
-Three members that each write as often as they read have three writes for each own read."""
+"""The cost of a write by any member: with leases, and in the estimate before they begin. The gap
+keeps them from flapping. Both are below 1/3, so that leases pay for three members that each write
+as often as they read, and so see three writes for each own read."""
 
 ADVANCE: Final = 500.0
 """What leases may cost before the first copies are hit."""
@@ -63,7 +68,8 @@ def stakes_of(state: ProcessState, shares: Mapping[frozenset[NodeId], Sized]) ->
     for others, shared in shares.items():
         saved = trips.to_majority([state.node_id, *others])
         far = [places[it] for it in others if it in trips.distances]
-        # A write waits for its majority anyway, unless that is in one place.
+        # A write waits for its majority anyway, so this holder adds only the rest of the longest
+        # round trip. But if a majority is in one far place, writes there would not wait at all.
         is_gathered = 2 * max(map(far.count, far), default=0) > len(others) + 1
         delay = max([trips.distances.get(it, 0.0) for it in others], default=0.0)
         read += len(shared) * saved

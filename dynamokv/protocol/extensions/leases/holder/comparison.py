@@ -6,6 +6,12 @@ partition). One round trip compares many partitions, and reads no row. A *pass* 
 are in doubt. It ends under any load, because a branch that differs is left to a later pass. Until
 then, quorums read its keys.
 
+A summary has, for each partition asked, the hashes of its ``branches``, bit masks of the ``busy``
+ones (being written) and the ``decided`` ones, and the promised Paxos ballot. The results go to
+``settled.on_compared``. ``settled.unsettled`` has the single keys that cannot be read locally, each
+with the time since when. ``settled.losses`` rises whenever the holder loses knowledge, which voids
+the pass. "In doubt" here only means: not known to be current and decided.
+
 Rules:
     - A branch that equals that of each grantor is *current*: it has every acknowledged write. That
       holds only if the holder has lost no knowledge since it asked, such as by a gap in its leases.
@@ -89,6 +95,7 @@ class Comparisons:
         state, settled = self._state, self._settled
         settled.prune()
         lingering = {partition_of(key) for key, it in settled.unsettled.items() if it < overdue}
+        # ``copies.partitions`` have their leases, though perhaps ``without`` some absent owners.
         absent = {state.node_id, *state.leases.copies.without}
         groups: dict[frozenset[NodeId], list[int]] = {}
         for partition in sorted(state.leases.copies.partitions):
@@ -120,6 +127,7 @@ class Comparisons:
             return []
         if peer in question.grantors and len(summary.branches) == len(question.partitions):
             question.summaries[peer] = summary
+        # Wait for all grantors. The own summary is one more.
         if len(question.summaries) <= len(question.grantors):
             return []
         return self._conclude(question) + self._ask(self._state.clock.monotonic())
@@ -132,6 +140,7 @@ class Comparisons:
             owners, equal, decided = state.ring.owners[partition], _equal(summaries, at), 0
             for summary in summaries:
                 decided |= summary.decided[at]
+            # All owners have answered, and some equal branch is not known to be decided.
             if len(summaries) == len(owners) and equal & ~decided:
                 if len(owners) == 1 or have_one_ballot(summaries, at):
                     decided = ALL_BRANCHES

@@ -4,6 +4,12 @@ These are the records of *settled* keys, whose latest write the own store is kno
 table caches some of them for other threads and processes, and borrowers cache some that were lent.
 This file keeps all three true as writes, reads and messages of the other owners come in.
 
+``key in settled`` says whether a key is settled: its Merkle branch has equalled those of the other
+owners, and it is no exception. The exceptions are in ``settled.unsettled``, each with the time at
+which it became one. ``settled.missed`` are those of which a write has ended without this holder,
+and ``settle`` clears both. ``settled.was_cached`` has the keys that have left the table only
+because a write was staged. ``distrust`` and ``forget`` discard what comparisons have shown.
+
 Rules:
     - A key leaves the table, and is recalled from borrowers, when a write of it is staged. That is
       before any message shows or acknowledges the write. It returns only when none is staged.
@@ -117,6 +123,7 @@ class LeasedCopies:
             return None
         self.store_reads += 1
         copy = self._copy_of(key, record)
+        # A key that returns to the table costs no allowance.
         is_back = key in self.settled.was_cached
         if (is_back or self.allowance) and key not in self._reader.staged:
             self.allowance -= not is_back
@@ -140,6 +147,8 @@ class LeasedCopies:
         ``waits``: a request rather waits for a cold row, and is repeated."""
         rows = self._reader.working_set
         read = self._reader.visible_head if head else self._reader.visible
+        # With ``may_retry``, a cold row raises ``WouldBlock``, and is not waited for. The error is
+        # passed on only if the step really can be repeated.
         could_retry, rows.may_retry = rows.may_retry, True
         try:
             return read(key) or b""
@@ -174,6 +183,8 @@ class LeasedCopies:
         self.settled.forget(range(len(self._state.ring.owners)))
 
     def _on_stage(self, rows: Sequence[Row]) -> None:
+        """The store calls this for all rows that are staged. A record of ``None`` removes its
+        row."""
         self.writes += len(rows)
         if self.without and any(is_barrier_row(key) for key, _ in rows):
             self.clear()
@@ -252,6 +263,8 @@ class LeasedCopies:
             self.table.put(key[ROW_PREFIX_BYTES:], self._copy_of(key, record))
 
     def _copy_of(self, key: bytes, record: bytes) -> bytes:
+        """A record as the table has it. For an ordinary key, that is the checksum of its context
+        and then the record. For an atomic key, it is the encoded result of a read."""
         if not is_atomic_row(key):
             topology = self._state.ring.record
             return seal_of(records.context_bytes(record), key, topology.context_key) + record

@@ -6,6 +6,16 @@ names a *generation*. A new one means that a write may have been answered withou
 then drops its *copies*, the records that it knew to be the latest. A *run* is one start of a
 member.
 
+The first read that no copy can answer (``on_miss``) starts the timer. Each ``tick`` then tells the
+``Balance`` of the reads and writes, whose ``pays`` says whether leases are worth having.
+``_choose`` picks the grantors, ``_ask`` sends the requests, and ``on_granted`` extends the time for
+which the table is open.
+
+The result is kept in ``state.leases.copies``: the ``partitions`` that have all their leases
+(``leases.leased`` is true if there are any), the owners that the holder goes ``without``, and
+``until`` when the leases run. Its ``reset`` drops all copies. ``Comparisons`` then finds out which
+records are copies again.
+
 Rules:
     - The table is open until the first lease ends, by the monotonic and by the wall clock, because
       the first stands still while a machine is suspended. Without other owners it is open for a
@@ -18,8 +28,8 @@ Rules:
       are left out now, and after the holder has heard of the grantor's present run.
     - No lease is asked for while a member runs a release without leases. It may coordinate a write
       of keys that it does not own.
-    - Requests and returns wait until borrowers have dropped the copies of earlier leases. With
-      them, grantors would stop waiting for those.
+    - Requests and returns wait until borrowers have dropped the copies of earlier leases. Either
+      message lets a grantor answer writes that those copies would miss.
     - A holder cannot confirm writes while its event loop is blocked. If its own timer comes late
       again and again while keys are written, it returns its leases until the timer is on time.
     - A member that is not read has no timer.
@@ -114,14 +124,17 @@ class LeaseHolder:
         self._balance = balance.Balance(state.settings.lease_reads_min)
         self._copies_per_renewal = ceil(balance.COPIES_PER_SECOND * self._lease_seconds / RENEWALS)
         self._grantors: dict[NodeId, _HeldLease] = {}
+        # The run that each member has named last.
         self._runs: dict[NodeId, int] = {}
         # By grantor: until when it refuses, and why.
         self._refusals: dict[NodeId, tuple[float, str]] = {}
         # By other owners: the partitions that this member shares with them, and that do not move.
         self._shares: dict[frozenset[NodeId], list[int]] = {}
+        # The number of the last request, the reads of borrowers, and the strikes for a late timer.
         self._number = self._borrowed = self._strikes = 0
         # By the number of a request: when it was sent, by both clocks.
         self._sent: dict[int, tuple[float, int]] = {}
+        # The five counters of ``_account``, as of the last renewal.
         self._counted = (0, 0, 0, 0, 0)
         self._last_read = 0.0
         # What leases save and cost, and the distances for which that holds.
@@ -187,6 +200,8 @@ class LeaseHolder:
         late = {peer: "grants late" for peer in peers if self._is_late(peer, now)}
         without, reasons = frozenset(away | late), late | away | refusing
         shares = []
+        # A late grantor is still asked, so that it can prove itself, but its lease does not count.
+        # The second test only finds the reason for the status, if these partitions get no leases.
         for owners in self._shares:
             if owners.isdisjoint(refusing) and self._can_spare(owners, away):
                 shares.append(owners.difference(away))
@@ -216,6 +231,8 @@ class LeaseHolder:
         if (distances := self._state.round_trips.distances) is not self._weighed:
             self._stakes, self._weighed = balance.stakes_of(self._state, self._shares), distances
         self._balance.stakes = self._stakes
+        # ``unsettling`` are the writes, mostly atomic ones, after which a key is no copy. The
+        # ``allowance`` is a token bucket of new keys in the table, which each hit adds to.
         if copies.partitions:
             self._balance.count(hits + others, writes, len(self._grantors), now)
             earned = copies.allowance + hits
@@ -282,6 +299,8 @@ class LeaseHolder:
         had_granted = [self._grantors.pop(peer).generation for peer in returned]
         was_asking, self._is_asking = self._is_asking, bool(shares)
         before, state.leases.copies.without = state.leases.copies.without, without
+        # The grantors have to wait in place of a further owner, so their earlier grants do not
+        # count.
         if without - before:
             self._forget(self._grantors)
         if any(had_granted) or was_asking != self._is_asking or without != before:
@@ -296,11 +315,13 @@ class LeaseHolder:
         self._sent[self._number] = now, state.clock.wall_ms()
         self._sent.pop(self._number - RENEWALS, None)
         term_ms = round(self._lease_seconds * 1000)
+        # The 0 is a field that only earlier releases use.
         request = wire.LeaseRequest(self._run, self._number, state.ring.epoch, 0, term_ms)
         partial = wire.PartialLeaseRequest(*request, sorted(without))
         for peer in wanted:
             is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)
             effects.append(Send(peer, partial if is_partial else request))
+        # ``total`` has the open recalls of copies of earlier leases. The messages wait for those.
         return state.leases.loans.after(state.leases.loans.total(), effects.copy)
 
     def _granted(self) -> dict[NodeId, _HeldLease]:

@@ -6,6 +6,10 @@ holder and the borrower that leases and loans would pay.
 
 Grantors keep the copies true with two messages. ``DropCopies`` names a write that is about to be
 answered, and that this holder may lack. ``WritesSettled`` says that atomic writes are answered.
+
+``reply_from`` builds a reply if every key of a request has a copy, and ``may_be_local`` says
+whether a copy could serve the request at all. ``copies.partitions`` are those with leases, and
+``seconds_left`` is how long these run.
 """
 
 from __future__ import annotations
@@ -96,6 +100,8 @@ class LocalReads:
         """Whether the own store has every item of a range that a quorum would list."""
         ring, copies = self._state.ring, self._copies
         # With regions, a write at a regional level waits for no holder.
+        # ``MAJORITIES`` are the levels that ask a majority. ``ring.regional`` count only one
+        # region.
         if request.level not in MAJORITIES or request.level in ring.regional:
             return False
         prefix = ring.locate(request.names[0])[0]
@@ -110,6 +116,8 @@ class LocalReads:
             self._copies.drop_others(message.keys, message.record_digests)
         else:
             self._copies.clear()
+        # Answer when the borrowers have dropped these keys. Until then, ``excuse`` tells the
+        # coordinator that the delay is theirs, so that this holder keeps its lease.
         if recalls := leases.loans.awaited(message.keys):
             return leases.loans.after(recalls, done.copy) + leases.answers.excuse(peer, message.id)
         return done

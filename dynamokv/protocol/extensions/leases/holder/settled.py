@@ -3,6 +3,10 @@
 It keeps the exceptions, as Hermes keeps its invalid keys (Katsarakis and others, ASPLOS 2020). The
 unit of everything else is a *branch* of a partition's Merkle tree: a 32nd of its keys.
 
+The holder asks ``key in settled`` before each local read. Comparisons of Merkle trees with the
+other owners report to ``on_compared``. The holder enters the exceptions itself, in ``unsettled``,
+``missed`` and ``was_cached``, as writes are staged or missed.
+
 Rules:
     - A branch is *current* if it has equalled that of each other owner, and the leases have had no
       gap since. The holder then has every acknowledged write, or knows that it has *missed* it.

@@ -5,6 +5,12 @@ that it wants, and the grant carries their *copies*. Before a lent key changes, 
 it. A borrower is known by its *run*, an id that is new at each start. The stored *lending row*
 tells this member after a restart that loans may be running.
 
+``state.leases.loans`` keeps the ``running`` loans by run, and makes the recalls. Its ``pauses`` say
+which slow borrowers are refused for a while; the entry ``NEWCOMERS`` stands for all that have no
+loan yet. ``state.leases.copies`` has the ``partitions`` with leases, and their end (``until``,
+``seconds_left``). Its ``get`` returns a copy if the key is settled. Its ``durable`` returns a
+stored row: empty if there is none, and ``None`` if it is being written or cannot be read now.
+
 Rules:
     - A loan ends with the lender's leases. The borrower is told less, by the margin for its clock.
     - No loan is granted before the lending row is durable, or renewed while a recall is overdue.
@@ -74,6 +80,7 @@ class Lender:
         state = self._state
         self._has_row = state.leases.copies.durable(LENDING_ROW) != b""
         if self._has_row or (state.health.store_damaged and self._holder is not None):
+            # Writes wait until any loan of the earlier run has ended.
             self._loans.assume(state.leases.term.assumed_until)
 
     def on_renewal(self, peer: bytes, request: LoanRequest) -> list[Effect] | None:
@@ -89,6 +96,8 @@ class Lender:
         self._holder.on_borrowed(request.hits + len(request.wanted))
         left = state.leases.copies.seconds_left()
         if left <= 0 or not state.leases.leased:
+            # Each wanted key stands for ``READS_MIN`` reads. If even those would not make leases
+            # pay, the borrower has to pause. Otherwise it asks again with its next renewal.
             is_in_vain = self._holder.is_outweighed(READS_MIN * len(request.wanted))
             pause_ms = round(OUTWEIGHED_MS * state.settings.lease_time_scale) if is_in_vain else 0
             return [Send(peer, LoanRefused(NoLoan.NO_LEASES, pause_ms))]
@@ -105,6 +114,8 @@ class Lender:
         if state.store.note_reads is not None:
             state.store.note_reads(request.used)
         lent = self._lend(loan, request) if request.wanted else {}
+        # The term of the loan, and the period of its renewals. The grant begins with the request's
+        # run and number.
         times_ms = int(left / MARGIN * 1000), round(state.leases.term.seconds / RENEWALS * 1000)
         grant = LoanGranted(*request[:2], loan.generation, *times_ms, [*lent], [*lent.values()])
         return [Send(peer, grant)]
@@ -159,7 +170,8 @@ class Lender:
         forgotten_before = now - GAP_LEASES * self._lease_seconds
         for loan in [it for it in loans.running.values() if it.until < forgotten_before]:
             effects += loans.end(loan)
-        # An idle member stops raising the stored ceiling of its clock, and writes nothing then.
+        # A busy member keeps storing a *ceiling*, a time ahead of its clock. An idle one stops
+        # that, and writes nothing. So a ceiling that is overdue shows that the disk is at rest.
         rests_from_ms = wall_ms_of(state.hybrid.ceiling) + limits.CLOCK_CEILING_SYNC_MS
         is_resting = state.clock.wall_ms() >= rests_from_ms - limits.CLOCK_CEILING_STEP_MS
         is_kept = loans.running or state.leases.leased or is_resting

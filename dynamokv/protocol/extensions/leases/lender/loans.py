@@ -19,6 +19,10 @@ Loans are kept in memory. One stored row tells the next run that there may be so
 
     lending row = version u8 = 1             there while the member may have a loan running
 
+A ``Loan`` is also a leaky bucket of the time for which its borrower has delayed writes:
+``add_stall`` fills it, and ``stalled`` is its level in seconds, as of the time ``judged``. Lowering
+``deadlines.idle_until`` has the node tick by then. A ``Recall`` without names is for all keys.
+
 Rules:
     - A key is recalled when its lender drops its copy. A recall ends with its answer, or with the
       loan. The next loan of that borrower is then a new generation, which voids its copies.
@@ -109,7 +113,9 @@ class Loans:
         self.pauses = Pauses[int](PAUSE_SECONDS, state.settings.lease_time_scale)
         self.due = inf
         self._state, self._lease_seconds = state, state.settings.read_lease
+        # For ``after``: the ids of the awaited recalls, and what follows them.
         self._waiting: list[tuple[set[int], Callable[[], list[Effect]]]] = []
+        # When a loan was last outwaited, and the seconds by which the own ticks have come late.
         self._outwaited, self._own_stalls = -inf, 0.0
 
     def row(self) -> Row:
@@ -168,6 +174,7 @@ class Loans:
         self._note_own_stall(now := self._state.clock.monotonic())
         ends = [recall.loan.until for recall in self.recalls.values()]
         # With leases turned off, there is only the end of the earlier run's loans to wait for.
+        # Otherwise tick often while a recall is open, so that a late tick reveals an own stall.
         look_at = now + (self._lease_seconds * QUICK_SHARE / 2 or inf)
         self.due = max(now, min(look_at, *ends)) if ends else inf
         self._state.deadlines.idle_until = min(self._state.deadlines.idle_until, self.due)
