@@ -74,10 +74,11 @@ class OutsideWrites:
             or self._first_made_by.setdefault(name, space) is space
         ):
             return
+        key = describe_key(name) if name in space.named else "a key to check a unique index"
         raise errors.UsageError(
-            f"a transaction has read {describe_key(name)}, and its function writes that key "
-            "without tx, or in a nested transact(). The transaction would lose to that write, so "
-            "it was not made: use tx[bucket], and pass tx to the function's helpers"
+            f"a transaction has read {key}, and its function writes that key without tx, or in a "
+            "nested transact(). The transaction would lose to that write, so it was not made: use "
+            "tx[bucket], and pass tx to the function's helpers"
         )
 
 

@@ -144,3 +144,11 @@ def test_a_nested_transaction_commits_alone_and_warns_once(simulated, key, caplo
     assert bank["reserved"] == 3
     [warning] = [it for it in caplog.records if it.name == "dynamokv.transactions"]
     assert "reserve" in warning.message
+
+
+def test_the_refusal_names_no_entry_of_an_index(store, key):
+    """It named the key ' ' of a reserved bucket, which the function has never used."""
+    users = store.atomic(key, indexes=[Index("email", str, unique=True)])
+    with pytest.raises(UsageError, match="unique index"):
+        store.transact(lambda tx: (tx[users].put("ada", "same"), users.put("bob", "same")))
+    assert [*users] == []
