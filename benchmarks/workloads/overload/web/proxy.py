@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import random
 import re
+import socket
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from time import perf_counter
@@ -22,6 +23,7 @@ from dynamokv.bench.load import Call, Load, Outcomes
 DRAIN_SECONDS: Final = 300.0
 """A server that has not answered its backlog by then hangs, and ends the run."""
 
+READ_BYTES: Final = 4096
 CONTENT_LENGTH: Final = re.compile(rb"content-length: *(\d+)", re.IGNORECASE)
 
 
@@ -33,36 +35,66 @@ class BadStatus(Exception):
     """A server answered with another status than 200."""
 
 
-class Connection(asyncio.Protocol):
-    """A persistent HTTP/1.1 connection. Responses must have a ``Content-Length``."""
+class Connection:
+    """A persistent HTTP/1.1 connection. Responses must have a ``Content-Length``.
 
-    transport: asyncio.Transport
+    It uses a bare socket, because a spike opens thousands, and asyncio's transports cost more.
+    """
 
-    def __init__(self) -> None:
+    def __init__(self, port: int) -> None:
+        self.is_open = True
+        self._loop = asyncio.get_running_loop()
         self._received = b""
-        self._body: asyncio.Future[bytes] | None = None
+        self._body: asyncio.Future[bytes] = self._loop.create_future()
+        self._socket = socket.socket()
+        self._socket.setblocking(False)
+        self._socket.connect_ex((HOST, port))
+        self._loop.add_reader(self._socket.fileno(), self._receive)
 
     def get(self, path: str) -> asyncio.Future[bytes]:
-        self._received, self._body = b"", asyncio.get_running_loop().create_future()
-        self.transport.write(f"GET {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n".encode())
+        self._received, self._body = b"", self._loop.create_future()
+        request = f"GET {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n".encode()
+        try:
+            self._socket.send(request)
+        except OSError:  # It is still connecting. Any other error comes again.
+            self._loop.add_writer(self._socket.fileno(), self._send_late, request)
         return self._body
 
-    def data_received(self, data: bytes) -> None:
+    def close(self, error: Exception | None = None) -> None:
+        """``error`` fails the request that is waiting, if there is one."""
+        if error and not self._body.done():
+            self._body.set_exception(error)
+        if self.is_open:
+            self.is_open = False
+            self._loop.remove_reader(self._socket.fileno())
+            self._loop.remove_writer(self._socket.fileno())
+            self._socket.close()
+
+    def _send_late(self, request: bytes) -> None:
+        self._loop.remove_writer(self._socket.fileno())
+        try:
+            self._socket.send(request)
+        except OSError as error:
+            self.close(error)
+
+    def _receive(self) -> None:
+        try:
+            if not (data := self._socket.recv(READ_BYTES)):
+                raise ConnectionError("the server closed the connection")
+        except OSError as error:
+            self.close(error)
+            return
         self._received += data
         head, is_complete, body = self._received.partition(b"\r\n\r\n")
-        if not is_complete or self._body is None or self._body.done():
+        if not is_complete or self._body.done():
             return
         length = CONTENT_LENGTH.search(head)
         if not head.startswith(b"HTTP/1.1 200") or length is None:
-            self._body.set_exception(BadStatus(head.partition(b"\r\n")[0].decode()))
+            self.close(BadStatus(head.partition(b"\r\n")[0].decode()))
         elif len(body) >= int(length[1]):
-            if b"connection: close" in head.lower():
-                self.transport.close()
             self._body.set_result(body)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        if self._body is not None and not self._body.done():
-            self._body.set_exception(exc or ConnectionError("the server closed the connection"))
+            if b"connection: close" in head.lower():
+                self.close()
 
 
 class Proxy:
@@ -81,14 +113,12 @@ class Proxy:
         """The body of a page."""
         if not self._free:
             raise Refused("all connections are in use")
+        connection = self._connection()
         self._free -= 1
-        connection = None
         try:
-            connection = await self._connection()
             body = await connection.get(path)
         except BaseException:
-            if connection:
-                connection.transport.close()
+            connection.close()
             raise
         finally:
             self._free += 1
@@ -98,16 +128,13 @@ class Proxy:
 
     def close(self) -> None:
         while self._idle:
-            self._idle.pop().transport.close()
+            self._idle.pop().close()
 
-    async def _connection(self) -> Connection:
+    def _connection(self) -> Connection:
         while self._idle:
-            if not (connection := self._idle.pop()).transport.is_closing():
+            if (connection := self._idle.pop()).is_open:
                 return connection
-        loop = asyncio.get_running_loop()
-        transport, connection = await loop.create_connection(Connection, HOST, self._port)
-        connection.transport = transport
-        return connection
+        return Connection(self._port)
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,11 +184,11 @@ async def offer(_: None, traffic: Traffic, rate: float, seconds: float) -> Offer
     """Run an open loop, and wait for its last answer."""
     proxies = [Proxy(port, traffic.connections) for port in traffic.ports]
     async with _load(proxies, traffic, seconds) as load:
-        began = perf_counter()
-        load.start_open_loop(rate)
+        # A fixed number of requests, so that a generator that is late does not prolong the spike.
+        began, offering = perf_counter(), asyncio.create_task(load.offer(rate, seconds))
         await asyncio.sleep(seconds)
         answered = sum(proxy.answered for proxy in proxies) / (perf_counter() - began)
-        return Offered(answered, await load.stop())
+        return Offered(answered, await offering)
 
 
 @contextlib.asynccontextmanager
