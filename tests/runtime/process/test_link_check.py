@@ -118,6 +118,8 @@ async def test_a_call_after_a_blocking_step_is_sent_at_once():
 @pytest.mark.parametrize("is_member", [False, True])
 async def test_a_call_waits_only_for_the_links_that_it_needs(monkeypatch, is_member):
     """One frozen member delayed every call after a pause by two seconds."""
+    # A member that seemed far on a busy machine would not coordinate the keys that it owns first.
+    monkeypatch.setattr("dynamokv.protocol.overload.round_trips.NEAR_SECONDS", 3600)
     monkeypatch.setattr(link_check, "POLL_SECONDS", 3600)
     async with AsyncExitStack() as stack:
         kv = await stack.enter_async_context(await dynamokv.join_async())
