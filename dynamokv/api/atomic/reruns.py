@@ -35,6 +35,8 @@ _CONTAINERS: Final = (list, dict, set, deque)
 _GENERATORS: Final = (GeneratorType, AsyncGeneratorType)
 _OTHER_USES: Final = ("__len__", "__getitem__", "__call__", "__enter__", "__aenter__")
 
+_remembered: Final[Callable[[Callable[[type], bool]], Callable[[type], bool]]] = lru_cache
+
 _WRAPPERS_MAX: Final = 8
 """So many decorators of a function, or wrappers of a file, are looked through."""
 
@@ -89,7 +91,7 @@ class Rerunnable:
         if all(map(is_, given, kept)):
             return call
         keywords = dict(zip(call.keywords, kept[named_from:], strict=True))
-        return partial(*kept[:named_from], **keywords)
+        return partial(kept[0], *kept[1:named_from], **keywords)
 
     def _keep_variable(self, variable: Any) -> None:
         is_file = issubclass(type(variable), IOBase)
@@ -181,14 +183,14 @@ def _file_in(thing: Any) -> Any:
     return None
 
 
-@lru_cache
+@_remembered
 def _is_iterator(kind: type) -> bool:
     """Proxies and mocks have all special methods, but no real iterator can be negated."""
     iterates = hasattr(kind, "__next__") or hasattr(kind, "__anext__")
     return iterates and not hasattr(kind, "__neg__")
 
 
-@lru_cache
+@_remembered
 def _can_run_out(kind: type) -> bool:
     """Whether it is a container, a file, or an iterator that is written in C."""
     is_native = not kind.__dictoffset__ and not hasattr(kind, "__slots__")

@@ -241,7 +241,7 @@ class LeaseHolder:
             self._balance.estimate(misses + others - unsettling, writes, now)
             earned = 0
         copies.allowance = min(earned + self._copies_per_renewal, balance.COPIES_AT_ONCE)
-        return writes > 0
+        return bool(writes)
 
     def _why_none(self) -> str:
         """Why this member should hold no lease at all; empty if it should."""
