@@ -200,6 +200,15 @@ STALE_READS = (
         "simulation/schedules/test_stores.py::test_only_its_coordinator_has_a_proposal",
     ),
     Mutant(
+        "a cached key vouches for a damaged row",
+        Edit(
+            _LEASES + "holder.copies:LeasedCopies._on_stage",
+            "partition not in settled.damaged",
+            "True",
+        ),
+        _WRITTEN + "a_key_that_was_cached_in_a_damaged_partition_does_not_vouch_for_its_repair",
+    ),
+    Mutant(
         "a staged key is lent",
         Edit(_LEASES + "lender.lender:Lender._lend", "key in state.reader.staged", "False"),
         _WRITTEN + "a_key_is_not_lent_while_a_write_of_it_is_staged",

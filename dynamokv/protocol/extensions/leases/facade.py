@@ -94,3 +94,4 @@ class Leases:
             self.copies.settled.forget(partitions)
         if is_new:
             self.copies.clear()  # repair may restore an older record, which must be no copy
+        self.copies.settled.damaged.update(partitions)

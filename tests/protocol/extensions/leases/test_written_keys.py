@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynamokv.merkle.tree import branch_of
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.holder import copies
 from dynamokv.wire import messages as m
@@ -92,6 +93,35 @@ def test_a_key_that_was_cached_is_trusted_no_longer_than_the_store(lone, loss, i
     for step in (loss, lambda it: it.replicate(NEW))[:: 1 if is_before else -1]:
         step(lone)
     assert lone.state.leases.copies.get(NAME) is None
+
+
+def test_a_key_that_was_cached_in_a_damaged_partition_does_not_vouch_for_its_repair():
+    """Only the first damage of a partition dropped copies. After a second one, a repair from an
+    owner that had missed a write was shown in place of that write."""
+    lone = holding()
+    lone.replicate(NEW)
+    lone.durable()
+    lone.state.health.on_failed_read([partition_of(lone.row)])
+    lone.wait(1e-6)
+    assert (lone.read(), lone.has_copy()) == (NEW, True)
+    lone.store.disk.damaged.add(lone.row)
+    lone.replicate(OLD)
+    lone.durable()
+    lone.store.disk.damaged.clear()
+    assert lone.store.rows[lone.row] == OLD
+    assert lone.state.leases.copies.get(NAME) is None
+
+
+def test_a_damaged_partition_keeps_written_keys_local_again_once_it_is_compared():
+    lone = holding()
+    lone.state.leases.on_damage([partition_of(lone.row)], is_new=True)
+    lone.replicate(NEW)
+    lone.durable()
+    lone.compare(busy=1 << branch_of(lone.row, lone.state.trees.seed))
+    assert lone.state.leases.copies.get(NAME) is None
+    assert (lone.read(), lone.has_copy()) == (NEW, True)
+    lone.write()
+    assert local_records(lone) == [lone.store.rows[lone.row]]
 
 
 def test_the_keys_that_were_cached_are_bounded(monkeypatch):

@@ -196,8 +196,10 @@ class LeasedCopies:
             if is_atomic_row(key) or (leased and (record is None or key in settled.unsettled)):
                 settled.unsettled[key] = now
                 self.unsettling += 1
-            if leased and self.table.drop(key[ROW_PREFIX_BYTES:]) and partition_of(key) in leased:  # type: ignore[union-attr]
-                settled.was_cached.add(key)
+            if leased and self.table.drop(key[ROW_PREFIX_BYTES:]):  # type: ignore[union-attr]
+                partition = partition_of(key)
+                if partition in leased and partition not in settled.damaged:
+                    settled.was_cached.add(key)
         if len(settled.was_cached) > WAS_CACHED_MAX:
             settled.was_cached.clear()
 

@@ -15,7 +15,8 @@ Rules:
     - A key is settled if its branch is current and, for an atomic key, decided; unless it is one
       of the exceptions, which a missed write or a proposal has *unsettled*.
     - An ordinary key that was in the read table is current by itself. The branch of a hot key may
-      never be found equal, because some write of it is always under way.
+      never be found equal, because some write of it is always under way. That does not hold in a
+      damaged partition, where repair may replace the cached record with an older one.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ class SettledKeys:
         unsettled: when each of these keys became so, in the clock's monotonic seconds.
         missed: those of them of which a write may have ended without this holder.
         was_cached: keys that have left the read table only because a write of them was staged.
+        damaged: partitions in which a read has failed, and no branch has been found equal since.
         losses: how often it has lost knowledge. A comparison from before that proves nothing.
     """
 
@@ -51,6 +53,7 @@ class SettledKeys:
         self.unsettled: dict[bytes, float] = {}
         self.missed: set[bytes] = set()
         self.was_cached: set[bytes] = set()
+        self.damaged: set[int] = set()
 
     def __contains__(self, key: bytes) -> bool:
         """Whether the key of this row is settled. That of a lock never is."""
@@ -97,6 +100,8 @@ class SettledKeys:
         for partition, (equal, decided) in found.items():
             self.current[partition] = self.current.get(partition, 0) | equal
             self.decided[partition] = self.decided.get(partition, 0) | decided
+            if equal:
+                self.damaged.discard(partition)
         for key, since in [*self.unsettled.items()]:
             if since < began and partition_of(key) in found:
                 equal, decided = found[partition_of(key)]
