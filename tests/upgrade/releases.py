@@ -1,9 +1,10 @@
 """Members and clients of an earlier release, each in a process of its own."""
 
 import json
+import signal
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -41,6 +42,14 @@ class RemoteHandle(RemoteCalls):
     def close(self):
         self._process.stdin.close()
         assert self._process.wait(SECONDS) == 0
+
+    @contextmanager
+    def frozen(self):
+        self._process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._process.send_signal(signal.SIGCONT)
 
     def kill(self):
         self._process.kill()

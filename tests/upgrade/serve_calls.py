@@ -10,6 +10,7 @@ import sys
 from functools import partial
 
 from hot_load import HotLoad
+from rising_numbers import RisingNumbers
 from transfers import transfer
 
 import dynamokv
@@ -44,12 +45,13 @@ def main():
         return
     with handle as kv:
         tell(result=dynamokv.__file__)
-        load = HotLoad(kv)
+        load, numbers = HotLoad(kv), RisingNumbers(kv)
         functions = {"own_counters": own_counters, "transfer": partial(transfer, kv)}
         for line in sys.stdin:
             bucket, method, arguments, options = json.loads(line)
             target = kv if bucket is None else getattr(kv, bucket[0])(bucket[1])
             target = load if method in ("start_load", "load_turns", "stop_load") else target
+            target = numbers if method.endswith("_numbers") else target
             call = functions.get(method) or getattr(target, method)
             try:
                 tell(result=call(*arguments, **options))
