@@ -14,6 +14,21 @@ A ring without data directories may be founded again at the same addresses. So t
 its ring once all links have broken, or a process of another ring has answered. It then asks the
 seeds until it gets a topology: one of its own ring ends the suspicion, and one of a new ring may be
 followed.
+
+A client starts in this order. It connects to the seeds, and asks them for the topology. With the
+first one it is ``ready``, and connects to the members. Each is in ``peers.connecting`` for up to
+``LINK_SECONDS``, and is ``up`` once it has named its feature level. A request that finds no owner
+up meanwhile waits in the stage ``HOLD``.
+
+From its neighbours:
+
+- ``features`` keeps the members' levels. Its ``receive`` is true only for the answer that a
+  connection awaits, and not for later pings, which ask the same question. ``earlier`` has the
+  members that may not know regions, and ``strict`` those without sloppy levels.
+- ``feeds`` keeps the requests of watches and channels, outside the table of pending requests. Its
+  ``receive`` returns ``None`` for a message that is not its own. ``flush`` sends those that have
+  waited, as for a link, and fails those whose time is over.
+- ``may_be_local`` says that a borrowed copy could answer a read.
 """
 
 from __future__ import annotations

@@ -88,6 +88,7 @@ class Comparison:
         # The range has no atomic keys, or this node alone is the quorum.
         if first >= end or not self._asked:
             return False
+        # A write under way may be in the rows before it changes the root.
         if reader.is_changing(first, end):
             return True
         if trees.root(partition) == self._roots[partition]:

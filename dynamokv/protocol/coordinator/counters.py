@@ -14,11 +14,19 @@ A counter is an ordinary record. Its siblings are its *parts*, and a read adds t
 clock. A partition's *horizon* is a time below which this owner holds every write, and no more are
 made. A version's *dot* is its actor and time.
 
+An example: the actors a and b have the shares 3 and 4, so the count is 7. An increment of 2 at a
+replaces a's share with 5. Once b's share has closed and the horizon has passed that time, the next
+increment folds it into a base of 4. The count is still the sum of all parts.
+
 ``CounterParts`` has the ``shares`` and the ``bases``, as dicts keyed by version, the ``resets``,
 their ``offsets`` by actor, and the ``cut`` of the latest reset. A share has its ``total``, and the
-time at which it was ``opened``. ``closes(share)`` is when it closes, ``offset_of(share)`` how much
-of it was reset, ``sums(shares)`` their sum with the base for each expiry, and ``count`` the
-counter's value and expiry, or ``None`` if there is no counter.
+time at which it was ``opened``. An offset has the ``time`` of the share that the reset saw, and
+when that share ``closes``. The methods used here are:
+
+- ``closes(share)``: when the share closes.
+- ``offset_of(share)``: how much of it was reset.
+- ``sums(shares)``: for each expiry, the sum of these shares and the base.
+- ``count(wall_ms)``: the counter's value and expiry, or ``None`` if there is no counter.
 
 Rules:
     - An increment replaces only the latest share of its own actor. A member that may have lost a
@@ -124,6 +132,7 @@ class CounterWrite:
         share = Share(time, REST_MIN_MS, 0)
         # This actor's latest live share, if it has one.
         for last in own[-1:]:
+            # A share has one expiry, so an increment with another expiry opens a new share.
             if time < parts.closes(last) and last.expires_ms == expires_ms:
                 share = parts.shares[last]  # It is still open, so its total goes on.
                 self._drop([last])

@@ -16,10 +16,25 @@ Other requests that come here are a ``Touch``, which extends an expiry, and thos
 which are decided by Paxos. The table of pending requests calls ``start`` and the ``on_`` methods;
 ``turn`` is when it calls ``on_timer`` next.
 
-``route`` returns the order of the owners, and the seconds until a hedge. A request that a member
-has left unanswered for too long makes that member *silent* (``credit.is_silent``). Of the codes of
-failure, ``REGROUP`` tells the sender to split its batch anew, ``REPEAT`` to send an atomic request
-again, and ``INDETERMINATE`` that its write may have been applied.
+Puts of one key stay in order. Suppose that a process sends ``x = 1`` to the key's first owner,
+which then begins to lag. If ``x = 2`` went to a quicker owner, it could be applied first, and be
+overwritten. So ``start`` looks for unanswered puts of the key, and sends the new one the same way.
+If they are at several owners, or one is not sent yet, the new put waits in the stage ``HOLD``.
+
+From its neighbours:
+
+- ``route`` returns the order of the owners, and the seconds until a hedge, or 0 for never.
+- ``answer_times.lags`` has the members that answer late, and ``round_trips.distances`` those
+  outside the local network. Both are usually empty. ``forward_late`` is the seconds after which a
+  coordinator's answer is overdue.
+- ``credit`` knows the unanswered messages to each peer. A peer ``is_silent`` if an answer is
+  overdue, and may still come. ``credit.short`` has the peers that may have no credit left.
+- ``peers.connecting`` says until when a client awaits a new link, and ``peers.stopping`` until when
+  a member that has announced its shutdown is avoided.
+- ``needs_no_owner`` is true for a get at a sloppy level, and for such a put with the flag
+  ``sloppy``. ``is_repeated_write`` is true for an atomic write that is marked ``again``.
+- Of the codes of failure, ``REGROUP`` tells the sender to split its batch anew, ``REPEAT`` to send
+  an atomic request again, and ``INDETERMINATE`` that its write may have been applied.
 """
 
 from __future__ import annotations
@@ -348,9 +363,12 @@ class ForwardOp(PendingOperation[ProcessState]):
         if self.untried and (state.peers.slow or credit.is_silent(self.untried[0], now)):
             # Owners that are slow, or whose answers are long overdue, are tried last. A client has
             # no failure detector, so only this steers it around a stalled member.
+            # A request that needs one owner may go to a member that has answered a later request:
+            # the overdue one only waits there for other owners.
             at_one = getattr(self.request, "level", None) in SINGLES
             silent = [it for it in self.untried if credit.is_silent(it, now, at_one=at_one)]
             self.untried.sort(key=lambda it: (it in silent, it in state.peers.slow))
+        # Only a batch with several contexts can write a key twice.
         has_contexts = type(self.request) is m.PutRequest and self.request.contexts[1:]
         while self.untried and left > 0:
             owner = self.untried.pop(0)

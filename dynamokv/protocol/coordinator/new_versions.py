@@ -18,6 +18,9 @@ followed by the token of a read, and their value has the new count and the total
 
 The time of a new dot comes from ``hybrid.tick(wall_ms, above)``, where ``above`` is the actor's
 latest known time. ``dots.mint`` is the same call, but looks ``above`` up in decoded contexts.
+
+Stored records come from ``store.read_for_write``, which includes staged writes. If a record is
+damaged, it gives the record up, and takes a new actor id. So ``dots.actor`` is read afterwards.
 """
 
 from __future__ import annotations
@@ -349,6 +352,7 @@ def make_increment_again(state: NodeState, key: bytes, sent: SentIncrement, show
     wall_ms, context = state.clock.wall_ms(), records.context_of(shown)
     state.hybrid.observe(max(context.values()), wall_ms)
     merged = state.store.merge_valid(key, shown, context)
+    # The merge returns no record if ``shown`` adds nothing, or is below the horizon.
     held = merged if isinstance(merged, bytes) else state.store.read_for_write(key) or shown
     actor = state.dots.actor  # after the merge, which changes it if this node has lost writes
     horizon = state.horizons.collected.get(partition_of(key), 0)

@@ -2,6 +2,10 @@
 
 Both pass within moments. So the get (``get.py``) is postponed, and starts again shortly. Each
 function also notes its reason in ``quorum``, for the error at the get's deadline.
+
+``working_set.attempt`` lets a read raise ``WouldBlock`` at a cold row, whichever step it is in. But
+the runtime can repeat only a step that has changed nothing yet, which ``may_retry`` says. A get
+that starts again in a later step, as at a timer, has to wait for the row by itself.
 """
 
 from __future__ import annotations

@@ -16,10 +16,24 @@ application in this process, which names its requests by *tickets*. An operation
 time of its next timer. Each message to a peer takes flow-control *credit*, which its answer gives
 back. The ring's *epoch* rises with each change of its topology.
 
-``state.load`` has the limits of this process. ``admission`` bounds the number and the bytes of
-pending requests, ``large_records`` the memory of the stored records that they hold, and
-``background_rate`` slows background work down when requests take long. A read that has replied and
-only waits to repair is *trailing*, and is dropped first under load.
+A request enters by ``start``, or by ``enter`` if it is a fast one. ``reply``, ``fail`` and ``tick``
+pass it its events, and ``_account`` follows each step. An operation that is ``done`` leaves by
+``end``. If it ``has_failed``, ``retries`` may hold its reply back, and later submit the call anew.
+
+``state.load`` has the limits of this process:
+
+- ``admission`` bounds the number and the bytes of pending requests. A read that has ``replied`` and
+  only waits to repair is *trailing*. ``can_give_way`` says that dropping such reads could make room
+  for a refused request.
+- ``large_records`` bounds the memory of the stored records that requests hold. While it
+  ``is_busy``, writes avoid the fast path, and may have to queue (``waiting.py``). One that leaves
+  the queue has a reservation, and ``is_paced``. ``start`` releases that reservation, and then holds
+  the bytes that the operation really keeps, its ``stored_bytes``, until it ends.
+- ``credit.short`` has the peers that may have no credit left. The fast path cannot leave an owner
+  out, so it is closed while there are any.
+- ``queue_delay.is_behind`` says that all incoming messages have waited long, for some time now.
+- ``background_rate`` is told how long requests take, and slows background work down if they are
+  slow.
 """
 
 from __future__ import annotations
@@ -198,6 +212,7 @@ class PendingRequests(Generic[State]):
             # The request has ended, or has taken a new id for a further attempt.
             self.state.counters["late_replies"] += 1
             return []
+        # The operation may keep the data in such an answer, so admission counts it.
         if type(message) in HEAVY_ANSWERS:
             load.admission.grow(id, message_bytes(message))
         turn, effects = operation.turn, operation.on_reply(self.state, peer, message)

@@ -19,12 +19,20 @@ too few owners are up for a moment          ``_lose``: it pauses, and tries agai
 The last four add a *round* of messages. Each round has a new request id, so that the answers to
 earlier ones do not count.
 
-``writes.missed`` has the records beside which an owner has reported an earlier write, and
-``writes.counters`` the reports about increments. ``writes.reissue`` makes their later versions, and
-``writes.merge_locally`` the rows with which this node stores the same records again.
-``writes.parts`` says which records go to an owner that does not get all. ``fallbacks`` has the
-``unreachable`` owners, and for each fallback member the owner that it stands in for (``owner_of``).
-``quorum.leave_out`` counts a member as failed without asking it.
+An example of a reissue: ``x = 1`` is acknowledged by the owners B and C while A is down. A returns,
+and coordinates ``x = 2`` without a context. Its new version does not cover the one that it has
+missed, so B stores both, and answers ``Siblings``. ``writes`` notes that in ``missed``. At W
+acknowledgements, ``writes.reissue`` makes a later version of ``x = 2`` that covers both, and a
+second round stores it. The reports about an increment are collected in ``writes.counters`` instead,
+and count as ``missed`` only if they call for another expiry.
+
+A further round counts its quorum anew, so this node has to acknowledge again too. If the records
+are unchanged, ``writes.merge_locally`` returns the rows for that. If the keys of a batch have moved
+apart, ``writes.split`` notes in ``writes.parts`` which records each owner gets.
+
+``fallbacks`` has the ``unreachable`` owners, and for each fallback member the owner that it stands
+in for (``owner_of``). ``quorum.leave_out`` counts a member as failed without asking it.
+``health.writable`` says that the own disk takes writes.
 """
 
 from __future__ import annotations
@@ -207,6 +215,7 @@ class PutOp(QuorumPut):
         # The time of the next attempt; 0 if the owners are not expected back before the deadline.
         turn = next_attempt(state, self.request, self.deadline, has_waited=self.has_waited)
         is_overload = self.quorum.has_failed_for(NotAsked.NO_CREDIT, NotAsked.FALLBACK_NO_CREDIT)
+        # Do not pause for overloaded owners, or if this node could not store the next round.
         if not turn or is_overload or not state.health.writable:
             return super()._lose(state)
         self.stage, self.turn, self.has_waited = PAUSE, turn, True

@@ -73,6 +73,8 @@ class RequestDrain:
         if self._polls_left:
             self._polls_left -= 1
             return False
+        # ``owes_answers``: an answer is still held back for read leases. An operation that has
+        # ``replied`` only waits to repair, and a fast one has no such flag.
         return not self._state.owes_answers() and all(
             operation.origin.peer == e.LOCAL or getattr(operation, "replied", False)
             for operation in self._pending.operations.values()

@@ -5,6 +5,11 @@ answered soonest. Writes go to the *first owner*, the head of the key's preferen
 all senders choose the same coordinator. A batch goes to that of its first key, which spreads the
 batches of even one process over all owners. An owner *lags* if it answers later than the others do.
 ``round_trips.distances`` is empty unless some members are far, as in another region.
+
+The levels in ``SINGLES`` are ``ONE`` and ``ANY``. ``LOCAL_MAJORITIES`` are ``LOCAL_QUORUM`` and
+``SLOPPY_QUORUM``, which count only the caller's region. ``OVERLAPPING`` are ``ALL`` and the levels
+that need a majority. ``answer_times.lags`` has the members that lag, and ``laggards`` picks those
+that lag far more than the others.
 """
 
 from __future__ import annotations

@@ -24,11 +24,22 @@ Pages are paid from the *background rate*, a token bucket for background work, w
 gets and puts are slow. So pages are kept out of the table of pending requests: there, a page that
 waits for tokens would count as a slow request, and lower the rate further.
 
-A ``Scan`` covers the partitions from that of its key ``start`` up to ``until``, which are its
-``partitions``. In a reply, ``following`` is the key at which the next page begins. Of the
-background rate, ``take`` takes tokens if there are any, ``turn`` queues for them, and ``spend``
-takes them in any case. Listings *rest* for a while after they have made the event loop wait for the
-disk.
+A page goes from ``begin`` to ``_ask``, which starts an attempt, to ``_on_outcome`` for each answer,
+and to ``_finish``. Whatever has to wait sets the page's ``due``, at which ``tick`` calls ``_ask``
+again.
+
+From its neighbours:
+
+- A ``Scan`` covers the ``partitions`` from that of its key ``start`` up to ``until``. In a reply,
+  ``following`` is the key at which the next page begins.
+- Of the background rate, ``take`` takes tokens if there are any, ``turn`` queues for them, and
+  ``spend`` takes them in any case. Its ``share`` is below 1 while it is slowed down. Listings
+  *rest* for a while after they have made the event loop wait for the disk.
+- ``health.stalled`` says that the own disk hangs. ``holds_off_writes`` is true then, and also while
+  too many writes are queued. The use ``LIST`` is ``COUNT`` with one more reason against it: the
+  partition is unreadable.
+- ``working_set.attempt`` calls a function, and lets it raise ``WouldBlock`` at a cold row. The
+  runtime does not repeat this step, so the page sets ``is_cold``, and tries again itself.
 """
 
 from __future__ import annotations
@@ -184,6 +195,8 @@ class Scans(Mechanism):
         """Begin an attempt, if the background rate allows it."""
         state, scan = self._state, page.scan
         was_cold, page.is_cold = page.is_cold, False
+        # The other owners' answers are still at hand, so only the local read is repeated. If the
+        # disk hangs, a new attempt leaves this node out.
         if was_cold and now < page.deadline and not state.health.stalled:
             return self._finish(page)
         self._cancel_attempt(page)

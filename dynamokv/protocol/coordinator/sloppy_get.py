@@ -13,10 +13,16 @@ counts them in ``quorum``, whose ``owners`` are all members that are asked; ``wa
 that have yet to answer. It calls ``_advance`` after each answer, ``_hedge`` when one is late, and
 ``_lose`` if R is out of reach. Its stage is ``COLLECT`` until it has replied.
 
-``first_reachable`` makes the quorum of a get that spreads. ``silent_at`` is the time, about a
-second ahead, at which members that are asked now count as silent. ``spare`` are the owners that the
-ordinary get may still ask. ``_reply`` answers the caller, and ``_repair`` does the read repair and
-ends the get. ``peers.full`` are the members whose disks refuse writes.
+An example, with the owners A, B and C, and R = 2. A and B are down, so the ordinary get calls
+``_lose``, and the get spreads to C, D and E. If C is silent for about a second (``silent_at``), the
+get replies with the hints of D and E, provided that they have each key. If they do not, it spreads
+again without C. If the key is still missing then, and C still counts as up, it asks C again, and
+waits for it (``needs_owner``).
+
+Each time, ``first_reachable`` makes a new quorum of the members that are asked. It is ``LOST`` from
+the start if they are too few. ``spare``, the owners that an ordinary get may still ask, is empty
+then. ``_reply`` answers the caller, and ``_repair`` does the read repair and ends the get.
+``peers.full`` are the members whose disks refuse writes.
 """
 
 from __future__ import annotations

@@ -17,10 +17,19 @@ counts acknowledgements in ``quorum``, whose ``owners`` are all members that are
 says that the local write is durable. After each answer, ``_advance`` calls ``_reply`` if W is
 reached, and ``_lose`` if it is out of reach. A *token* is a context as the application passes it.
 
-``first_reachable`` makes the quorum of a round that spreads, and lists the owners that it leaves
-out as ``failed``. ``silent_at`` is the time, about a second ahead, at which members that are asked
-now count as silent. A member is ``stalled`` if its disk hangs, and ``withdrawn`` once it is not
-asked for that reason. The ordinary put's own ``fallbacks`` are not used while the put spreads.
+The put runs in *rounds*, each with its own request id and quorum. Its stage is ``CREATE`` until the
+first one, and ``REPLICATE`` during each. Later rounds send the records that exist.
+
+- ``_with_owners`` runs a round of the ordinary put, with that put's own ``fallbacks``.
+- ``_spread`` runs a round among the members that ``first_reachable`` chooses. That lists the owners
+  which it leaves out as ``failed``, and they get hints.
+- If a round is lost, or members are silent for about a second (``silent_at``), the put spreads
+  without them. If too few others are left, it goes on waiting for silent members. After a lost
+  round, ``PutOp._lose`` then fails, or pauses for owners that may be restarting. After a pause,
+  ``PutOp`` calls ``start`` again if ``_may_succeed`` says so.
+
+A member is ``stalled`` if its disk hangs, and ``withdrawn`` once it is not asked for that reason.
+``why_not_here`` says why the own copy does not count, as when it is in doubt.
 """
 
 from __future__ import annotations
@@ -96,6 +105,7 @@ class SloppyPut(PutOp):
             self.passed_over = {}
             return self._spread(state) if self.spreads else self._with_owners(state)
         keys, owners = state.ring.locate_all(self.request.names)
+        # If the keys have different owners, the ordinary put tells the sender to regroup them.
         if owners is None or self._has_strict_quorum(state, keys, owners):
             return self._with_owners(state)
         self.epoch, self.owner_sets = state.ring.epoch, (owners,)

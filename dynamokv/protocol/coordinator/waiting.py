@@ -14,10 +14,11 @@ A *barrier* is a write by which a worker learns that all earlier writes are dura
 repeats a put whose answer was lost. So it stays behind all waiting writes, or the worker could
 repeat one of them.
 
-Of the semaphore, ``wait`` joins the queue, ``reserve`` gives the first request its turn if there is
-room, and ``release`` ends a turn. ``is_awaited`` says that a request for one of these keys is
-queued. An operation that ``is_paced`` has waited, so it is not refused just because this member is
-behind with its messages.
+So a large write passes ``in_turn`` twice. The first time, its ``WaitingOp`` joins the queue
+(``wait``), and ``is_awaited`` becomes true for its keys. Once it is the first, and there is room,
+``reserve`` enters it in ``turns``, and the request is routed again. The second time, ``in_turn``
+finds it there, and lets it start. It is marked ``is_paced``, so the table of pending requests does
+not refuse it for a backlog of messages, and ends its turn (``release``) once it has started.
 """
 
 from __future__ import annotations
@@ -54,7 +55,11 @@ def in_turn(
     operation: PendingOperation[MemberState],
     on_turn: Callable[[], object] = tuple,
 ) -> PendingOperation[MemberState]:
-    """What to start while the member is busy: this put or round of Paxos, or a ``WaitingOp``."""
+    """What to start while the member is busy: this put or round of Paxos, or a ``WaitingOp``.
+
+    Paxos passes ``on_turn``, to forget the waiting request before it comes again. The default does
+    nothing.
+    """
     large, origin, request = state.load.large_records, operation.origin, operation.request
     if origin in large.turns or origin.id < BACKGROUND_TICKETS:
         # It has waited already, or is one of the member's own background requests.

@@ -53,6 +53,7 @@ def admit(
             return pending.forward(origin, request)
     # A full member still takes writes that add no data, such as deletes. ``pass_on`` forwards the
     # others if they are the application's, and refuses them if they are a peer's.
+    # ``memory_full`` is the refusal while the store is at its size limit, and else ``None``.
     full = state.health.memory_full
     return pending.pass_on(origin, request, full) if full and grows(state, request) else None
 
@@ -69,4 +70,6 @@ def replicate(
         effects.append(_new_write(staged, _new_written(id), failed))
     for peer in peers:
         effects.append(_new_send(peer, message))
+    # Read leases add messages that share the write's frames: recalls of lent copies, and notices
+    # that earlier writes have ended. Without leases there are none.
     return effects + state.sent_with_write(peers)
