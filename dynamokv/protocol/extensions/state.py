@@ -1,12 +1,18 @@
 """The state of a member with its extensions: where Paxos and read leases attach to the Dynamo.
 
 Every member runs on an ``ExtendedState``. The Dynamo's code sees only the base class, and calls its
-extension points, whose promises are stated there. This file keeps them for two extensions:
+*extension points*, which do next to nothing there. This file overrides them for two extensions:
 
 - A *read lease* lets its holder answer reads from cached copies, and *lend* those to other
   processes. So a write is answered only when older copies are dropped, and lent ones *recalled*.
 - Paxos decides the values of atomic keys. Its acceptor must never go back on a promise, even if the
   store has lost it.
+
+A request without leases must not pay for a call. So the methods first test a collection of
+``leases``, which is empty if there is nothing to do:
+    - ``granted``: other owners hold leases from this member. ``leased``: it holds some itself.
+    - ``recalls``: borrowers have yet to drop copies. ``loans.unsent``: recalls wait to be sent.
+    - ``untold``: holders have yet to get the *notice* that a write was answered.
 """
 
 from __future__ import annotations
@@ -53,6 +59,8 @@ class ExtendedState(NodeState):
     def acknowledge(
         self, operation: Coordinated, done: Message, records: AcknowledgedRecords
     ) -> list[Effect]:
+        # Sends the reply ``done``, once no lease lets a process show anything older than
+        # ``records``.
         leases = self.leases
         # This member has granted leases, holds some itself, or is still recalling lent copies.
         if (leases.granted or leases.leased or leases.recalls) and records.keys:
@@ -62,25 +70,35 @@ class ExtendedState(NodeState):
     def after_read(
         self, began: float, keys: list[bytes], records: list[bytes], owners: Iterable[bytes]
     ) -> None:
+        # A majority, ``owners``, has confirmed these records, so a holder may serve them alone.
         if self.leases.leased:
             self.leases.copies.after_read(began, keys, records, owners)
 
     def after_forward(self, began: float, request: Any, done: Message) -> None:
+        """An owner has answered a forwarded request. Under a lease, the result of an atomic read
+        may be cached before the caller gets it."""
         if type(done) is AtomicDone and self.leases.leased and request.action == READ:
             self.leases.copies.after_forwarded_read(
                 began, self.ring.locate(request.names[0])[0], done
             )
 
     def is_accepted_delete(self, key: bytes, head: bytes) -> bool:
+        """Whether an atomic key is deleted here, under a ballot that this member would accept. If a
+        majority has the same such record, the delete is chosen. ``head`` is the beginning of the
+        record, and is decoded only if it is all of it."""
         register = latest(head) if len(head) == size_of(head) else None
         promised = self.acceptor.promised(partition_of(key))
         return register is not None and not register.content and register.ballot >= promised
 
     def has_outdated_caches(self) -> bool:
+        """Whether a process may still read what it has cached under an earlier topology. Until this
+        is false, a move or a ``clear()`` must not count on this member."""
         # A lease of an earlier topology still runs, or what was lent under one is being recalled.
         return bool(self.leases.grants.outdated or self.leases.loans.total())
 
     def owes_answers(self) -> bool:
+        """Whether a peer may still wait for an answer that is held back. A clean shutdown waits for
+        those. ``leases.waiting`` lists the operations whose answers ``acknowledge`` holds."""
         # While a recall is open, this member's answers as a replica may wait for it too.
         return bool(self.leases.recalls) or any(
             operation.origin.peer != LOCAL and not getattr(operation, "replied", False)
@@ -93,11 +111,14 @@ class ExtendedState(NodeState):
         return [*self.acceptor.rows(), self.leases.loans.row()]
 
     def rows_at_shutdown(self) -> list[Row]:
+        """The rows to store with the record of a clean shutdown, after which the next run trusts
+        the store. ``refused_counter`` is 0 unless the acceptor refuses ballots after a loss."""
         # After a loss, only memory says that earlier ballots are refused.
         has_refusal = self.acceptor.refused_counter and self.ring.topology is not None
         return self.acceptor.rows() if has_refusal else []
 
     def on_damage(self, partitions: set[int], is_new: bool) -> None:
+        """The copies of these partitions are damaged. ``is_new``: that was not known before."""
         if is_new:
             # Repair may restore an older record than this Paxos acceptor has accepted, so it
             # refuses all ballots up to the present time.

@@ -8,6 +8,13 @@ Usually the coordinator counts the answers itself (``FastAtomicWrite``). But ano
 *submit* its application's write: then all answers go straight to that owner, which saves half a
 round trip (``coordinate_for``). A result of ``None`` leaves the write to the general path, which
 runs both phases, before it has had any effect.
+
+A ``FastAtomicWrite`` only holds data. The inherited constructor keeps the ``request``, its
+``origin``, ``keys`` and ``owners``, the ring's ``epoch`` and the time when it ``began``, and sets
+its timer, ``turn``, to the ``deadline``. ``pending.enter`` registers it: that sets its ``id``,
+notes the peers as ``asked``, and takes their flow-control credit. At a refusal or at the timer, the
+table of pending requests replaces it by the result of ``full``. ``replicate`` returns the ``Write``
+of the rows, and a ``Send`` to each other owner.
 """
 
 from __future__ import annotations

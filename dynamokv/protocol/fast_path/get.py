@@ -4,6 +4,16 @@ This member reads its own records, and sends their digests to one other owner (r
 answers that they match, ``FastQuorums`` calls ``FastGet.finish``, which replies. If they differ or
 the answer is late, the general ``GetOp`` takes over, which asks further owners, merges versions and
 repairs.
+
+A ``FastGet`` only holds data. The inherited constructor keeps the ``request``, its ``origin``,
+``keys`` and ``owners``, the ring's ``epoch`` and the time when it ``began``, and sets its timer,
+``turn``, to the ``deadline``. ``pending.enter`` registers it: that sets its ``id``, notes the peers
+as ``asked``, and takes their flow-control credit. If the timer fires or the digests differ, the
+table of pending requests replaces it by the result of ``full``, which also takes over ``sent``, the
+messages to retransmit.
+
+``pending.admits`` says whether the limits on load allow a fast request. ``fitting`` keeps as many
+records as fit into one answer.
 """
 
 from __future__ import annotations

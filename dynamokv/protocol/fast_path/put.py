@@ -6,6 +6,22 @@ context covers, or without a context all that this member holds.
 It writes the new records to its disk, and sends them to the other owners (replicas).
 ``FastQuorums`` counts the confirmations, and sends the reply that is prepared here. If an owner
 fails, is late or reports a write that the put has missed, the general ``PutOp`` takes over.
+
+A ``FastPut`` only holds data. The inherited constructor keeps the ``request``, its ``origin``,
+``keys`` and ``owners``, the ring's ``epoch`` and the time when it ``began``, and sets its timer,
+``turn``, to the ``deadline``. ``pending.enter`` registers it: that sets its ``id``, notes the peers
+as ``asked``, and takes their flow-control credit. The table of pending requests hands it over in
+``full_operation``: it is replaced by the result of ``full``, which also takes over ``sent``, the
+messages to retransmit.
+
+From its neighbours:
+    - ``pending.admits`` says whether the limits on load allow a fast request.
+    - ``request.contexts`` is empty for a put without contexts, and else has one for each key.
+    - ``make_plain`` (without contexts) and ``make_all`` return a ``NewVersion`` for each key: its
+      new record, and the caller's new context. ``make_all`` returns an error for a refused key, and
+      nothing if the batch has to be split.
+    - A ``WriteSet`` turns those into the records to send, and the ``errors`` for the caller.
+    - ``replicate`` returns the ``Write`` of the rows, and a ``Send`` to each other owner.
 """
 
 from __future__ import annotations

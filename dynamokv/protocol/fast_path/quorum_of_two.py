@@ -6,6 +6,14 @@ handler returns ``None``: then the general path, which can handle every case, ta
 
 Each message to a peer holds flow-control *credit*. Its answer gives that back, and is a sample of
 the peer's latency.
+
+A fast request is a ``FastOperation``, which holds data and has no handlers of its own:
+    - Its file, such as ``put.py``, makes it with the ``keys`` and their ``owners``, and sends the
+      messages. ``pending.enter`` registers it in ``pending.operations``, and takes the credit.
+    - ``FastQuorums`` adds each owner that confirms it to ``yes``. At the quorum, ``pending.end``
+      removes it, and the caller gets the reply.
+    - At a surprise or at its timer, the table calls its ``full``. That returns a general operation,
+      which takes its place under the same id, and handles the event.
 """
 
 from __future__ import annotations

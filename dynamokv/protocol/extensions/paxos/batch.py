@@ -12,14 +12,19 @@ After any failure, the sender retries each call as a single request. The outcome
 same for one call. A call's unique token, stored with its key, keeps it from being applied twice.
 
 A key's stored *record* holds its *register*: the value, the ballot that wrote it, and the recent
-tokens. The base class sends the messages and counts the answers in ``quorum``. It calls
-``_on_promised`` or ``_on_accepted`` when a phase has its majority.
+tokens. ``latest`` decodes the register. ``_updater.apply`` applies one call to it, and returns the
+call's result and the record to propose; empty if nothing changes.
 
-The base class has these helpers. ``_enter`` begins a phase with a new ``quorum``, and ``_head`` is
-a message's first three fields. ``_send_prepare`` asks a majority, and keeps the other owners for
-``_send_spare``. ``_send_accept`` stores the records, asks all owners, and sets ``proposed``.
-``_advance`` checks the quorum, and ``_answer`` replies once no holder of a read lease can show
-anything older. ``_updater.apply`` returns a call's result, and the record to propose, if any.
+This class says what is sent. Its base class, ``PaxosRound``, sends it and counts the answers:
+    - ``_enter`` begins a phase with a new ``quorum``. ``_head`` is a message's first three fields.
+    - ``_send_prepare`` asks a majority, and keeps the other owners for ``_send_spare``.
+    - ``_send_accept`` stores the records, asks all owners, and sets ``proposed``.
+    - ``_advance`` calls ``_on_promised`` or ``_on_accepted`` once the phase has a majority that
+      includes this member, and ``_fail`` once it cannot get one.
+    - ``_answer`` replies once no holder of a read lease can show anything older.
+
+Inherited are also ``epoch``, which is 0 until the first ``start``, and ``stored_bytes``, the size
+of the records read so far. A batch that outgrows the memory for large records is split.
 """
 
 from __future__ import annotations

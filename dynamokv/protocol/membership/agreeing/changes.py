@@ -13,10 +13,23 @@ to its *next owners* in three phases, as in Raft's joint consensus::
 A *lost* member is one that the ring has given up. A member *in memory* has no data directory. In a
 ring of two, a member that stops *steps aside*: the other is the only owner until it returns.
 
-The record's methods, such as ``marked``, ``begun`` and ``joint``, are such steps, and ``batched``
-joins any number of them into one epoch. A ``Presence`` lists the members that are ``up``, and those
-that have announced a stop: ``exiting`` for good, or ``pausing`` until they restart. ``peers.full``
-are the members whose disks refuse writes.
+The steps are mostly methods of the record. A move is ``begun``, made ``joint``, and ``settled``; it
+may be ``postponed`` (back to copying) or ``aborted``. A member is ``marked`` as ``LEAVING`` or
+``LOST``, and is ``UP`` otherwise: that state says that it stays, not that it is reachable.
+``batched`` joins any number of steps into one epoch.
+
+From its neighbours:
+    - A ``Presence`` lists the members that are ``up``, and those that have announced a stop:
+      ``exiting`` for good, or ``pausing`` until they restart.
+    - ``peers.full`` are the members whose disks refuse writes.
+    - ``departures.confirmed`` lists the members in memory that are known to have ended.
+    - ``ballots.is_busy`` holds while a proposal of this member is under way, or backs off.
+    - ``ring.stored_epoch`` is the latest epoch whose record is durable here.
+    - A record's ``replicas`` is the fewest owners that a partition has; below ``n``, copies lack.
+    - ``lost_owners.without_quorum`` lists the partitions whose other owners may lack an
+      acknowledged write. ``with_what_is_left`` lets them go on with those owners all the same.
+    - Of the ``limits``, silence of ``JOINT_SECONDS`` postpones a move, that of ``REMOVE_SECONDS``
+      loses a member in memory, and that of ``VOTER_SECONDS`` replaces a voter.
 
 Rules:
     - One record carries all changes that are due. So the number of records hardly grows with the

@@ -10,12 +10,22 @@ epoch above all that a lost member may know::
                              <── RecoverState ───  its record, and the one that it has accepted
                   that member adopts the forced record, and announces it
 
-A call ends as ``done``, as ``refused`` if nothing has changed, or as ``undecided`` if the change
-may still come. ``lost_members`` are those that a record has given up, and ``without_quorum`` lists
-the partitions that have too few owners without some members. ``can_decide`` says whether a set of
-members has a majority of the voters. The leader's ``Changes`` proposes each ``Wanted``: steps from
-one record to the next, and a test of whether a record has the change. A member is ``displaced`` if
-another process answers at its address.
+Every call enters at ``Recovery.begin``. A forced one ends in ``VotedRecovery`` too, which finds the
+change in the record already, and only waits for the comparisons. A call ends as ``done``, as
+``refused`` if nothing has changed, or as ``undecided`` if the change may still come. One that
+another member has *forwarded* may have been proposed by an earlier leader, so it counts as asked.
+
+From its neighbours:
+    - ``lost_members`` are those that a record has given up. ``without_quorum`` lists the partitions
+      that may lack an acknowledged write without some members.
+    - ``can_decide`` says whether a set of members has a majority of the voters.
+    - The leader's ``Changes`` proposes each ``Wanted``: steps from one record to the next, and a
+      test of whether a record has the change. If a step raises ``ValueError``, it answers with a
+      ``JoinAnswer``. A leader that refuses a forwarded call answers ``Failed`` with ``USAGE``.
+    - ``departures.ended`` lists the members in memory that have probably exited. ``confirmed``
+      lists those of them for which the evidence is enough even if data is lost with them.
+    - ``doubt_status`` is ``None`` unless this member has copies to compare with other owners.
+    - A member is ``displaced`` if another process answers at its address.
 
 Rules:
     - In a forced recovery, every remaining member has to answer. A silent member may know a newer

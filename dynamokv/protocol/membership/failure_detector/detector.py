@@ -10,10 +10,24 @@ Every message also carries *updates*, the gossip that a member is alive, slow, s
 *full* probe and its answer carry all of them. The ``MemberTable`` keeps the updates and this node's
 own evidence, and derives the *verdict* on each member: up, slow or down.
 
+One probe is an ``Asked``. It ends at an answer, or tells the table of its silence in two stages:
+    - At its first deadline, ``missed`` marks the target as silent, and so as slow. A probe that is
+      not ``thorough`` ends here. A thorough one asks ``helpers``, which are ``quiet`` until they
+      answer.
+    - At its second deadline, ``accuse`` spreads a suspicion. ``expire`` declares the suspect down
+      if no refutation or other sign of life comes in time.
+    - At the target's answer, ``answered`` returns whether it was not silent. ``answered_late`` ends
+      a silence, unless the answer is to a probe from before the last missed one.
+
 Of the table's entry for a peer, this module uses ``linked`` (the connection works; ``None`` if
 unknown), ``asked`` (a probe is outstanding), ``timed`` (the id of the probe whose round trip is
-measured), ``vouched_at`` (when a helper last reached it) and ``given_up`` (it is declared down, and
-not connected). Adding a peer to ``touched`` has its verdict renewed at the end of the step.
+measured), ``vouched_at`` (when a helper last reached it), ``given_up`` (it is declared down, and
+not connected) and ``due`` (it is suspected or answers badly, and its next extra probe is due).
+Adding a peer to ``touched`` has its verdict renewed at the end of the step.
+
+Of the settings, ``answer_within`` is the timeout of a probe, to which ``round_trips.patience`` adds
+time for distance. A lag of ``late`` seconds is a stall. Full probes are ``full_every`` seconds
+apart, but only ``full_retry`` after a new connection, until one is answered.
 
 Rules:
     - Once a period, the next member of a shuffled round is probed. So each member finds a failed

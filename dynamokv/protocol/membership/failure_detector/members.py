@@ -10,6 +10,13 @@ order. A member reports its own disk by a reserved id in ``by``: ``DISK`` if tha
 A verdict only routes requests. Placement and quorums never use it, because two nodes with different
 verdicts would count different quorums.
 
+The detector calls ``missed`` when a probe is overdue, and ``accuse`` if its *helpers*, the members
+that it asks to probe in its place, get no answer either. At an answer it calls ``answered`` and
+then ``answered_late``, and at the end of each step ``judge``. A ``Lateness`` counts late against
+timely observations: it turns ``slow`` at three more late ones, and ``note`` returns whether
+``slow`` has changed. ``Dissemination`` counts how often each update was sent. ``NEVER`` is the
+incarnation of a member without any update.
+
 Rules:
     - Updates converge to the same state on all nodes. A verdict belongs to this node alone, and its
       own connection counts first. Without a connection no request can be routed, whatever others

@@ -5,6 +5,12 @@ of its peers, ``state.peers``: who is ``up``, has a ``full`` disk, has ``withdra
 disk hangs, is ``in_doubt`` because it may have lost writes, or is ``displaced`` by another process
 at its address. ``GroupService`` computes which partitions a set of members can serve, and
 ``state.contact`` is the address for the commands that a text advises.
+
+A ``GroupService`` gets the members that count in a quorum, and optionally those that are reachable.
+``unserved`` lists the partitions for which they miss a consistency level, and ``ownerless`` those
+of which they have no owner. ``without_quorum`` lists the partitions that may lack an acknowledged
+write without some members. ``undecidable`` words why too few voters are up and can write, and is
+empty if enough are. ``health.refusal`` is the reason why this member serves nothing, if it has one.
 """
 
 from __future__ import annotations

@@ -8,6 +8,20 @@ level here; the *sloppy* ones also count fallback members. A member is *in doubt
 writes that it has acknowledged. ``life.reach`` is the failure detector's view: who is ``answering``
 now, and since when each other member is missing (``missing_since``).
 
+``judge`` asks in this order: is this member itself unfit, do the answering members serve the level,
+and is there room for writes? Each ``why_...`` returns a fault as text, or an empty one.
+
+From its neighbours:
+    - ``life.phase`` is ``SERVING`` once the member has joined, ``LEFT`` after it was told to leave,
+      and ``OUT`` after it was removed or replaced. All other phases are steps of a start.
+    - ``health.refusal`` says why it serves nothing, as on the losing side of a split brain.
+      ``meetings.split`` describes a split brain on either side. Both are usually empty.
+    - ``GroupService.levels`` lists the levels that some members reach as owners, and
+      ``sloppy_levels`` those that they reach as fallback members too.
+    - ``doubt_status`` is ``None`` unless this member is in doubt.
+    - ``peers.seen_up`` are the members that this process has seen up at some time.
+    - ``vitals.why_ahead`` says that this member's clock is too far ahead of the others'.
+
 Rules:
     - A member that owned nothing is ready once it is an owner. In a ring that lacks copies, it has
       to own all that it is to get. A platform stops the next host as soon as this one is ready.

@@ -9,10 +9,22 @@ one of them, the *founder*, creates it.
 3. The voters record its address, zone and weight, if these are new.
 4. A new member copies its partitions.
 
-The seeker's ``search`` is ``REFETCHING`` for a member whose stored topology is damaged, and
-``REJOINING`` on a host that has left a ring. ``hearsay_ends`` is in the future while a process that
-waits itself has told of a ring. ``health.refusal`` is the reason why a member serves nothing, if
-there is one.
+``life.seeker`` exists only in step 1, and ``Phase.CHECKING`` is step 2. In step 3,
+``life.move.correction`` is the member's entry as it should be. In step 4, ``filling`` returns the
+progress. ``health.refusal`` is the reason why a member serves nothing, if there is one.
+
+The advice in step 1 follows from what the seeker knows:
+    - ``search`` is ``REFETCHING`` for a member whose stored topology is damaged, and ``REJOINING``
+      on a host that has left a ring.
+    - ``leader`` is the address of the member that decides about its place, if known. ``knows_ring``
+      says only that a ring exists. ``hearsay_ends`` is in the future while a process that waits
+      itself has told of a ring.
+    - ``is_founder`` says that this process founds the ring if there is none. ``election.winner`` is
+      the seed that was elected for that, if any.
+    - A founder waits in turn for the ``slow_seeds``, whose first answer may still come; until it
+      has ``asked_enough`` seeds that know no ring; until the list of seeds ``has_settled``; and
+      until it and the ``candidates``, which ask it for a place, are as many as ``expected``.
+    - ``own`` has this process's addresses, and ``said`` each seed's last answer.
 """
 
 from __future__ import annotations

@@ -7,9 +7,22 @@ to the next, which the voters then choose. A member's ``ChangeRequest``, to mark
 or as lost (removed), takes the same way.
 
 A *lost* member is one that the ring has given up. It stays in the record until its partitions are
-copied. ``changes.wanted`` has the granted changes that await their vote, by node id. A step refuses
-its change by raising ``ValueError``. ``checks.hold_back`` returns the effects that make an asker
-wait until it has answered at its address, and nothing once it has.
+copied. The state ``UP`` in a record says that a member stays, not that it is reachable.
+
+From its neighbours:
+    - ``changes.wanted`` has the granted changes that await their vote, by node id. A step refuses
+      its change by raising ``ValueError``.
+    - ``checks.hold_back`` returns the effects that make an asker wait until it has answered at its
+      address, and nothing once it has.
+    - ``peers.linked`` are the members with a working connection. Those of them that the failure
+      detector trusts are ``up``, and may be ``slow``. At the address of a ``displaced`` one,
+      another process has answered ``Identify``, the question for its id.
+    - ``why_undecidable`` is empty while the voters can choose a record. ``alive`` words the refusal
+      of a copy of a running member, and ``taken`` that of another process at its address.
+    - ``region_names.renames`` says that another region in a member's request is a new name for its
+      whole region, and no move. ``refusal`` says why a newcomer's region is not admitted.
+    - An ``unconfirmed`` address comes from a directory that may be a copy. It may lead to the
+      original ring, so it is not connected to.
 
 Rules:
     - Only the leader admits members. Other members answer with the leader's address.

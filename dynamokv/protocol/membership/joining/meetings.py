@@ -12,16 +12,32 @@ and a *rival* a process of another history. ``meet`` (``verdicts.py``) says what
     FOLLOW         the same, and then *give way*: set the store aside, and join the rival's ring
 
 ``Lifecycle`` calls ``tick`` about once a second. A member asks at its seeds, at the address of a
-member where another process answers, at its own old address, and where a peer's record has it
-(``record_check.py``). The process that is asked judges too, so it is enough if one side knows the
-other.
+member where another process answers, at its own old address, and where a peer's record has it. When
+a link comes up, it sends ``_HELLO``. The answer arrives in ``on_introduction``, and ``_judge`` acts
+on the worst verdict of all that it has met. The process that is asked judges too, so it is enough
+if one side knows the other. A starting member does not serve while it ``is_waiting``.
 
 An introduction has the node id (``member``), the ``address``, the ``ring`` id (empty without a
 ring), the ``epoch``, the ``reach`` (whether that ring has a minority, has a majority, or is
 ``SERVING``) and the ``stake`` (what it would lose). Its ``intent`` is a ``QUESTION``, which wants
-one back, an ``ANSWER``, or a ``RELAY`` of a rival's by a fellow. ``AskAnyRing`` sends a message
-that a process of another ring accepts too. ``health.on_refusal`` stops this member with a reason,
-or lets it serve again with an empty one.
+one back, an ``ANSWER``, or a ``RELAY`` of a rival's by a fellow.
+
+From its neighbours:
+    - ``remembered`` keeps the ``unconfirmed`` addresses, and the ``sightings`` at them (see the
+      second rule). ``usable`` filters those addresses out. ``on_seeds`` confirms all if a seed has
+      led to one, ``on_caller`` the one that has called, and ``on_answer`` one whose process has
+      this member's record, if the settings lead to that ring. A member that may move without seeds
+      also has its former peers confirmed, by ``on_original_absent``.
+    - ``check`` (``record_check.py``) asks the peers for their epochs, and ``expects_answers`` for a
+      while after a start. ``ahead`` lists those with a newer record. If a peer's record has this
+      member elsewhere, ``address_of_copy`` returns that address for some seconds, which
+      ``on_copy_met`` prolongs. ``why_superseded`` has a text if the ring counts on that process.
+    - ``profile.has_served`` says that this run has been ready. Until then, an outranked member that
+      cannot give way fails its start (``JoinFailed``).
+    - ``seeds.in_progress`` returns the links that are up or still connecting.
+    - ``AskAnyRing`` sends a message that a process of another ring accepts too. ``AskAnonymously``
+      sends one without this member's id.
+    - ``health.on_refusal`` stops this member with a reason, or lets it serve again with none.
 
 Rules:
     - A member that restarts asks before it serves. It waits for slow addresses (``seeds.py``).
@@ -160,6 +176,7 @@ class Meetings:
 
     def _expects(self, links: set[bytes]) -> bool:
         """Whether it is still worth waiting for answers on these links."""
+        # The usual wait, for addresses at which nobody listens, is a second.
         state, seconds = self._state, limits.FOUND_GRACE_SECONDS
         if len(state.ring.member_ids) == 1 and self._old_address in seeds.addresses(state).values():
             seconds = seeds.RECYCLE_SECONDS  # the original is listed, so it may be back in a moment
