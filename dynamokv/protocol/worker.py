@@ -7,10 +7,29 @@ Most of this file deals with failover. If the member's process ends, another pro
 becomes the member. Requests wait for it until their time is over, and those that were under way
 are sent again, in such a way that no write is applied twice (``_send``).
 
-The *topology* is the record of the ring's members and owners, and its *epoch* rises with every
-change. A *feature level* is a protocol version. A *ticket* identifies a call of the application.
+A link begins with a handshake: the member sends its id, its feature level and its topology. Only
+then is the worker ``linked``, and sends its calls. If the member goes away, what happens to a call
+depends on how far it got:
+    - One that was not sent, or that a closing member has refused, is simply sent to the next.
+    - A lost read is repeated. So is a lost atomic write, whose token keeps it from applying twice.
+    - A lost increment fails as ``INDETERMINATE``.
+    - A lost put is first looked up. Each ``question`` of its ``LostPutLookup`` is sent in its
+      place, and ``on_answer`` says what is ``Next``: ``ASK`` again, at once or after a ``PAUSE``;
+      ``GIVE_UP``, because the outcome cannot be told; or ``FINISH``, and repeat the put for the
+      names that are not in ``found``.
 
-Like a member's core, it takes events and returns effects, and does no I/O.
+From its neighbours:
+    - ``features.levels`` has the member once it has sent its level. ``features.earlier`` has it if
+      its release may be from before multi-region rings, and ``features.strict`` if it has no sloppy
+      levels. ``LATER_REQUESTS`` has the feature that a type of request needs, with an error text.
+    - ``is_recent``: an absence is still short enough to be a restart (``restart_seconds``).
+    - ``NOT_SERVED``: the failures in which too few owners have answered, and nothing was changed.
+      ``REGROUP`` asks the caller to split its batch anew, and ``REPEAT`` to make its calls again.
+    - ``_feeds`` serves watches and channels. Its ``receive`` returns ``None`` for other messages.
+    - The event ``Forget`` says that the application no longer waits for a ticket, and
+      ``Undelivered`` that a message was never sent.
+    - The effect ``Ready`` announces the first topology, and ``NewRing`` one of another ring.
+      ``Observe`` passes a diagnostic message to the runtime.
 """
 
 from __future__ import annotations

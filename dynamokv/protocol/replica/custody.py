@@ -21,6 +21,11 @@ acknowledged, and no move ends without a copy from one of each majority.
 is stored, so a restart before the deletion sends the whole partition. Tombstones therefore stay
 until that deletion: a new owner would take the deleted values back, because it has no *horizon*
 yet, the time below which it treats unknown versions as deleted.
+
+A partition that moves away gets its ``MoveProof`` in the joint phase, or else when it has gone.
+From then on it is owed, until ``on_receipt`` reports the last page of ``unproved_rows``. It is then
+*released*, until ``on_deleted`` says that its rows are gone. ``ring.holds`` is true of a partition
+that this member owns, or has begun to copy as a next owner.
 """
 
 from __future__ import annotations

@@ -8,6 +8,13 @@ that forbid it. For example, counting in a quorum excludes ``UNPREPARED``. A par
 Other parts of the core report what has happened by the ``on_...`` methods, and assign no attribute.
 Before they use the copy, they ask ``why_not``. The fast path of puts and gets tests only
 ``is_fully_eligible``.
+
+From its neighbours:
+    - ``ring.unprepared``: the unprepared partitions.
+    - ``trees.unreadable``: the partitions in which a read has failed. ``trees.cannot_read`` enters
+      one, and returns whether it is new there. ``has_loss`` is true of these, and also of those in
+      which the store has *quarantined* a key range, because its file is corrupt.
+    - ``ring.replicas``: the members that take a partition's writes.
 """
 
 from __future__ import annotations
@@ -81,9 +88,7 @@ class ReplicaHealth:
             return eligibility.READ_ONLY
         if self.refusal and eligibility.REFUSING in use:
             return eligibility.REFUSING
-        # ``trees.unreadable`` has the partitions in which a read has failed. The store
-        # *quarantines* the key ranges of corrupt files, also before any read. Usually there are
-        # none of either.
+        # Usually nothing is wrong with any partition, so the given ones need not be looked at.
         is_damaged = self._trees.unreadable or (DAMAGED in use and self._reader.quarantined())
         if is_damaged or ring.unprepared or self.doubt.partitions or self.stalled:
             return self._why_not_these(use, tuple(partitions))

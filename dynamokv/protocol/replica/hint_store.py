@@ -16,10 +16,22 @@ so survives a restart. Memory holds only totals. The *count* is the scan of all 
 them, after a start or a change of owners. ``HintDelivery`` calls ``count`` until that scan has
 ended. It also sends each ``page`` to its target, and then calls ``forget``.
 
-A row is *cold* if it has to be fetched from the disk, so that a read raises ``WouldBlock``. The
-*working set* holds the rows that need no disk: its ``require`` fetches rows before a step changes
-anything, and its ``attempt`` lets a function raise ``WouldBlock`` later in the step. The *read
-budget* cuts a scan to one page for each step.
+The count and the writes run side by side. The totals cover the rows before the count's ``_cursor``,
+so a write updates them only there, and leaves later rows to the count. If a hint cannot be read,
+its partition becomes ``doubtful``: it counts as having hints, so that none of its tombstones is
+collected.
+
+From its neighbours:
+    - A row is *cold* if it has to be fetched from the disk. The *working set* holds the others, and
+      ``has`` asks for them. A cold read raises ``WouldBlock`` while ``may_retry`` is set, which
+      says that the step has changed nothing yet, and can be repeated. Otherwise the read waits for
+      the disk. ``require`` fetches rows at the start of a step, and ``attempt`` lets one function
+      raise ``WouldBlock`` even later.
+    - The *read budget* cuts a scan to one ``page`` for each step. It draws rows from an iterator
+      until their number, their size or its time is used up, or a row is cold. ``is_last`` says that
+      the iterator has ended.
+    - ``reader.scan`` raises ``StorageError`` at a key range that the store has *quarantined*,
+      because its file is corrupt. ``scan_readable`` skips such ranges.
 
 Sources: Dynamo (DeCandia et al., SOSP 2007), section 4.6.
 """

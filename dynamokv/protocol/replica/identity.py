@@ -26,7 +26,9 @@ _OVERFLOW = re.compile(rb"[\xf4\xf5]\xc2(\x49.{9}|\x4a.{10})", re.DOTALL)
 
 FALLBACK_PREFIX = b"\xff\xfb"
 """Begins the actor ids under which a fallback member creates versions of keys that it does not own.
-If an owner draws such an id, some deletes are refused needlessly while no owner can be reached."""
+A context with only such ids shows that its reader has seen only hints, so a fallback member refuses
+a delete with it: that would miss the owners' versions. If an owner draws such an id by chance, some
+deletes are refused needlessly while no owner can be reached."""
 
 
 class Identity(NamedTuple):

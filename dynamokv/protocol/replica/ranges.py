@@ -12,6 +12,9 @@ Rules:
     - No row of an atomic key is left out, because Paxos may never choose one owner's delete. A
       delete that this member has accepted goes into ``doubtful`` instead, with the digest of its
       record. If a majority reports the same one, it is chosen, and the key needs no read.
+
+``state.is_accepted_delete`` is true if an atomic key's record is a delete, under a ballot that is
+no lower than the one that this member has promised.
 """
 
 from __future__ import annotations
@@ -70,6 +73,7 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
                 # The time counts from the first row, for which whole blocks were read.
                 ends_at = monotonic() + STEP_SECONDS
             rows_left -= 1
+            # The walk may also yield a key without a record, which only advances the cursor.
             if record:
                 bytes_left -= size_of(record)  # The caller may read all that is listed at once.
                 # ``is_passing``: each version is a tombstone, or has an expiry.

@@ -17,9 +17,25 @@ others need ``_merge``. If that has to write much of its own, large values, it g
 is written, and then the message is received again, with all checks. The last step answers for all
 records.
 
-A row is *cold* if it has to be fetched from the disk: reading it raises ``WouldBlock``. The *read
-budget* limits what listings and repairs read in one step, and its ``paced`` delays an answer whose
-reads have waited for the disk. ``ring.abroad`` are the members of other regions.
+From its neighbours:
+    - A row is *cold* if it has to be fetched from the disk: reading it raises ``WouldBlock``. The
+      *read budget* limits what listings and repairs read in one step, and its ``paced`` delays an
+      answer whose reads have waited for the disk.
+    - ``time_over`` returns the timestamp of a record that is one new write of another member on top
+      of the stored record, and so is its own merge with that. For any other it returns 0.
+    - ``store.merge_valid`` returns the record to write, ``None`` if nothing is new, or ``KeptOut``.
+      ``store.unsynced`` returns a key's newest record if that is not durable yet.
+    - ``records.beside`` returns the context of the merged record if that has several versions, and
+      the incoming record only one. Otherwise it returns ``b""``.
+    - ``may_change_expiry``: the coordinator of an increment might have chosen another expiry, had
+      it known the merged counter.
+    - ``health.memory_full``: the refusal for writes that add data, while the store is at its limit.
+    - ``ring.clears``: the clear marks. ``is_marked`` says whether one covers a key, and
+      ``as_listed`` shows its cleared versions as expired long ago. ``has_outdated_caches``: some
+      process may still read what it has cached under an earlier topology, such as before the mark.
+    - ``ring.abroad``: the members of other regions.
+    - A ``Scan`` asks for the rows whose names begin with ``prefix``, from the key ``start`` on, in
+      the partitions below ``until``.
 """
 
 from __future__ import annotations

@@ -25,6 +25,19 @@ The store calls ``rows_for`` with each batch of writes, and adds the result to t
 Small trees are quickly built, so they are saved only at a clean stop, and deleted at their first
 change. The same holds for all trees of a member that is in memory or has little space.
 
+So a saved tree is in one of three states. It is *current* after it was saved. A large one is
+*behind* from its first logged change, until it is saved again. A discarded one is *obsolete*, until
+a batch has deleted its row.
+
+From its neighbours:
+    - The store calls ``on_refused`` if a batch has failed. It makes the result of
+      ``rows_before_bypass`` durable before it changes rows outside a batch.
+    - ``trees.by_partition`` has the trees in memory, and ``trees.unknown`` the owned partitions
+      that have none yet. A tree's ``hashed_rows`` is a cheap approximation of its ``rows``.
+    - The journal's ``start`` and ``end`` are positions, in bytes logged. ``append`` returns the row
+      for new changes, and ``truncate`` the keys of the rows that lie wholly before a position. Its
+      ``prefix`` is the format's version and the generation.
+
 Source: Mohan et al., "ARIES" (TODS 1992), for fuzzy checkpoints and the table of dirty pages.
 """
 

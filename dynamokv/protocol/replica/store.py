@@ -12,6 +12,16 @@ A record's *head* is its context and versions without the values, which is enoug
 read of the head returns either the whole record, or its first ``ROW_HEAD_BYTES``. So a result of
 exactly that length may be cut off. The *newest* record includes writes that are still staged, and
 the *visible* one is durable.
+
+From its neighbours:
+    - ``records.replaces``: the incoming record replaces every version of the own.
+      ``records.adds_nothing``: the merge would leave the own one as it is. Both need only its head.
+    - ``horizons.forgets``: the peer's context covers a later write of this member than the own
+      context does (``known_until``), and that write is too new to have been collected.
+    - ``has_ended`` returns a ``KeptOut`` if the own record had expired by the horizon, or by one
+      that the owners are just agreeing on. Otherwise it returns ``None``.
+    - ``ring.may_use`` is called for its side effect: it asks for the ring's level to be raised to
+      that of the feature.
 """
 
 from __future__ import annotations

@@ -52,6 +52,8 @@ def adapt_rate(state: ProcessState, now: float, lag: float) -> list[Effect]:
     seconds. If the rate falls, tell the members that copy from this one to slow down too."""
     # The rate must not take the round trips to distant members for signs of load.
     state.load.background_rate.set_distances(state.round_trips.distances.values())
+    # ``tick`` adapts the rate at intervals. It is true if it has just done so, and found this node
+    # itself hindered: its requests are slow, or its event loop lags.
     if not state.load.background_rate.tick(now, lag):
         return []
     return [Send(peer, SlowDown()) for peer in sorted(_receivers(state) & state.peers.up)]

@@ -14,9 +14,24 @@ has two phases:
       included if it is one. One of them has each write that W owners had acknowledged, and an owner
       that has answered in this phase acknowledges no more writes of an earlier topology.
 
-Here a copy has *equalled* an owner's once it has all that the owner held. That counts only for
-owners in ``horizons.heard`` (see ``_ask_for_horizons``). ``ring.holds`` is true of a partition that
-this member owns, or has begun to copy, which it does only after the old rows are gone.
+Here a copy has *equalled* an owner's once it has all that the owner held. The end of a stream is
+reported as that too. It counts only for owners in ``horizons.heard`` (see ``_ask_for_horizons``).
+
+In each phase, a copy goes through ``on_topology_changed``, which creates it; ``on_equal``, for each
+owner; ``_check_done``, on a tick; a sync of the disk, which ends in ``on_stored``; and ``report``,
+until the leader's next topology ends the phase.
+
+From its neighbours:
+    - ``ring.holds``: this member owns the partition, or has begun to copy it, which it does only
+      after the old rows are gone.
+    - ``ring.replicas``: the members that take a partition's writes. In a joint move, these are its
+      owners and its next owners.
+    - ``leftovers.deletable()``: those of ``leftovers.partitions`` whose rows no owner still needs.
+    - ``health.why_not`` rules out ``COMPARE`` for a partition in doubt, and ``SOURCE`` for one
+      whose damaged rows wait for repair.
+    - ``trees.unknown``: the partitions without a Merkle tree. ``trees.build`` is the tree that is
+      being built, if any.
+    - ``Feature.CUSTODY``: a peer's release knows ``SourceCopied``.
 """
 
 from __future__ import annotations

@@ -9,6 +9,15 @@ deletes a partition after the receipt for its last page.
 
 A page is an ordinary repair, so owners of every release take it.
 
+From its neighbours:
+    - ``ring.stored_epoch``: the latest epoch whose topology is durable here, and with it all writes
+      that were accepted before.
+    - ``peers.full``: the members whose disks refuse writes, this one included.
+    - ``_calls.open``: the owners that have yet to answer the page. Each answer, refusal or timeout
+      goes to ``_on_outcome``.
+    - A page from ``scan`` has its ``rows``, the key ``following`` them, and its ``cost``: the time
+      that the read took, as a number of rows.
+
 Source: Riak's ownership handoff, after which a virtual node deletes its data.
 """
 
@@ -138,6 +147,7 @@ class OwnershipHandoff(BackgroundTask):
             # ``None`` while they are fetched from the disk, or after ``on_damage``.
             rows = partial(state.custody.unproved_rows, partition)
             if not (read := self.scan(partition, rows, left, room)):
+                # Beginning a scan costs as much as reading this many rows.
                 left -= limits.TREE_BEGIN_ROWS
                 continue
             left -= read.cost + 1

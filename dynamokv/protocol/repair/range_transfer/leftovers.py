@@ -14,6 +14,18 @@ member that restarts continues its copies, and no others. ``ring.copying`` has t
 
 Deletions count against the *background rate*, the limit that protects requests, because a move
 leaves as many rows as it copies.
+
+Over several calls of ``delete_some``, a partition goes through these stages:
+    - Its horizon is forgotten. It is in ``horizons.doubtful`` until the disk has forgotten it too.
+    - Its whole key range is *dropped*, once. Rows that are still found then are deleted in pages.
+    - A scan finds it empty. It leaves ``partitions``, and any copy that waits for it begins.
+
+From its neighbours:
+    - ``ring.holds``: this node owns the partition, or ``ring.copying`` names its present move.
+    - ``ring.stored_epoch``: the latest epoch whose topology is durable here.
+    - ``reader.is_changing``: a write in that key range is queued or under way.
+    - ``Pace.URGENT``: copies hurry, because a member is about to stop, or replicas are missing.
+    - ``TREE_BEGIN_ROWS``: what it costs to begin a scan, as a number of rows.
 """
 
 from __future__ import annotations

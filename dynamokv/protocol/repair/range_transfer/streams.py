@@ -17,10 +17,26 @@ were written meanwhile, and anti-entropy (the *exchange*) finds any others.
 Anti-entropy copies a partition instead if it has fewer than 64 rows and a near owner, after six
 failures in a row, or unless both sides have the default engine.
 
-The *background rate* is the token bucket that keeps copying from delaying client requests.
-
 ``_build`` and ``_install`` return effects, whose completions arrive at ``on_built`` and
-``on_installed``. There is one table at a time. A stream ends when its last block is installed.
+``on_installed``. There is one table at a time. The store installs it only if it has no rows in the
+given key ranges. So those reach to the end of each partition (``_ranges``), which keeps the store's
+last key a safe place to resume. A stream ends when its last block is installed, and the copy then
+counts as equal to that of its source.
+
+From its neighbours:
+    - The *background rate* is the token bucket that keeps copying from delaying client requests.
+      ``turn`` says whether a task may work now, ``pause`` how long it waits otherwise, and
+      ``spend`` charges bytes and rows.
+    - ``_offers`` learns which partitions each owner can stream. ``awaits`` is true while one of the
+      given members has not answered, and still has time to.
+    - ``_window`` bounds the open requests: ``is_open`` says whether any more may be sent, and
+      ``has_room`` whether one may go to a given source.
+    - ``_calls.open`` has the streams that await a block. ``_on_block`` gets the answer, or a
+      ``NoAnswer``.
+    - ``trees.by_partition`` has the known Merkle trees. A new copy gets an empty one once the rows
+      of any earlier copy are deleted, so its stream waits for that. ``trees.unreadable`` has the
+      partitions in which a read has failed.
+    - ``reader.can_stream``: this member's storage engine can read and install blocks.
 """
 
 from __future__ import annotations

@@ -7,8 +7,10 @@ a second while it takes writes, and sends them in ``Mark``. A witness answers wi
 highest value that it has ever seen. If that is above the stored one, the store has gone back in
 time. The member is then *in doubt*, and counts in no quorum until it has caught up.
 
-After a start, messages that count in a quorum are held back until the witnesses have answered.
-``peers.unheard`` are those that have yet to answer.
+After a start, all witnesses are in ``peers.unheard``, and each leaves it by its first answer. In a
+short *grace period*, the quorum messages of all members are held back. It ends early if all
+witnesses have answered. Afterwards only the messages of those still unheard wait, so a witness that
+is down does not block the member.
 
 An older copy goes unnoticed if it lacks only the last second of writes, or if no reachable witness
 has received a counter since the copy was made.
@@ -22,7 +24,17 @@ has received a counter since the copy was made.
 
 For each peer, ``high_water`` has the counter that this member has ``told`` it, the value that the
 peer has ``confirmed`` (``None`` before its first answer), and the highest counter ``heard`` from
-the peer. ``peers.linked`` are the members with a working connection.
+the peer. ``should_rise`` says that this member has started, or may have taken writes, since it last
+raised ``told``.
+
+From its neighbours:
+    - ``peers.linked``: the members with a working connection.
+    - ``health.in_grace``: the grace period runs, which this module begins and ends by ``on_grace``.
+    - ``health.doubt.partitions``: the partitions in doubt, which ``on_loss`` fills.
+    - ``health.writable``: the disk takes writes. ``holds_off_writes``: it hangs, so no more are
+      queued. ``store_damaged``: the engine itself has found that it may have lost writes.
+    - ``trees.was_written``: the Merkle trees set it at each write, and ``upkeep`` resets it.
+    - ``settings.remove_after``: if set, the leader removes members that are absent for that long.
 """
 
 from __future__ import annotations

@@ -39,7 +39,9 @@ def doubt_after_loss(
     # still members. A write quorum may then have consisted of former members only.
     for partition in GroupService(before, addresses_of(after).keys()).incomplete():
         owners, move = set(after.owners[partition]), before.moves[partition]
-        # The last group of owners whose quorums are known to include every acknowledged write.
+        # The last group of owners whose quorums are known to include every acknowledged write: the
+        # next owners, if this member has completed its copy in a move to them, and otherwise the
+        # owners before the loss.
         proved = move.next_owners if move and partition in complete else before.owners[partition]
         # This member is one of several owners, and they are not that group. This also happens if it
         # has missed the end of a move: it cannot tell whether the former owners handed over.

@@ -33,9 +33,15 @@ Why it is safe: what a plain round proves for a whole partition at once is prove
       pause, the roots differ, and a later round tries again. They also differ if a coordinator's
       first write of a busy key since C is still on its way at ``CONFIRM``.
 
-Each pause ends in ``resume``, so the driver's order is ``start``, ``_ask_to_settle`` (of the base
-class), ``_settled``, ``_list_busy_keys``, and the base class's ``_settled``. From ``_notes``,
-``changed`` returns the keys noted so far, and ``roots_below`` the roots that are compared.
+The driver's order of calls, in which each pause ends in ``resume``:
+    - ``start`` begins the notes, and pauses.
+    - The base class's ``_ask_to_settle`` sends ``SETTLE``. After the last answer it calls
+      ``_settled``, which pauses here.
+    - ``_list_busy_keys`` takes the keys noted so far from ``_notes.changed``, and pauses.
+    - The base class's ``_settled`` begins ``CONFIRM``. Behind the driver's own fence, it stores the
+      result of ``_present_roots`` in ``_roots``, and sends each owner its ``_round``.
+
+``give_up`` ends the round without a result.
 """
 
 from __future__ import annotations

@@ -20,13 +20,22 @@ answer is sent, or a ``WriteBarrier`` event brings the message back to ``on_writ
 answer, ``Agreed``, lists the partitions for which the round may go on. The driver performs each
 step too, as its own ``peer``.
 
-Times are those of the hybrid logical clock. ``state.horizons`` keeps the promise, the fences and
-the horizons. ``ring.members_epoch`` is the epoch at which the ring's members last changed.
+Times are those of the hybrid logical clock. A row is *dead* below a time if it has only tombstones
+and values that have expired by then.
 
-A row is *dead* below a time if it has only tombstones and values that have expired by then.
-``horizons.adopted`` has this member's horizons, and ``horizons.collected`` those that all owners
-are known to have, below which the sweeper deletes. A fence is known by its time and its driver, and
-expires by itself if the round is not heard of again.
+From its neighbours:
+    - ``state.horizons`` keeps the promise, the fences and the horizons: this member's in
+      ``adopted``, and those that all owners have in ``collected``. A fence is known by its time and
+      its driver, and expires by itself if the round is not heard of again.
+    - The driver gets each answer by ``on_agreed``, except its own to ``CONFIRM``, which goes to
+      ``on_fenced``. It moves the partitions that fail from ``left`` to ``dropped``, and sets
+      ``done`` at the end. A busy one also pauses until ``due``, and then needs ``resume``.
+    - The sweeper deletes what is dead below ``collected``. ``begin`` starts a sweep only if there
+      may be such rows, and it ``is_under_way`` until they are gone. ``has_dead`` says whether rows
+      may be dead below a given time, and ``wants`` whether they are also worth a round.
+    - ``ring.members_epoch`` is the epoch at which the ring's members last changed. ``ring.agrees``
+      says whether the topology of a given epoch names the same owners of a partition as this
+      member's. ``ring.departing`` are the leaving members that only have hints left to hand on.
 """
 
 from __future__ import annotations

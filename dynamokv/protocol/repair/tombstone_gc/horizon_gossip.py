@@ -13,9 +13,21 @@ The tombstone collector sends a statement over each new connection, and now and 
 member. Its lists are parallel, with one entry for each partition. A statement describes its sender
 at the time of sending. So it stays true even if the sender has lost data since.
 
+``on_horizons`` first takes over the peer's watermark. Then it compares the horizons by partition:
+    - The own one is lower, and the roots are equal: set a *fence*, which refuses unknown writes
+      below the peer's horizon. Once the queued writes are applied, ``on_write_barrier`` compares
+      again, and adopts the horizon or lifts the fence.
+    - The own one is lower, and the roots differ: resynchronize. A later statement tries again.
+    - They are equal: take over the peer's collected time.
+    - The own one is higher: answer with a statement.
+
 In ``state.horizons``, the three times are ``watermark``, ``adopted`` and ``collected``. Its methods
-``promise``, ``adopt`` and ``collect`` raise them, and return the rows to store. ``lift`` removes a
-fence. In a statement, ``trees`` are the Merkle roots.
+``promise``, ``adopt`` and ``collect`` raise them, and return the rows to store. In a statement,
+``trees`` are the Merkle roots.
+
+``hybrid.observe`` advances the hybrid logical clock to a time, but returns false instead if that is
+too far ahead of the wall clock. ``pass_by`` advances it in any case. ``ring.owns_data`` says that
+this member owns some partition.
 """
 
 from __future__ import annotations
