@@ -8,9 +8,13 @@ Requests and messages go to the router (``router.py``). Background work is done 
 as the failure detector or hinted handoff, which name the messages and events that they handle.
 Only those that concern several mechanisms have a handler here.
 
-The *topology* is the agreed record of the members, and of each partition's owners (replicas). An
-*actor* id stands for this member in vector clocks. *Horizons* are the watermarks below which
-tombstones are collected. A *read lease* lets its holder answer reads without a quorum.
+Most events end with ``review``, which does what the member's new state calls for, whichever part
+has changed it. That costs too much for each request. So the events of requests end with the
+router's ``after_request``, which reviews only in case of trouble. A handler of the fast path
+returns ``None`` if the event is not its own.
+
+``_on_tick`` calls the mechanisms, and ``next_deadline`` tells the runtime when to tick next. A part
+that gets earlier work between two reviews says so by ``state.deadlines.report``.
 """
 
 from __future__ import annotations
@@ -260,6 +264,7 @@ class MemberNode:
         if type(event) is e.Request:
             return self.request(*event)
         if type(event) is e.Changed:
+            # A write of watched keys is durable, so their subscribers have news.
             self.feeds.replicas.on_changed(event.keys)
             return router.after_feed([])
         return self.review(self._handlers[type(event)](event))
@@ -287,8 +292,10 @@ class MemberNode:
         if state.health.refusal and life.phase in ENDED and self.pending.operations:
             # A former member lacks the ring's secret, with which the replies to reads are sealed.
             effects += self.pending.give_up_reads()
+        # Add the news for watchers and subscribers, if there are any.
         if self.feeds.active:
             effects = self.feeds.flush(effects)
+        # Without a time, this has the next deadline computed anew.
         state.deadlines.report()
         self.router.choose_paths()
         return effects
@@ -359,6 +366,7 @@ class MemberNode:
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:
         """The disk has refused a write. Leave writes to other owners, and tell the request."""
         effects = self.hint_delivery.on_write_failed()
+        # Other owners may have accepted what this disk refused, so its ballots are not used again.
         self.state.proposer.retire_ballots()
         effects += self.reach.set_passed_over(self.eviction.is_passed_over)
         if not self.life.identity.has_failed_write:
@@ -398,6 +406,8 @@ class MemberNode:
         """A peer may have named its feature level, which says what messages its release knows."""
         is_answer = isinstance(message, m.Features) or message.id == ASKS_FEATURES
         ping = self._pings.on_answer(peer) if is_answer else []
+        # ``receive`` is true only for the awaited first answer on a connection to a member. Any
+        # other ``Features`` may be from a newcomer whose release is being checked.
         if not self.state.features.receive(peer, message):
             if type(message) is m.Features:
                 return ping + self.life.join_server.checks.on_level(peer, message.level)

@@ -6,15 +6,23 @@ adopts each new topology, and hands the rest to its parts. The phases (``phase.p
     no topology:   SEEKING a ring ──> JOINING: its partitions move in ──> SERVING ──> LEFT, or OUT
     a restart:     CHECKING that no copy or other ring has taken over ──> RETURNING ──> SERVING
 
-A *place* is an entry among the topology's members. The *identity row* stores the node id, the actor
-id for version vectors, and the *clock ceiling*, an upper bound of all timestamps used so far. After
-a split brain there are two *histories*, of which one is *outranked* and *gives way*. A member is
-*in doubt* about partitions in which it may have lost writes.
+A *place* is an entry among the topology's members. A new process has a ``seeker``, which asks for a
+place or founds a ring. Every topology of another process arrives at ``adopt``, which leads to
+``_enter`` if this member is in it, and otherwise to ``_lost_place``. ``_become_ready`` is tried
+after each event that may have been the last one missing. It emits ``Ready``, which tells the
+runtime that the member serves. ``JoinFailed`` says that it never will.
 
-A member that gives way *sets its store aside*: the runtime moves it away, and may join again as a
-new member. ``health.refusal`` is the reason why a member serves nothing, and is empty otherwise.
-The effect ``Ready`` tells the runtime that the member serves, and ``JoinFailed`` that it never
-will. ``TopologyStored(0)`` and ``IdentityStored(None)`` report writes that the disk has refused.
+A member that restarts has a topology, but that may be outdated. After a split brain, or if its
+directory was copied, there are two *histories*, and only one may serve. So its ``meetings`` ask the
+seeds and the peers, and the phase stays ``CHECKING`` while they are ``is_waiting``. They go on
+afterwards too. If this history is *outranked*, they either set ``health.refusal``, the reason why
+the member serves nothing for now, or call ``_give_way``. The member then ends, and the runtime
+*sets its store aside*: it moves it away, and may join the other history as a new member.
+
+Each run first writes its *identity row*: the node id, the actor id for version vectors, and the
+*clock ceiling*, an upper bound of all timestamps used so far. The partitions that are *in doubt*,
+in which the member may have lost writes, are stored with it. ``TopologyStored(0)`` and
+``IdentityStored(None)`` report writes that the disk has refused.
 
 Rules:
     - Before the identity row of this run is durable, the node creates no version and asks for no
@@ -120,6 +128,7 @@ class IdentityRows:
     def is_due(self) -> bool:
         """Whether the disk has lately refused a write, or the doubt has changed."""
         due = not self.state.health.writable or self.state.node_id in self.state.peers.full
+        # ``doubt.rows()`` is empty unless the partitions in doubt differ from the stored list.
         return not self.is_written and (due or bool(self.state.health.doubt.rows()))
 
     def write(self, *, clean: bool = False) -> e.Write:
@@ -295,6 +304,7 @@ class Lifecycle(Mechanism):
         self.remembered.load(stored, successors)
         if _is_lost(self.state.reader, row_keys.TOPOLOGY_ROW):
             others = [at for peer, at in addresses_of(stored).items() if peer != self.state.node_id]
+            # The topology row is damaged, so ``stored`` is at best an older version.
             if others or seeds.addresses(self.state):
                 return effects + self._seek(is_member=True, also=self.remembered.usable(others))
             if stored is None:
@@ -326,6 +336,7 @@ class Lifecycle(Mechanism):
         if self.seeker is not None:
             return effects + (self.seeker.tick(self.state, now) if self.identity.is_durable else [])
         topology = self.state.ring.topology
+        # Write the topology again if it is not durable yet, unless the disk hangs.
         may_repeat = not self.state.health.holds_off_writes
         if topology is not None and self.state.ring.stored_epoch < topology.epoch and may_repeat:
             effects.append(self._store(topology))
@@ -339,6 +350,7 @@ class Lifecycle(Mechanism):
         return effects + self.move.tick() + self._become_ready()
 
     def _meet(self, now: float) -> list[Effect]:
+        """Let the meetings ask again. Their outcome may end the check, or lift a refusal."""
         was_refusing, is_checking = self.state.health.refusal, self.phase is Phase.CHECKING
         effects = self.meetings.tick(now, is_starting=is_checking)
         return self._after_meeting(effects) if is_checking or was_refusing else effects
@@ -407,6 +419,7 @@ class Lifecycle(Mechanism):
         which already send it the keys of the partitions that it has got."""
         has_place = self.identity.is_durable and self.state.ring.topology is not None
         is_in_question = self.phase is Phase.CHECKING or self.state.health.refusal
+        # ``holds_back``: its entry in the record, such as its address, has yet to be corrected.
         return has_place and not is_in_question and not self.move.holds_back
 
     @property
@@ -426,6 +439,7 @@ class Lifecycle(Mechanism):
         """Begin to serve, if nothing is missing any more."""
         if self.phase not in (Phase.JOINING, Phase.RETURNING) or not self.could_serve:
             return []
+        # With the setting ``wait``, a newcomer is ready only once it has its partitions.
         if self.phase is Phase.JOINING and self.state.settings.wait and self._moves():
             return []
         entered = "founded" if self._has_founded else "joined"
@@ -447,6 +461,8 @@ class Lifecycle(Mechanism):
         """Whether partitions are still moving to this node for the first time, or will when others
         have moved."""
         topology, me = self.state.ring.record, self.state.node_id
+        # ``newcomers`` counts the partitions that are moving to each member. ``has_share``: the
+        # planner would give it some.
         if newcomers(topology)[me]:
             return True
         return not self.state.ring.owns_data and has_share(topology, me)
@@ -464,6 +480,7 @@ class Lifecycle(Mechanism):
     def adopt(self, fields: list[Any], peer: bytes) -> list[Effect]:
         """Adopt a topology from a peer, if it is newer and of this ring."""
         state, ring = self.state, self.state.ring
+        # The usual case is a record that this member has already. That is not even decoded.
         is_repeat = ring.topology and is_known(fields, ring.topology) and has_secret(fields)
         if self.phase in ENDED or is_repeat:
             return []
@@ -501,11 +518,18 @@ class Lifecycle(Mechanism):
         return e.Write(rows, e.TopologyStored(topology.epoch), e.TopologyStored(0), synced=True)
 
     def _lost_place(self, topology: RingRecord) -> list[Effect]:
-        """Handle a topology without this node. A newcomer looks for a place again, as a new member
-        if it has stored writes already. A full member stops."""
+        """Handle a topology without this node.
+
+        - A newcomer whose store has nothing that the ring lacks looks for a place again.
+        - Any other newcomer gives way. So does a member whose settings allow it, if the
+          topology may be of a history that never got its writes.
+        - A member that has asked to leave ends as ``LEFT``.
+        - Any other was removed, and ends as ``OUT``.
+        """
         state, before = self.state, self.state.ring.topology
         mine = before.member(state.node_id) if before is not None else None
         # ``left``: it has left on request, and was not removed against its will.
+        # ``manager.stays``: it has taken its leave back since.
         left = mine is not None and mine.state is MemberState.LEAVING and not self.manager.stays
         left |= self.hand_over.leaving_since() is not None or self.phase is Phase.LEFT
         # A member that has left forwards calls to the ring, which a copy must not do.
@@ -609,6 +633,7 @@ class Lifecycle(Mechanism):
             return [Send(peer, m.JoinAnswer(message.id, m.JoinReason.MISMATCH, text))]
         if self.seeker is not None:
             return self.seeker.on_topology_request(state, Origin(peer, message.id))
+        # ``may_be_copy``: this member's record could lead a stranger to the original ring.
         if self.meetings.may_be_copy and not state.ring.is_member(peer):
             return no(Origin(peer, message.id), m.JoinReason.BUSY, MAY_BE_COPY)
         topology = self.gossip.topology_for(peer, level_named_by(message.id))
@@ -636,6 +661,7 @@ class Lifecycle(Mechanism):
             return effects
         if self.seeker is not None:
             return self.seeker.on_answer(self.state, peer, message)
+        # This id marks the question for a feature level, which ``checks`` asks of newcomers.
         if message.id == ASKS_FEATURES:
             # A newcomer of level 0 takes the question for one about its ring.
             return self.join_server.checks.on_level(peer, 0)
@@ -684,6 +710,8 @@ class Lifecycle(Mechanism):
             effects = self.seeker.on_introduction(self.state, peer, it)
         elif self.phase not in ENDED and not self.meetings.is_closed(peer):
             effects = self._after_meeting(self.meetings.on_introduction(peer, it))
+        # ``asked`` has the address of each link that the meetings have opened. At an unconfirmed
+        # one, this member does not say who it is.
         is_anonymous = self.meetings.asked.get(peer) in self.remembered.unconfirmed
         answers = it.intent == Intent.QUESTION and not is_anonymous
         return [*effects, self._introduce(peer)] if answers else effects
@@ -693,6 +721,7 @@ class Lifecycle(Mechanism):
         if self.seeker is not None:
             return self.seeker.on_identified(self.state, peer, message)
         if peer in self.meetings.asked:
+            # It was asked for an introduction, which only an earlier release answers with this.
             it = self.profile.of_earlier(self.meetings.asked[peer], message)
             return self.on_introduction(peer, it)
         self.changes.removals.on_greeted(NodeId(peer), is_stranger=message.node_id != peer)

@@ -7,6 +7,12 @@ A request carries one number, the latest version of a partition in its sender's 
 that knows less fetches the newer topology first, while the request waits. It refuses the request if
 one of the partitions has changed owners since.
 
+A request that waits is *parked*. After each event that may have changed the topology, the node
+calls ``take_due``, which has such requests received again. The gate also refuses what this member
+is unfit for. While its disk hangs, ``health.holds_off_writes`` makes it refuse writes. Once it is
+also ``stalled``, it has *withdrawn*: the other owners go on without it, and it refuses nearly all
+requests. Each type of message declares *traits*, and ``having`` returns the types with one.
+
 Rules:
     - With the number of all partitions, and not only of its own, a request is compared by two
       integers in the usual case. The price is that it may wait for a topology that did not concern
@@ -127,6 +133,7 @@ def has_to_wait(state: NodeState, message: Any) -> bool:
     """Whether this node has to know more, or to have it on the disk, before it can answer."""
     known = state.ring.epoch
     if type(message) in NEED_DISK:
+        # A lease holder or a borrower may still read what it cached under an earlier topology.
         if state.has_outdated_caches():
             return True
         known = state.ring.stored_epoch
@@ -141,6 +148,7 @@ def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Ef
         state.counters["parked_dropped"] += 1
         return []
     budget = getattr(message, "budget_ms", 0) / 1000 or limits.FOUND_GRACE_SECONDS
+    # Only a member is named by a node id.
     is_client, version = len(peer) != NODE_ID_BYTES, version_of(message)
     needs_no_fetch = state.ring.epoch >= version or any(
         (is_client or entry[0] == peer) and version_of(entry[1]) >= version for entry in parked

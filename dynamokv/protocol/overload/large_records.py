@@ -3,9 +3,20 @@
 A small request may hold much memory. A put with a context holds the siblings that it keeps, and a
 round of Paxos holds the old value. Its sender cannot know that size, so the coordinator bounds it.
 
-This class only keeps the accounts. While it ``is_busy``, the coordinator takes such a request
-through these steps: ``wait`` in the queue, ``reserve`` room at its *turn*, leave the queue and be
-routed again, ``release`` the reservation, ``hold`` what it has read, and ``leave``.
+This class only keeps the accounts. Normally a request starts at once: the coordinator calls
+``hold`` for the records that it has read, and ``leave`` at its end. While the coordinator
+``is_busy``, a request for large records takes a detour (``coordinator/waiting.py``):
+
+    - It joins the queue (``wait``). So does a small one for a name that ``is_awaited`` there, which
+      must not overtake.
+    - The first in the queue tries to ``reserve`` room. Success is its *turn*.
+    - It calls ``leave``, whose result says whom to wake next, and is routed again as a new request.
+    - Its reservation in ``turns`` lets it pass this time. ``release`` ends that, and ``hold`` takes
+      its place.
+
+``merges`` take no room. They are counted here because they too are deferred writes. A *barrier*, a
+write whose answer says that all earlier ones are durable, must not overtake them. So they set
+``is_busy``, which sends writes to the general path, where that is checked.
 
 Rules:
     - A request is charged after it has read its records, so small ones cost no further read.

@@ -9,6 +9,11 @@ members of two rings of one name or copies of one directory, these facts decide 
   apart.
 - ``is_home``: it runs at the address that its directory has recorded, so it is probably no copy.
 - ``run``: a random number for each process. ``run ^ 1`` stands for any other process.
+
+The verdict on two rivals (``verdicts.py``) favours the higher stake, and then, roughly, the older
+ring or the higher reach. Of two copies of one member, it favours the one that serves or is at home.
+Some processes cannot introduce themselves. ``of_earlier`` and ``of_other_ring`` make up facts for
+them, chosen so that the verdict comes out right.
 """
 
 from __future__ import annotations
@@ -84,11 +89,13 @@ class Profile:
     def full(self, fellows: Iterable[Introduction] = ()) -> Introduction:
         """All facts. A ring serves if one of these ``fellows``, other members of it, does."""
         state, health, reach = self.state, self.state.health, Reach.MINORITY
+        # A member is ``displaced`` if another process answers at its address.
         reachable = state.peers.up - state.peers.displaced
         group = state.ring.topology and GroupService(state.ring.topology, reachable)
         # The members that it reaches are a quorum of some partition, at least in one region.
         if group and (group.regions(any) or group.serves(Consistency.QUORUM, quantifier=any)):
             reach = Reach.SERVING if self.has_served and not health.refusal else Reach.MAJORITY
+        # A store that is in doubt may have lost writes, so its ring is taken to have some.
         if self._stake < Stake.WRITES and (health.doubt.partitions or self._has_traces()):
             self._stake = Stake.WRITES.value
         most = max([reach.value, *(it.reach for it in fellows)])
@@ -115,7 +122,10 @@ class Profile:
         day, and that copy is refused by its own rules."""
         me = self.sketch()
         known = me._replace(member=it.node_id, address=address, run=me.run ^ 1, epoch=it.epoch)
+        # The epoch 0 means that it has no ring. Otherwise it is taken to be in this one.
         known = known._replace(ring=me.ring if it.epoch else b"", is_home=False, started_ms=0)
+        # This process is the original if it is at home and not behind, or other members already
+        # count on it.
         is_original = (me.is_home and it.epoch <= me.epoch) or (self.has_served and me.size > 1)
         is_copy = it.node_id == me.member and is_original
         return known if is_copy else known._replace(reach=Reach.SERVING.value, is_home=True)

@@ -4,6 +4,15 @@ A directory that starts at another address than it has recorded was either moved
 nothing in it says which. The addresses in a copy are those of the original ring. So they are
 *unconfirmed* until the member's own settings lead to them.
 
+For example, a staging ring starts from disk images of production, with seeds of its own. Its
+records still name the production addresses. If it connected there, it would join production.
+
+``load`` decides at the start which addresses are unconfirmed. ``Meetings`` then asks at them
+anonymously, and reports what may confirm them: where the seeds lead (``on_seeds``), who has
+answered (``on_answer``) or called (``on_caller``), and that nothing with this member's id runs at
+its old address (``on_original_absent``). Around each new topology, ``Lifecycle`` calls
+``before_adopting``, and stores ``rows`` with it. It connects only to ``usable`` addresses.
+
 Rules:
     - At an unconfirmed address, a member only asks who is there, and does not give its node id
       (``meetings.py``). Otherwise a copy would get the messages for an original that is down.
@@ -118,6 +127,7 @@ class RememberedAddresses:
         """The seeds lead to the processes that have these addresses."""
         if self.unconfirmed:
             self._met.update(addresses)
+            # One match shows that the settings name the remembered ring, and confirms all.
             if not self.unconfirmed.isdisjoint(self._met):
                 self._keep(())
 
@@ -154,6 +164,7 @@ class RememberedAddresses:
         state, new = self._state, addresses_of(newer)
         here, old = state.settings.address, addresses_of(state.ring.topology)
         self._former_seeds |= (state.seeds.keys() & old.values()) - {*new.values()}
+        # A record that has this member at its present address adds nothing unconfirmed.
         if self.unconfirmed and new.get(state.node_id) != here:
             # The record may come from a later snapshot, and name more of the original ring.
             self.unconfirmed |= {*new.values()} - {*old.values(), *self._met, here}

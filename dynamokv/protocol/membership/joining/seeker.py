@@ -11,11 +11,21 @@ of them, the *founder*, writes the first topology. The states of the search::
 
 A process that was in a ring before is ``REJOINING`` or ``REFETCHING`` for the whole search.
 
-``seeds.founding_addresses(state)[0]`` is the lowest address of the lowest seed. ``no`` builds a
-refusal. If ``expect_members`` is a majority of the seeds, but not all, the ``election`` is held: a
-seed that would found first has to ``stand`` in it, and be the ``winner``. ``is_turn_of`` lets a
-seed stand when all lower ones are silent. ``former_ring`` has the addresses of a ring that this
-host has left.
+The founder is normally the process at ``seeds.founding_addresses(state)[0]``, the lowest address of
+the lowest seed. With three new seeds A, B and C, A asks the others for a topology, and hears that
+they know none. B and C ask A for a place, and become its ``candidates``. Once A has waited long
+enough for absent seeds (``has_settled``, ``asked_enough``) and has enough candidates, its ``tick``
+writes the first topology. ``Lifecycle`` announces that when it is durable.
+
+If ``expect_members`` is a majority of the seeds, but not all, A may never start. So the seeds then
+choose the founder by Paxos: the ``election`` (``founding.py``) ``is_held``. A seed that is ready to
+found first proposes itself (``stand``), and founds only as the ``winner``. ``Lifecycle`` counts the
+votes, and reports the result to ``on_elected``. ``is_turn_of`` is true for the winner, or, while
+none is known, for a durable seed whose lower seeds have all been silent for long.
+
+Two settings matter besides. ``former_ring`` has the addresses of a ring that this host has left.
+``leave_on_exit`` says that hosts leave the ring when they stop, and their disks may be thrown away.
+``no`` builds a refusal, whose reasons are listed at ``_KEEP_ASKING``.
 
 Rules:
     - The seed with the smallest address founds, whatever the order of the list (``seeds.py``),

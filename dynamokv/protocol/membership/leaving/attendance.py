@@ -64,6 +64,7 @@ class Attendance:
     def on_peer_down(self, member: NodeId) -> None:
         """Its connection broke. It is in ``peers.stopping`` if it has announced a clean
         shutdown."""
+        # After a crash, it is awaited for ``JOINT_SECONDS``, which is one second.
         seconds = RESTART_SECONDS if member in self._peers.stopping else limits.JOINT_SECONDS
         if self._ring.is_member(member):
             self._awaited_until.setdefault(member, self._clock.monotonic() + seconds)
@@ -77,6 +78,7 @@ class Attendance:
     def on_return(self, member: NodeId) -> list[Effect]:
         """It is up again."""
         self._crashed_at.pop(member, None)
+        # Only a member that was awaited had gone. Any other may still be about to stop.
         if self._awaited_until.pop(member, None) is not None:
             self._notices.pop(member, None)
         return []

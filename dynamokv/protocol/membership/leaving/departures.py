@@ -5,8 +5,10 @@ member may only be cut off, and serve on the other side of the cut. So the ring 
 of its voters, or of the owners of a partition, only on evidence that they have ended. This module
 collects that evidence, for ``Changes`` and ``Recovery``.
 
-A *link* is a connection. One to an address with the prefix ``VACANT`` only watches that address:
-the transport reports it as up when the host there refuses connections.
+A *link* is a connection, and ``peers.linked`` are the members that have one. When a member's link
+breaks, ``tick`` watches its address for ``REMOVE_SECONDS``, the silence after which a member in
+memory counts as lost. For that it opens a link to the address with the prefix ``VACANT``. The
+transport reports such a link as up when the host there *refuses* connections.
 
 Rules:
     - A member has ended if it said goodbye, or if another process answers at its address. But a

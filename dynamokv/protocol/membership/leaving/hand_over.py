@@ -12,15 +12,19 @@ are no quorum without it.
                                                 the owners that stay    if the rest is too slow
 
 The setting ``grace_period`` is the time until the platform kills the process. ``Manager`` calls
-``begin`` when the host shuts down. The member then repeats a ``StopNotice``, and members that copy
-its partitions answer with their ``CopyProgress``.
+``begin`` when the host shuts down. Each ``tick`` then does two things. ``_notify`` repeats the
+``StopNotice``, and asks the leader for the leave. Members that are copying partitions
+(``copies.moving``) answer with their ``CopyProgress``. ``_review`` answers the callers once the
+member is spare, or waits in vain. The notices go on for a grace period after that, so that the
+leader gives the member nothing back.
 
-An *heir* is a member that stays, and takes the data. A worker may mistake its own recycling for the
-end of its host, and so stop *on a guess*. That host may be the only heir. So members without an
-heir wait up to 12 seconds for it to return.
+The data needs an *heir*: a member of the same region (``home_of``) that is up, stays, and is fit to
+keep the only copy. Each member's ``attendance`` collects the notices, and its ``presence()`` names
+the ``heirs``, and the members that are down but ``awaited`` back in a moment.
 
-Each member's ``attendance`` collects the notices. Its ``presence()`` gives the ``heirs`` in a
-region (``home_of`` a member), and the members that are down but ``awaited`` back in a moment.
+A worker may mistake its own recycling for the end of its host, and so stop *on a guess*. If that
+host is the only possible heir, it is missing just when the others need it. So they wait up to 12
+seconds for it (``attendance.may_come_back``).
 
 Rules:
     - It asks to leave only while another member stays. If all stop, each keeps its data.
@@ -199,12 +203,14 @@ class HandOver:
 
     def _note(self, member: NodeId, notice: StopNotice) -> None:
         self._changes.attendance.on_notice(member, notice)
+        # The leader plans anew, and moves that begin here now count as urgent.
         self._changes.wake()
         self._copies.hurry()
 
     def _review(self, stop: OwnStop, record: RingRecord, now: float) -> list[Effect]:
         """End the call if the member is spare, waits in vain, or has made no progress for long."""
         state, me = self._state, self._state.node_id
+        # It only steps aside, and the others have their majorities without it now.
         if not (stop.for_good or depends_on(record, me)):
             return self._end(stop, "") if now - stop.began >= REPEAT_SECONDS else []
         if obstacle := self._obstacle(stop, record):
@@ -226,9 +232,11 @@ class HandOver:
         """Why waiting is of no use; empty if it is."""
         state, presence = self._state, self._changes.attendance.presence()
         heirs = presence.heirs(home_of(record, state.node_id)) - {state.node_id}
+        # ``is_idle``: its region owns no data. ``abroad`` is empty in a ring of one region.
         if not (heirs or presence.awaited or state.ring.is_idle):
             refusal = NO_HEIR_IN_REGION if state.ring.abroad else NO_HEIR
             return "" if stop.for_good and self._expects_heir(stop) else refusal
+        # Beside an earlier release, it cannot step aside, and leaves only if ``n`` others stay.
         if not self._is_mixed or _is_leaving(record, state.node_id):
             return ""
         if stop.for_good:
@@ -236,9 +244,12 @@ class HandOver:
         return "another member runs an earlier release, which cannot go on alone: upgrade it"
 
     def _expects_heir(self, stop: OwnStop) -> bool:
+        """Whether an heir may return: a host that has stopped on a guess, or a member that has
+        crashed during this stop, or just before."""
         attendance = self._changes.attendance
         expected = attendance.may_come_back()
         if stop.is_guess:
+            # Two members that both guess would wait for each other. Wait only for former ones.
             expected.difference_update(self._state.ring.member_ids)
         return bool(expected) or attendance.has_crash_since(stop.began - RESTART_SECONDS)
 

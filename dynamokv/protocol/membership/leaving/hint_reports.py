@@ -66,18 +66,23 @@ class HintReports(Mechanism):
         is_working = member in state.peers.up and member not in state.peers.full
         # Under ``rollback_to``, this member passes for an earlier release, and gets no reports.
         is_told = state.named_level >= Feature.SLOPPY_LEVELS
+        # It can report, so wait for "no hints" in this very epoch.
         if is_working and is_told and not state.features.lacks(member, Feature.SLOPPY_LEVELS):
             return self._reports.get(member) != HintsLeft(state.ring.epoch, 0)
         return self.hints_left(member) > 0
 
     def was_dropped_early(self, last_epoch: int) -> bool:
         """Whether the ring has ended this member's leave before it had handed everything over.
-        The last topology that it knew with a place for it had this epoch."""
+
+        ``Manager`` asks this once the topology has dropped the member, and then warns the caller to
+        keep the directory. ``last_epoch`` is the last one in which it knew itself a member.
+        """
         state = self._state
         # It has missed a record, so the ring went on without it.
         if state.ring.epoch > last_epoch + 1:
             return True
-        # ``strict`` are the members whose releases await no report.
+        # It is not early if it had reported no hints. Nor is it beside a ``strict`` member, whose
+        # release is from before these reports, and awaits none.
         if state.features.strict or self._own_report == HintsLeft(last_epoch, 0):
             return False
         # A full disk is never awaited. But it was reached, so the owners could fetch its rows.
@@ -93,6 +98,8 @@ class HintReports(Mechanism):
     def upkeep(self, now: float) -> list[Effect]:
         """Tell all members how many hints are left here, because any of them may come to lead."""
         state, ring, me = self._state, self._state.ring, self._state.node_id
+        # ``stored_epoch`` is the epoch on the disk. ``counted``: the scan that adds up the hints
+        # has ended, so that ``total`` is right.
         if me not in ring.departing or ring.stored_epoch < ring.epoch or not state.hints.counted:
             return []
         # ``owed`` are the partitions of which the new owners may still lack some of its rows.

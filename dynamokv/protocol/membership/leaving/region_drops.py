@@ -5,6 +5,13 @@ A region is a datacenter with ``n`` copies of each key. ``Manager`` passes the o
 the region's members marked as leaving. With ``accept_loss``, the caller agrees to lose the writes
 that only this region has.
 
+``_waiting`` keeps one ``open`` request for each caller (``Origin``). It is addressed to
+``ANY_LEADER``, so that an answer of any member matches, and only ``tick`` really sends it. The
+leader's ``Changes`` keeps the wish as a ``Wanted``: the steps that make the next record, the test
+for a record that has the change, and whom to answer. An answer matters only as a refusal, because
+success shows in the record. A call ends as ``done``, as ``refused``, as ``not_here``, which sends a
+client to another member, or as ``undecided``, which has the caller repeat it.
+
 Rules:
     - The owners that stay compare their copies with those of the region before a move settles. So
       they get the writes that only it has acknowledged, and the region has to be reachable.

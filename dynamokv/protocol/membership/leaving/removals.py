@@ -4,11 +4,15 @@ As with ``remove()``, the member is marked as *lost*, and moves restore its copi
 module only decides when that is safe without an operator; the leader's ``Changes`` asks ``due``.
 Every member counts the time, so that another leader can go on; the leader's setting applies.
 
-A member is *in doubt* if it may have lost writes that it has acknowledged. It is *displaced* if
-another process answers at its address.
+The danger is to give up the last copy of a write. With N=3, a write may be on A and B alone. If
+both are away and A is removed, the write depends on B. So B must stay, even when A's partitions
+have new owners and the ring looks whole. ``_away_with`` remembers such company.
 
-``Lifecycle`` calls ``tick`` about once a second. ``Absence`` and ``GivenUp`` tell a member that has
-just returned what this one has counted.
+``Lifecycle`` calls ``tick`` about once a second, and ``on_greeted`` when a process has named its
+id. If that is not the expected member, the member is *displaced*, and counts as away although its
+link works. A member that has just restarted has no counts. The others send it theirs, as
+``Absence`` and ``GivenUp``, and it takes those of members that it has never ``seen_up``.
+``_obstacle`` has all conditions of a removal but the time.
 
 Rules:
     - The time counts while this node runs and reaches most members. A node that was paused, or cut
@@ -119,6 +123,7 @@ class Removals:
         for peer in self._away_since:
             if is_cut_off or self._seconds_left(peer, now) <= 0:
                 self._logged[peer] = why = self._obstacle(record, peer, now)
+                # ``is_probing``: the failure detector has begun. Before that, all may seem away.
                 if why and why != before.get(peer) and self._reach.is_probing:
                     address = state.ring.address_of(peer)
                     texts.append(f"member {address} is unreachable, but is not removed: {why}")
@@ -223,6 +228,7 @@ class Removals:
         state, leader = self.state, self.state.leader()
         if not self._reaches_most(record):
             return "this member does not reach most of the ring, and may be cut off itself"
+        # Too few voters are up, or have disk space, to choose the next record.
         if undecided := why_undecidable(state):
             return undecided
         if peer in _needed(record) and (few := too_few_without(state.peers, record, peer)):
@@ -240,6 +246,8 @@ class Removals:
         """Why the removal could lose a write that a quorum has acknowledged; empty if it cannot."""
         missing = self._missing(record, now)
         given_up = self._given_up(peer, besides=missing)
+        # Every write quorum has an owner. So a write is at risk only if an owner is missing, or may
+        # be among those that were away with this member.
         has_owner = given_up or self._away_with.get(peer) or missing & _owners(record)
         if peer not in missing or not has_owner or _is_survived(record, missing, given_up):
             return ""
@@ -279,9 +287,11 @@ class Removals:
         return 2 * len(members & self.state.peers.up) > len(members)
 
     def _is_in_lost_region(self, record: RingRecord, peer: NodeId) -> bool:
+        # ``is_cut_off``: at most half of the members of that region are up.
         return is_cut_off(record, record.region_of[peer], self.state.peers.up)
 
     def _is_declared_down(self, peer: NodeId) -> bool:
+        # The verdict that the members share by gossip, and not only the state of the own link.
         return self._reach.gossiped_state(peer) == ProbedState.DOWN
 
     def _missing(self, record: RingRecord, now: float) -> set[NodeId]:

@@ -11,15 +11,20 @@ module carries that out:
     - ``Repair``: fetch and push a page of records. The next begins when it is durable on both
       sides.
 
-Reads and repairs are paid from the *background rate*, the token bucket that protects requests:
-``turn`` says whether to go on, ``spend`` pays, and ``pause`` says when to ask again. The *read
-budget* cuts each read to one page. A record's *head* is the part without its values, which is
-enough to compare it. A *cold* row has to be fetched from the disk, and its read raises
-``WouldBlock``.
+The session reports the result of each (``on_answer``, ``on_settled``, ``on_rows``,
+``on_repaired``), and the ``Exchange`` then has another ``next``, or none at the end.
 
-After each action, the session reports to the ``Exchange`` (``on_answer``, ``on_settled``,
-``on_rows``, ``on_repaired``), which then has another ``next``. A fetch or a push may cover only
-some of its keys, so ``_page_keys`` says how many to take off the list when it has ended.
+The scheduler drives a session. It calls ``step`` when that is ``due``, ``require`` and then
+``on_outcome`` for each answer, and ``on_stored`` when fetched records are on the disk. Only one
+request or write is under way at a time. A fetch or a push may cover only some of its keys, so
+``_page_keys`` says how many to take off the list when it has ended.
+
+Two limits keep an exchange from delaying requests. The *background rate* is a token bucket:
+``turn`` says whether to go on, ``spend`` pays, ``pause`` says when to ask again, and ``part_of``
+shrinks a count while the rate is low. The *read budget* bounds the reading of one step. Its
+``page`` and ``look_up`` return the first ``rows`` of what was asked, and say whether these reach
+the end (``is_last``), or stop at a row that is not in memory (``is_cold``). If even the first is
+cold, they raise ``WouldBlock``. To compare a record takes only its *head*, the part without values.
 """
 
 from __future__ import annotations
@@ -271,6 +276,7 @@ class ExchangeSession:
         """If one key is the reason, halve the batch until that key is alone, then skip it."""
         about_keys = message.reason in (m.RefusedReason.STORAGE, m.RefusedReason.CLOCK_DRIFT)
         if not about_keys or not isinstance(sent, (m.Fetch, m.Replicate)):
+            # ``NOT_READY`` is the answer of a peer that has no tree yet.
             self.refused = message.reason == m.RefusedReason.NOT_READY
             return self.give_up()
         if self._batch_keys > 1:

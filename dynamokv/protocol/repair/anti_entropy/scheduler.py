@@ -12,19 +12,30 @@ A comparison of Merkle trees, with the repair of what differs, is an *exchange*.
     - once in each slow round, without any cause. Owners *abroad*, in other regions, are compared
       less often, by one *delegate* of each region.
 
-``state.trees`` has the known trees (``by_partition``), the partitions whose tree is still being
-built (``unknown``), and the damaged ones (``unreadable``). A pair of peer and partition moves from
-``_later`` (waits for its time) to ``_scheduled`` (waits for room) to ``sessions`` (in progress).
-
-A partition *moves* when it gets other owners. The move waits until each future owner has *proved*
-its copy, which means that exchanges have shown it to hold all that present owners do.
-
-The *background rate* is the token bucket that keeps repair from delaying client requests.
+A pair of peer and partition moves from ``_later`` (waits for its time) to ``_scheduled`` (waits for
+room) to ``sessions`` (in progress). ``_start`` finds the room, within the *background rate*, the
+token bucket that keeps repair from delaying requests. If many pairs are due, ``_roots`` first
+compares their roots in one message, and the equal ones need no session.
 
 An ``ExchangeSession`` runs one exchange. It gets ``step`` when it is ``due``, and its answers by
-``on_outcome``, until it is ``over``. It may have ``failed``, perhaps because the peer ``refused``.
-It counts the keys that it has ``repaired``, those ``skipped`` as unrepairable, and among these the
-``unpushed`` ones, which the peer would not store. It is ``at_the_root`` until its first answer.
+``on_outcome``, until it is ``over``. It is ``at_the_root`` until its first answer. It may have
+``failed``, perhaps because the peer ``refused``. It counts the keys that it has ``repaired``, those
+``skipped`` as unrepairable, and among these the ``unpushed`` ones, which the peer would not store.
+From these, ``_after_step`` decides what it has shown, and what follows.
+
+A success shows that this node has all that the peer holds. ``_note_equal`` tells those that wait
+for this:
+
+    - ``health.doubt``, which lets a partition count again after enough such exchanges;
+    - ``state.unacknowledged``, which has the writes that were sent to an owner and never confirmed.
+      It is kept only in a ring with several regions;
+    - ``on_equal``, for moves. A move waits until each future owner has *proved* its copy in this
+      way.
+
+``state.trees`` has the known trees (``by_partition``), the partitions whose tree is still being
+built (``unknown``), those that others want compared (``fresh``), and the damaged ones
+(``unreadable``). For a damaged one, ``unreadable.now`` returns the present damage, and ``given_by``
+notes a peer's copy. That returns the damage once all other owners have given theirs.
 """
 
 from __future__ import annotations
@@ -446,6 +457,7 @@ class AntiEntropyScheduler(Mechanism):
         """The partitions that are not exchanged with this distant peer yet, because their records
         may come from a near owner or as hints instead."""
         state = self.state
+        # A peer ``is_far`` if it is in another region, or outside the local network.
         if not is_far(state.ring, state.round_trips, peer) or not self._scheduled[peer]:
             return ()
         responsive = state.peers.up - state.peers.slow - state.peers.unheard
@@ -480,6 +492,7 @@ class AntiEntropyScheduler(Mechanism):
         state, partition, now = self.state, question.partition, self.state.clock.monotonic()
         if type(question) is CompareRoot and peer in state.ring.owners_of(partition):
             own = self.sessions.get((peer, partition))
+            # Both sides have started. That of the lower id goes on, and this one compares later.
             if own is not None and own.at_the_root and peer < state.node_id:
                 self._drop(own)
                 self._compare_later(peer, partition, now + limits.EXCHANGE_AGAIN_SECONDS)
@@ -517,6 +530,7 @@ class AntiEntropyScheduler(Mechanism):
         self.responder.forget(peer)
         if self.state.ring.abroad:
             soon = self.state.clock.monotonic() + limits.EXCHANGE_AGAIN_SECONDS
+            # It may have been passing writes on within its region, so its delegate is compared.
             self._abroad.broken.setdefault(peer, soon)
         if peer in self.state.ring.abroad:
             self._scheduled.pop(peer, None)

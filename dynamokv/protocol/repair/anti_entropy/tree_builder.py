@@ -37,8 +37,12 @@ LOOK_BACK_MS: Final = 900_000
 class TreeBuilder(BackgroundTask):
     """Builds and verifies the Merkle trees of one node.
 
-    The base class calls ``step`` when it is ``due``. Its ``scan`` reads one page of rows, and calls
-    ``on_damage`` if that fails. It also keeps the backoff of the partitions that have ``failed``.
+    The base class calls ``step`` when it is ``due``, and first sets ``due`` to ``step_seconds``
+    later, which here sets ``_step_at``. Its ``scan`` returns one page: the ``rows``, their
+    ``cost``, and whether any are ``following``. It returns ``None`` while the page is being
+    fetched, and after a failed read, for which it calls ``on_damage``. ``back_off`` enters a
+    partition in ``failed``, and returns the number of its failures in a row. ``retry_at`` says when
+    to try it again.
     """
 
     name, step_seconds = "trees", limits.TREE_STEP_SECONDS
@@ -70,6 +74,7 @@ class TreeBuilder(BackgroundTask):
 
     def step(self, now: float) -> list[Effect]:
         trees, effects = self.state.trees, list[Effect]()
+        # This task *rests* for a while after its reads have waited for the disk.
         # Nothing is read while background work has to yield to client requests.
         rate = self.state.load.background_rate
         if not rate.may_work(now) or rate.is_resting(now, "trees"):
@@ -81,6 +86,7 @@ class TreeBuilder(BackgroundTask):
             build = trees.build or self._begin(now)
             left -= limits.TREE_BEGIN_ROWS
             # Stop if nothing is due, or the build still waits for its snapshot of the store.
+            # If the snapshot has failed (``error``), go on: reading it reports the damage.
             if build is None or (build.rows is None and not build.error):
                 break
             left = self._grow(build, left, effects, now)

@@ -16,14 +16,17 @@ A member that leaves cannot wait for a target that is down. Once it is *departin
 it owns nothing any more, it sends such hints to a member that stays. That member keeps them for all
 owners.
 
-``state.hints`` stores the hints. A partition's *horizon* is the time below which its tombstones may
-be gone, so that owners refuse unknown older versions as deleted. It does not rise while a member
-has a hint of the partition. Members *abroad* are those of other regions. The *background rate* is
-the token bucket at which repair takes turns, so that it does not delay client requests.
+``state.hints`` stores the hints, and ``by_target`` has their totals, which are right once it is
+``counted``. For each target, ``deliver`` reads a ``HintPage``: the hints' own ``rows``, the
+``keys`` and ``records`` to send, the hints by reference whose records are ``gone``, and the cursor
+of the ``next`` page. It sends that at its turn in the *background rate*, the token bucket that
+keeps repair from delaying requests. After the acknowledgement, ``hints.forget`` returns the rows
+that delete the hints. It spares those that have changed meanwhile, unless they were read in the
+same step (``are_new``). Where a hint is given up, its partition is added to ``hints.unhinted``, and
+anti-entropy compares it.
 
-A ``HintPage`` has the hints' own ``rows``, the ``keys`` and ``records`` to send, the hints by
-reference whose records are ``gone``, and the cursor of the ``next`` page. ``hints.by_target`` has
-the totals of each target with hints, and ``hints.forget`` returns the rows that delete hints.
+A partition's *horizon* is the time below which its tombstones may be gone, so that owners refuse
+unknown older versions as deleted. It does not rise while a member has a hint of the partition.
 """
 
 from __future__ import annotations
@@ -257,6 +260,7 @@ class HintDelivery(Mechanism):
     def __init__(self, state: NodeState) -> None:
         self.state = state
         self.progress: dict[NodeId, DeliveryProgress] = {}
+        # ``ignores=()``: even a ``Refresh``, which normally leaves a call open, ends it.
         self.calls = RpcCaller(state.calls, self._on_outcome, ignores=(), require=self._require)
         self.due = 0.0
         self._look_again_at = math.inf
@@ -417,7 +421,8 @@ class HintDelivery(Mechanism):
         return self._count_hints() if had_none else []
 
     def recount(self, *, was_exact: bool = False) -> None:
-        """Begin to count all hints again, because the totals may be wrong."""
+        """Begin to count all hints again, because the totals may be wrong. ``was_exact``: they were
+        right, and only owners have changed, so a member that had no hints still has none."""
         # A count takes several ticks. Clear the timer, or each of them would restart it.
         self._look_again_at = math.inf
         self.state.hints.recount(was_exact=was_exact)
