@@ -11,9 +11,14 @@ versions. The caller sends two requests, so that a late duplicate clears nothing
 Both poll the members with ``AskVersion``, which each answers with the version on its disk. A reply
 that is not done tells the caller to ask again, with the version that it names.
 
-A mark's ``epoch`` is the version that it has brought. ``prefix`` and ``lengths``, together its
-``selection``, say which keys it hides. A member answers ``AskVersion`` only once it has stored the
-asker's topology, and its read leases of earlier ones have ended.
+``ring.clears`` lists the marks. A mark's ``epoch`` is the version that it has brought. ``prefix``
+and ``lengths``, together its ``selection``, say which keys it hides.
+
+A member answers ``AskVersion`` only once it has stored the asker's topology, and its read leases of
+earlier ones have ended; ``has_to_wait`` is true until then. It does not answer at all while
+``health.doubt.partitions`` has any partition in doubt, because it may have lost a topology too.
+``KnownEpoch`` makes the one of two members that has the older topology fetch the newer.
+``state.patience`` lengthens a wait if members are far apart.
 
 Rules:
     - The version comes from a majority of the owners of each partition. So no write was

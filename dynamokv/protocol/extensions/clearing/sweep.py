@@ -6,10 +6,16 @@ value. So while there are marks, each member scans their ranges in *passes*, and
 each hidden value. It tells the leader whether a pass was *clean*, that is, found none. When all
 are, the leader removes the marks.
 
-The base class calls ``step``, which goes on only when the last step's requests have ended. Its
-``has_turn`` asks the rate limit of background work, and its ``scan`` reads a page, or returns
-``None`` while that is fetched from the disk. A large entry is stored as a *head* that lists its
-*parts*, each under a key of its own.
+The base class calls ``step``, which goes on only when the last step's requests have ended, and so
+have left ``pending.by_ticket``. The base class's ``has_turn`` asks the rate limit of background
+work. Its ``scan`` reads a page, or returns ``None`` while that is fetched from the disk. A page's
+``following`` is the key at which the next begins; empty after the last.
+
+``ring.clears`` lists the marks, and ``has_cleared_value`` says whether one of them hides a row's
+value. ``ring.holds`` is true for a partition of which this member keeps a copy, and
+``ring.stored_epoch`` is the epoch of the topology on its disk. ``store.watched`` has the rows that
+applications watch, and ``store.peek`` returns a row's newest record. A large entry is stored as a
+*head* that lists its *parts* (``parts_of``), each under a key of its own.
 
 Rules:
     - The round is started by a delete whose condition never holds. So the round removes a hidden
@@ -104,6 +110,7 @@ class ClearSweep(BackgroundTask):
     def reschedule(self) -> None:
         """The topology is new. A pass goes on, or frequent clears would keep it from its end."""
         self.due = self._watch_at = now = self.state.clock.monotonic()
+        # A full member begins at once. Others wait a moment, unless a pass is about to begin.
         if self.state.health.memory_full:
             self._pass_at = now
         elif not now < self._pass_at < now + START_SECONDS:
@@ -172,6 +179,7 @@ class ClearSweep(BackgroundTask):
             return []
         state, now = self.state, self.state.clock.monotonic()
         is_in_vain = self._is_clean and not state.peers.up.issuperset(state.ring.member_ids)
+        # If the topology has changed during the pass, ``reschedule`` has set the next one.
         if self._epoch == state.ring.epoch:
             self._pass_at = now + (AWAY_SECONDS if is_in_vain else REST_SECONDS)
         return self._tell_leader(Swept(self._epoch, self._is_clean))

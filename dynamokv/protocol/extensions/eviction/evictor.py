@@ -14,9 +14,16 @@ expire. ``wake`` starts the evictor, and each ``tick`` takes one step of a round
    reads is *spared*.
 3. Have the ``Remover`` delete the others at all owners, and poll it until that has ended.
 
-A sample ``is_fresh`` for a while, and serves several rounds. ``select`` lines up its victims, and
-``victims`` hands them out. It ``is_crowded`` if tombstones take much of the store. A value is
-*small* if it takes less room than its tombstone will.
+A sample ``is_fresh`` for a while, and serves several rounds. Its ``marked`` has the marked values
+that it has found, and it ``is_crowded`` if tombstones take much of the store. Its ``select`` lines
+up the victims, and returns whether there are any. That protects often read values as far as they
+fit into the room that it is given, and leaves out *small* ones, which take less room than their
+tombstones will, unless ``with_small`` is set. ``victims`` then hands them out.
+
+Writes that do not fit wait in ``backpressure.py``, which calls ``expect`` and ``wake`` for them,
+and lets them wait only while ``has_hope`` is true. For example, a crowded store has only small
+values. The search finds no victim, so the evictor rests, and small writes do not wait. Then a large
+value arrives: ``expect`` restores the hope, and the next search takes small values too.
 
 Rules:
     - Each member draws the share at which it starts. Owners fill at the same pace, and would

@@ -4,12 +4,20 @@ The hash scatters the keys, so any run of rows is a random sample. A small store
 its order is exact. No index is kept, so memory does not grow with the number of keys.
 
 A *candidate* is a value that has expired, or is *marked*: the application has written it as a cache
-entry. The evictor calls ``Sample.step`` until the sample is complete, then ``select``, and then
-takes its ``victims``. The policy gives each marked value a priority by its reads, and the lowest
-go.
+entry. ``candidate_of`` describes a row's value if it is marked or has an expiry, and else returns
+``None``. A value is *small* if it takes less room than its tombstone will.
+
+The evictor calls ``Sample.step`` until the sample is complete, then ``select``, and then takes its
+``victims``. ``policy.rate`` gives each marked value a ``priority`` by its reads, which ``UseTimes``
+has noted. An often read value is *busy*, and also gets a ``due_ms``, by which its next read is
+expected. ``policy.lowest`` returns those that may go, the lowest priority first: about a quarter of
+the sample, without the busy ones as far as they fit into the given room.
 
 A value is *cleared* if the application has emptied its cache, and the background sweep has yet to
-delete it. A large entry is stored as a *head* that lists its *parts*, each under a key of its own.
+delete it. ``ring.clears`` lists the clears that are being swept. A cleared value is given the
+expiry ``CLEARED_MS``, which is long ago by any clock. A large entry is stored as a *head* that
+lists its *parts*, each under a key of its own. Only the head shows that it is cleared, so
+``select`` gives that expiry to the parts that such heads have listed.
 
 ``ring.clears`` lists the clears that are being swept. A cleared value is given the expiry
 ``CLEARED_MS``, which is long ago by any clock. A value is *small* if it takes less room than its
@@ -98,6 +106,8 @@ class RowScanner:
             if first == last:
                 self._pass(last)
             return []
+        # The read budget cuts a scan into pages. ``is_last``: this one ends the scanned range.
+        # Otherwise ``following`` is the key at which the next begins.
         if page.is_last:
             self._span = min(2 * self._span, count)
             self._pass(last)

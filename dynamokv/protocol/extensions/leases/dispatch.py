@@ -11,6 +11,13 @@ The roles act on state that is kept in ``state.leases``: the lease time (``term`
 leases (``grants``), the answers that wait for holders (``answers``), what may be read locally
 (``copies``), and what is lent (``loans``). The ``TableGate`` closes the read table when the first
 lease or loan ends.
+
+After most messages, the router *reviews* the member's state, and chooses the handlers that fit it.
+That is costly, so the frequent messages skip it, by ``fast_handlers``. A fast handler that returns
+``None`` leaves its message to the ordinary one.
+
+``Mark`` is the message by which a member that has just started asks its peers whether its disk is
+current. It also names the sender's new run, so the node shows it to ``on_mark`` first.
 """
 
 from __future__ import annotations

@@ -6,8 +6,14 @@ them. So a change of the rules for leases stays within these.
 The *holder* of a read lease may show a *copy*, a record known to be the latest, without a quorum.
 The *grantor* therefore holds back the answer to a write until each holder has confirmed it. This
 class builds the objects that keep the state of these roles, and passes on what the core reports.
-``copies.clear`` drops all copies. ``copies.settled`` is what comparisons with the other owners have
-shown of each partition, and its ``forget`` discards that.
+
+Most of that ends copies, in one of four ways:
+
+- ``copies.drop_others`` drops the copy of a key, unless the own record has the given digest.
+- ``copies.distrust_borrowed`` drops the borrowed copy of a key that this member does not own.
+- ``copies.clear`` drops all copies, also from the read table and from borrowers.
+- ``copies.settled.forget`` discards what comparisons with the other owners have shown of some
+  partitions, even what outlasts a lease. ``settled.knows`` says whether there is any such thing.
 """
 
 from __future__ import annotations

@@ -6,8 +6,11 @@ granted, and has measured no distance yet. One stored row tells it that they may
 
     long leases row = version u8 = 1         there while a longer lease or loan may be running
 
-The member calls ``start`` once, and ``adapt`` once a second. The time is stretched by at most the
-factor ``READ_LEASE_STRETCH_MAX``.
+The member calls ``start`` once, and ``adapt`` once a second. Stretching takes two calls: one writes
+the row, and a later one finds it durable and raises ``seconds``, by at most the factor
+``READ_LEASE_STRETCH_MAX``. ``round_trips.farthest`` is the longest round trip to a member in
+seconds, or 0 if all are near. ``ring.may_use`` says that the ring admits no release that lacks a
+feature.
 
 Rules:
     - The time is ``ROUND_TRIPS`` times the longest round trip, if that exceeds ``read_lease``.

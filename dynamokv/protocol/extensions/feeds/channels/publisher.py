@@ -9,6 +9,13 @@ The core calls ``begin`` for a new message, ``receive`` for an answer, and ``flu
 and at the time ``due``. A client uses ``ChannelPublisher``. The subclasses for workers and members
 change where a message is sent.
 
+Any answer but ``Published`` ends one attempt. ``Refresh`` says that the member knows later owners,
+so the call waits for that topology and starts over. After a ``Refused``, or a ``Failed`` with the
+code ``UNAVAILABLE``, the next owner is tried. Other failures go to the caller. If no owner is left,
+the call pauses and tries them all again, or fails; ``next_attempt`` decides that as for other
+requests. ``peers.connecting`` has, for a member that has not been reached yet, the time until which
+its first connection is awaited.
+
 Rules:
     - Messages of one channel are sent in the order of their calls, to the first owner that can be
       reached. While one has to wait, so do those after it.

@@ -14,6 +14,12 @@ this member's sessions at the owners, and calls ``on_news`` and ``on_session_los
 
 In each session, a number, the *handle*, stands for a subscription.
 
+A channel's name is hashed like a key's, and ``owners_in_order`` lists its owners as publishers try
+them. ``polls.add`` subscribes at an owner; if that has the subscription already, it answers
+``SUBSCRIBED`` again. ``polls.flush`` sends the polls, which an owner may keep waiting for ``hold``
+seconds, the shortest time that an application has allowed. An owner is *gone* if neither this
+member nor its peers reach it (``_is_gone``), so that publishers are taken to pass it by.
+
 Rules:
     - A new subscription stands when the owners have answered a poll that was sent after it
       arrived. So it gets all later messages, and no earlier ones.

@@ -79,7 +79,8 @@ class KeyWatch:
         copies: what each owner has reported last.
         reported: a time at or before each of these reports.
         record: the state that is shown; None before the owners have agreed on one.
-        confirmed: up to when it is confirmed, whatever the owners report from now on.
+        confirmed: up to when it is confirmed, whatever the owners report from now on. While its
+            witnesses go on answering, ``_time_of`` gives a later time.
         witnesses: the owners whose copies are not ahead of it.
         sample: waits until a majority has it, while the copies keep differing.
         sampled_after: the state that was shown when the sample was taken.
@@ -239,6 +240,8 @@ class KeySessions(FeedSessions[KeyWatch]):
         """The session at an owner has ended. Its copies count no more, until it reports again."""
         handles = self.polls.handles_at(owner)
         self._confirmed.pop(owner, None)
+        # ``polls`` begins a new session with all keys. Until the owner has reported each of them,
+        # ``-inf`` keeps its answers from confirming any other.
         self._asked[owner] = dict.fromkeys(handles, -inf)
         for watch in map(self._by_handle.__getitem__, handles):
             watch.copies.pop(owner, None)
@@ -263,6 +266,7 @@ class KeySessions(FeedSessions[KeyWatch]):
             self._unsettled.pop(watch, None)
             watch.sample = None
         else:
+            # The first difference is usually a write on its way. Take a sample from the second on.
             if watch.sample is None and watch in self._unsettled:
                 times = self._times(watch, watch.copies)
                 watch.sample = agreement.sample_of(watch.copies, times, watch.groups)
@@ -276,6 +280,7 @@ class KeySessions(FeedSessions[KeyWatch]):
         watch.sample = None
         if watch.record is not None and agreement.includes(watch.record, sample.record):
             watch.confirmed = max(watch.confirmed, sample.time)
+        # Show it only if nothing else was shown since it was taken. Otherwise it is dropped.
         elif watch.record is watch.sampled_after:
             self._show(watch, *sample)
 

@@ -8,11 +8,20 @@ have missed a recall.
 Reads know nothing of loans: they find a copy in the table, or go their usual way. The borrower
 counts those misses, and asks for the frequent keys with its next renewal.
 
-The process calls ``tick`` to begin and renew loans. ``demand.frequent`` yields the keys that were
-missed ``READS_MIN`` times. ``_gate.set`` tells the read table when a lender's copies end. The table
-counts the hits of each key: ``last_use`` has that count in the bits ``COUNT_MASK``, and resets it.
-A ``Pauses`` object keeps a backoff for each lender: ``begin`` starts a pause, and ``left_ms`` is
-what remains of it. Savings are counted in round trips, and a renewal costs ``COST`` of one.
+The process calls ``tick``, and each loan then goes through these steps:
+
+1. ``demand.frequent`` yields the keys that were missed ``READS_MIN`` times. ``_want`` chooses a
+   lender for each, and begins a loan once it would have saved the setting ``lease_reads_min``.
+2. Once in each *period*, a quarter of the lender's lease time, ``_renew`` sends a numbered
+   ``LoanRequest``. It has the wanted keys, and the hits of some borrowed ones. The table counts
+   those: ``last_use`` has a key's count in the bits ``COUNT_MASK``, and resets it.
+3. ``_on_granted`` puts the copies into the table, and ``_gate.set`` tells it when they end.
+4. ``_return`` drops the copies and ends the loan, when it is refused, late, or does not pay.
+
+Savings are counted in round trips of a local network, each ``UNIT_SECONDS`` long, and a renewal
+costs ``COST`` of one. ``round_trips.distances`` has the seconds to far members only. A ``Pauses``
+object keeps a backoff for each lender: ``begin`` starts a pause, and ``left_ms`` is what remains of
+it. The setting ``lease_time_scale`` is 1, except where tests shorten the waits.
 
 Rules:
     - A loan counts from when it was asked for. A grant of another generation voids all copies of

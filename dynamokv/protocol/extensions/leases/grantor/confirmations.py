@@ -9,7 +9,13 @@ Usually the coordinator waits for the holders of read leases. But it does not kn
   and that owner waits for it. So the coordinator needs no rule, and may be slow, cut off from the
   holder, or of an earlier release.
 
-The router wraps its handlers with ``guarded``, while ``is_needed`` says so.
+For example, the holder H cannot reach the owner C, and so has a lease only from this member, which
+notes C in ``grants.left_out``. C coordinates a put, and does not wait for H. If this member
+confirmed at once, C would have its quorum while H still showed the old value. So this member first
+has H drop its copy.
+
+The router wraps its handlers with ``guarded`` while some owner is left out, or a loan is running
+(``is_needed``). ``leases.recalls`` has the recalls that borrowers have yet to answer.
 
 A replica's handler returns its confirmation as a ``Send``, or as the ``then`` of a ``Write``. For a
 Paxos promise, that is the event ``PromiseStored``, which contains the answer. ``delayed`` diverts
@@ -36,7 +42,8 @@ from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll
 from dynamokv.wire.stored.keys import is_lock_row
 
 _QUESTIONS: Final = (Replicate, Accept, AcceptAll, Prepare, PrepareAll)
-"""The requests whose answers count in a quorum. Those that say yes are ``CONFIRMING``."""
+"""The requests whose answers count in a quorum. The answers in ``CONFIRMING`` say that this replica
+has the coordinator's records, so only those wait."""
 
 
 def is_needed(state: ExtendedState) -> bool:

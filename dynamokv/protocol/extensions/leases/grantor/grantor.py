@@ -4,13 +4,27 @@ A lease lets another owner, its *holder*, answer reads alone. In return, this me
 write before that holder has confirmed it, or its lease has ended. ``Grants`` has the leases, and
 ``HeldAnswers`` the answers that wait. So the end of a lease may release answers.
 
-A *run* is the id of one start of a member. After a restart, a grantor does not know what it has
-granted, and *assumes* that every other owner has a lease. A lease is *outdated* if it was granted
-under an earlier topology; moves wait until all of those have ended.
+A lease ends by ``answers.on_lease_ended``, which forgets it and returns the answers that waited
+only for it. This file calls that in four cases:
+
+- The holder returns the lease.
+- The lease has run out, and another *run* (another start) of its holder asks for one.
+- The lease is only *assumed*, and its holder has heard of this member's restart. After a restart, a
+  grantor does not know what it has granted, and assumes that every other owner has a lease.
+- The lease is *outdated*, and has run out. It was granted under an earlier topology, and a move or
+  the clear of a cache waits until it is renewed or ended. So ``deadlines.report`` then has the node
+  look again at what is due.
+
+Any other lease that runs out stays in ``grants.leases`` until an answer misses its holder.
 
 A holder sends ``LeaseRequest`` several times in each lease time, and ``LeaseReturned`` when it
 stops. ``PartialLeaseRequest`` also names absent owners whose leases it goes without. The handlers
 from ``summaries`` let a holder compare its store with this one.
+
+The other messages concern held answers. ``CopiesDropped`` is a holder's confirmation, and
+``Recalling`` says that it still waits for its borrowers. By ``Invalidate``, a former owner has this
+member wait for the holders in its place. Of the events, ``Confirm`` is a replica's answer that may
+have to wait, and ``GrantDue`` a grant that has waited for earlier writes.
 """
 
 from __future__ import annotations

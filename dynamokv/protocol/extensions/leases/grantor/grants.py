@@ -6,10 +6,21 @@ holder, the next lease has a new one, at which the holder stops trusting its sto
 *without* the lease of an absent owner; this member then waits for it in that owner's writes too.
 
 The grantor calls ``on_request`` for each renewal, ``unconfirmed`` before each answer, and ``end``
-when a lease is returned or has run out. The end of an atomic write is added to ``answered``.
-``make_notices`` sorts those by holder into ``untold``, and ``notices`` sends them along with
-another message. A lease is also a leaky bucket of its holder's delays: ``add_stall`` fills it, and
-``stalled`` is its level in seconds.
+when a lease is returned or has run out. A holder numbers its requests, and names the lease time
+that it wants in ``term_ms``; ``term.seconds`` is the longest that this member grants.
+
+``HeldAnswers``, which keeps the answers that wait, writes to this state in two places:
+
+- It adds the delay of each answer to its lease's ``waits``, unless the holder has said that it
+  waits for its borrowers (``excused``). At each renewal, ``_judge`` sums these up. A lease is also
+  a leaky bucket of such delays: ``add_stall`` fills it, and ``stalled`` is its level in seconds, as
+  of the time ``judged``.
+- It adds each atomic write that has ended to ``answered``. A holder may not show the new value
+  before it knows that. ``make_notices`` sorts these writes by holder into ``untold``, and
+  ``notices`` sends them along with another message, at the latest with the next grant.
+
+``pauses`` is an exponential backoff: ``begin`` starts a holder's pause, and returns false if one is
+running; ``left_ms`` is what remains of it. ``ring.clears`` lists the caches being cleared.
 
 Rules:
     - A lease belongs to one *run* (one start) of its holder. Another run gets one when that has
@@ -64,6 +75,7 @@ class GrantedLease(StallBudget):
 
     Attributes:
         run, number: of the last request that was granted.
+        until: when it runs out, unless it is renewed.
         takes_notices: its holder's release understands notices, which it shows by a ``stamp`` of 0.
         without: the owners whose leases the holder goes without.
         behind_writes: the number of the last request that has added to ``without``, while its grant
@@ -170,6 +182,7 @@ class Grants:
     def on_due(self, event: GrantDue) -> list[Effect]:
         """Send a grant that has waited for the earlier writes."""
         lease, grant = self.leases.get(NodeId(event.holder)), event.grant
+        # A later request may have left out yet another owner. Then grants go on waiting.
         if lease and lease.generation == grant.generation and lease.behind_writes <= grant.number:
             lease.behind_writes = 0
         return [Send(*event)]
@@ -218,6 +231,7 @@ class Grants:
         settings, pause_ms = self._state.settings, limits.READ_LEASE_IDLE_SECONDS * 1000
         if not settings.read_lease:
             return wire.LeaseRefused(wire.RefusalReason.SWITCHED_OFF, pause_ms)
+        # A write must have the time to outwait the lease of a holder that has died.
         if settings.request_timeout < 2 * settings.read_lease:
             return wire.LeaseRefused(wire.RefusalReason.SHORT_TIMEOUT, pause_ms)
         left_ms = self.pauses.left_ms(holder, now)

@@ -14,10 +14,18 @@ Without such a ballot, the holder sends ``TakeBallots`` to the partition's coord
 preempts no proposer.
 
 The holder sends ``AskSummary`` to each other owner, and compares the answers with its own
-``summary_of``. An owner may be a holder too. Then its ``settled`` has the branches that it knows to
-be ``decided``, and as exceptions the ``unsettled`` keys, such as those with a newer proposal. A
-promise is ``IN_MEMORY`` until it is on the disk, then ``DURABLE``, and ``IN_USE`` at the owner that
-proposes under it.
+``summary_of``. A summary draws on three parts of the member:
+
+- An owner may be a holder too. Then its ``settled`` has the branches that it knows to be
+  ``decided``, and as exceptions the ``unsettled`` keys, such as those with a newer proposal.
+  ``branches_of`` returns, by partition, a bit for each branch that has one of some keys.
+- Its ``loans`` have the open ``recalls``, each with its ``keys``. ``total`` returns those by which
+  borrowers drop all their records.
+- Its ``acceptor`` has the ``promised`` ballot of each partition. A promise is ``IN_MEMORY`` until
+  it is on the disk, then ``DURABLE``, and ``IN_USE`` at the owner that proposes under it.
+
+After a start, a member is ``in_grace`` until its peers have confirmed that its disk is current.
+``peers.unheard`` are those that have yet to do so.
 """
 
 from __future__ import annotations

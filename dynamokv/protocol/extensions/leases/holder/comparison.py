@@ -7,10 +7,16 @@ are in doubt. It ends under any load, because a branch that differs is left to a
 then, quorums read its keys.
 
 A summary has, for each partition asked, the hashes of its ``branches``, bit masks of the ``busy``
-ones (being written) and the ``decided`` ones, and the promised Paxos ballot. The results go to
-``settled.on_compared``. ``settled.unsettled`` has the single keys that cannot be read locally, each
-with the time since when. ``settled.losses`` rises whenever the holder loses knowledge, which voids
-the pass. "In doubt" here only means: not known to be current and decided.
+ones (being written) and the ``decided`` ones, and the promised Paxos ballot. ``have_one_ballot``
+says that all owners have durably promised the same one, and that its proposer still uses it. No
+other proposal can then succeed. ``TakeBallots`` asks an owner to bring that about, with a ballot
+that is not below the given one; a later pass finds the result.
+
+The results go to ``settled``, the holder's knowledge of its store, by ``on_compared``. A partition
+``is_complete`` there if all its branches are current and decided; "in doubt" here only means that
+they are not. ``settled.unsettled`` has the single keys that cannot be read locally, each with the
+time since when, and ``prune`` keeps their number bounded. ``settled.losses`` rises whenever the
+holder loses knowledge, which voids the pass.
 
 Rules:
     - A branch that equals that of each grantor is *current*: it has every acknowledged write. That

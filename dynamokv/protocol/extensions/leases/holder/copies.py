@@ -10,6 +10,20 @@ which it became one. ``settled.missed`` are those of which a write has ended wit
 and ``settle`` clears both. ``settled.was_cached`` has the keys that have left the table only
 because a write was staged. ``distrust`` and ``forget`` discard what comparisons have shown.
 
+For example, an atomic key is in the table, and is then written:
+
+1. The write is staged (``_on_stage``). The key leaves the table, is recalled from borrowers
+   (``loans.recall``), and enters ``unsettled`` and ``was_cached``. Reads now need a quorum.
+2. The write is answered. Another coordinator says so by a notice, which comes to ``after_write``.
+   An own write is queued in ``ended``, for ``settle_ended``. The key returns to the table.
+3. Had the write not reached this holder, its coordinator would have sent the record's digest before
+   it answered (``drop_others``). The key would be ``missed`` until a quorum read (``after_read``)
+   or a comparison showed that the holder has caught up.
+
+``LeaseHolder`` sets ``until``, ``without`` and ``allowance`` as it renews its leases, and calls
+``reset`` whenever a write may have passed it by. A record's *head* is its beginning, which is
+enough for its digest.
+
 Rules:
     - A key leaves the table, and is recalled from borrowers, when a write of it is staged. That is
       before any message shows or acknowledges the write. It returns only when none is staged.
@@ -101,7 +115,7 @@ class LeasedCopies:
         return min(until - self._clock.monotonic(), (until_ms - self._clock.wall_ms()) / 1000)
 
     def get(self, name: bytes) -> bytes | None:
-        """``ports.CopyReader``, for the member's own thread."""
+        """A key's copy, from the table or else the store. Only the member's thread may call."""
         assert self.table is not None
         if (copy := self.table.get(name)) is not None:
             self.table_reads += 1
@@ -224,6 +238,7 @@ class LeasedCopies:
         """Settle the records that a quorum read has found."""
         if began > self.since and self.without.isdisjoint(quorum):
             for key, shown in zip(keys, found, strict=False):
+                # Such a key has no exception to clear, and the table may take no new key.
                 if not self.allowance and key not in self.settled.unsettled:
                     continue
                 if (record := self._record_with(key, records.digest(shown))) is not None:
@@ -251,6 +266,8 @@ class LeasedCopies:
     def after_forwarded_read(self, began: float, key: bytes, done: AtomicDone) -> None:
         """Take a coordinator's read for an own one, if the key has not changed meanwhile."""
         record = self.settled.unsettled.get(key, -inf) < began and self.durable(key)
+        # ``done`` is the coordinator's reply: an id, and then the fields of a copy. Its quorum is
+        # unknown, so all owners are taken to have counted.
         if record and self._copy_of(key, record) == encode_outcome(*done[1:]):
             self.after_read(began, [key], [record], self._state.ring.owners[partition_of(key)])
 

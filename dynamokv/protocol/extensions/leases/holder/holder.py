@@ -16,6 +16,18 @@ The result is kept in ``state.leases.copies``: the ``partitions`` that have all 
 ``until`` when the leases run. Its ``reset`` drops all copies. ``Comparisons`` then finds out which
 records are copies again.
 
+Requests are numbered, and one number serves all grantors of a renewal. For example, A shares its
+partitions with B and C, and C goes down. A then asks B alone, by a ``PartialLeaseRequest`` that
+names C. B's earlier grants no longer count (``_forget``), because B did not promise in them to wait
+for A in the writes that C coordinates. With B's next grant, the partitions have their leases again.
+When C returns, it is asked too, but is left out until it has granted.
+
+``Balance`` keeps the account by ``count`` while there are leases, and by ``estimate`` while there
+are none. Its ``deficit`` is by how much writes then outweigh reads, and its ``stakes`` weigh both
+by the distance of the other owners. ``copies.follow_writes`` has the store report its writes, for
+that account and for the copies. ``peers.unheard`` are the members that have yet to acknowledge this
+member's start, and ``features.levels`` has those that have named their release.
+
 Rules:
     - The table is open until the first lease ends, by the monotonic and by the wall clock, because
       the first stands still while a machine is suspended. Without other owners it is open for a
@@ -119,6 +131,7 @@ class LeaseHolder:
         }
         self._state = state
         self._gate, self._table = gate, gate.table
+        # The id of this member's run.
         self._run = state.load.queue_delay.life
         self._lease_seconds = state.settings.read_lease
         self._balance = balance.Balance(state.settings.lease_reads_min)
@@ -281,6 +294,7 @@ class LeaseHolder:
     def _can_spare(self, owners: frozenset[NodeId], absent: Iterable[NodeId]) -> bool:
         """Whether these other owners, less the absent ones, make a majority with this member."""
         rest, supports = owners.difference(absent), self._state.features.supports
+        # ``owners`` and ``rest`` both lack this member, so half of the others is enough.
         is_majority = 2 * len(rest) >= len(owners)
         return rest == owners or (
             is_majority and all(supports(peer, Feature.PARTIAL_LEASES) for peer in rest)
@@ -396,6 +410,7 @@ class LeaseHolder:
         for partition, owners in enumerate(state.ring.owners):
             if state.node_id not in owners:
                 continue
+            # Only a move leaves out one partition. Any other reason forbids all (``_why_none``).
             if state.health.why_not(eligibility.HOLD_LEASE, (partition,)) is not eligibility.MOVING:
                 others = frozenset(owners) - {state.node_id}
                 if others.issubset(state.ring.member_ids):

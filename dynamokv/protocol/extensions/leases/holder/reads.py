@@ -8,8 +8,14 @@ Grantors keep the copies true with two messages. ``DropCopies`` names a write th
 answered, and that this holder may lack. ``WritesSettled`` says that atomic writes are answered.
 
 ``reply_from`` builds a reply if every key of a request has a copy, and ``may_be_local`` says
-whether a copy could serve the request at all. ``copies.partitions`` are those with leases, and
-``seconds_left`` is how long these run.
+whether a copy could serve the request at all. ``gate.ends`` has an entry for the own leases, and
+one for each loan, while they run.
+
+``copies`` keeps the own ones. Its ``partitions`` are those with leases, and ``seconds_left`` is how
+long these run. ``drop_others`` drops the copies of keys whose own records do not have the given
+digests, and ``clear`` drops all. ``after_write`` makes the records with the given digests copies
+again. Dropping a lent copy begins its *recall* from the borrower: ``loans.awaited`` returns the
+open recalls of some keys, and ``loans.after`` calls a function once they have ended.
 """
 
 from __future__ import annotations
@@ -90,6 +96,7 @@ class LocalReads:
     def stored_copy(self, name: bytes) -> bytes | None:
         """A copy that the read table lacks, for a task on the member's own event loop. A store that
         is nearly full has to see each read for eviction, so it leaves them to ``read``."""
+        # ``note_reads`` is set only while some member is near its size limit.
         if not self._sources or self._state.store.note_reads:
             return None
         if (copy := self._copies.from_store(name, waits=False)) is not None:
@@ -112,6 +119,7 @@ class LocalReads:
     def _on_drop(self, peer: bytes, message: DropCopies) -> list[Effect]:
         """Confirm when the copies are gone, also those that this member has lent."""
         leases, done = self._state.leases, list[Effect]([Send(peer, CopiesDropped(message.id))])
+        # A message without keys is for all copies.
         if message.keys:
             self._copies.drop_others(message.keys, message.record_digests)
         else:

@@ -5,11 +5,21 @@ that it wants, and the grant carries their *copies*. Before a lent key changes, 
 it. A borrower is known by its *run*, an id that is new at each start. The stored *lending row*
 tells this member after a restart that loans may be running.
 
-``state.leases.loans`` keeps the ``running`` loans by run, and makes the recalls. Its ``pauses`` say
-which slow borrowers are refused for a while; the entry ``NEWCOMERS`` stands for all that have no
-loan yet. ``state.leases.copies`` has the ``partitions`` with leases, and their end (``until``,
+A request has a rising ``number``, the ``wanted`` keys, the borrowed ones that were ``used`` since,
+with their ``hits``, and the ``unused`` ones that the borrower has dropped. If the lending row is
+missing, a request for a new loan only has it written, and is granted when it comes again.
+
+``state.leases.loans`` keeps the ``running`` loans by run, and makes the recalls. A loan
+``is_overdue`` if it has left a recall unanswered for ``OVERDUE_SHARE`` of a lease time. ``pauses``
+says which slow borrowers are refused for a while; the entry ``NEWCOMERS`` stands for all that have
+no loan yet.
+
+Only what this member may read locally can be lent. ``state.leases.leased`` says that it holds
+leases, and ``state.leases.copies`` has their ``partitions`` and their end (``until``,
 ``seconds_left``). Its ``get`` returns a copy if the key is settled. Its ``durable`` returns a
 stored row: empty if there is none, and ``None`` if it is being written or cannot be read now.
+``holder.on_borrowed`` counts a borrower's reads, so a request that is refused for lack of leases
+may make the holder ask for them.
 
 Rules:
     - A loan ends with the lender's leases. The borrower is told less, by the margin for its clock.
@@ -151,8 +161,10 @@ class Lender:
             if key in state.reader.staged:
                 continue  # this write has made its recalls already
             record = copies.durable(key)
+            # Too large, or written while the borrower was reading it, and so likely to change.
             if record and (len(record) > COPY_BYTES_MAX or _written_ms(record) > wall_ms - span_ms):
                 continue
+            # The record may be cold while the table has its copy. Then that one's size counts.
             if (copy := copies.get(name)) is not None and (record or len(copy) <= COPY_BYTES_MAX):
                 self._loans.lend(loan, key)
                 lent[name], size = copy, size + len(copy)
