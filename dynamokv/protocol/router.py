@@ -4,11 +4,20 @@ A request takes the first of three paths that can serve it:
 
 1. A read is answered from a local copy, if a read lease guarantees that the copy is current.
 2. The fast path serves the usual requests of a healthy ring in few steps. Its handlers return
-   ``None`` for all others.
+   ``None`` for all others. An empty list means that a message was handled, and nothing follows.
+   A request that is taken always has an effect, so there the router only tests for truth.
 3. The general path serves everything. It starts an operation, such as ``PutOp``, which collects
    the answers of the key's owners (its replicas) until it has a quorum.
 
 Every handler returns effects: messages to send, rows to write and replies to the application.
+
+Two kinds of waiting cut across the paths:
+
+- A replica's acknowledgement of a write may have to wait for borrowers, or for holders of read
+  leases that the coordinator does not know. A *guarded* handler sees to that. The general path is
+  always guarded. The fast path saves that call while this member has no such borrower or holder.
+- Requests for large records queue for memory (``in_turn``). What is then reserved for one is its
+  *turn*, which has nothing to do with an operation's timer of that name.
 
 After most events, the node *reviews* its whole state: it stores changed metadata, resumes waiting
 requests, and calls ``choose_paths``. That would add half to the cost of a request, so the events of
@@ -80,6 +89,7 @@ from dynamokv.wire.schema import (
 _QUORUM_REQUESTS: Final = frozenset({m.GetRequest, m.ListRange, m.PutRequest, m.Touch})
 _KEY_REQUESTS: Final = _QUORUM_REQUESTS | having(Trait.ATOMIC)
 _WRITES: Final = having(Trait.ATOMIC) | {m.PutRequest, m.Touch, ClearRequest}
+"""The types of request that may write. An atomic one may also read, which ``is_write`` tells."""
 _MOVE_ANSWERS: Final = blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched
 _ANSWERS: Final = *CALL_ANSWERS, *REPLICA_ANSWERS, *_MOVE_ANSWERS, *get_args(Answer), SameRoots
 
@@ -166,7 +176,8 @@ class RequestRouter:
             **dict.fromkeys(_KEY_REQUESTS, gated(self._coordinate_for)),
             # ``Submit`` wraps an atomic write for the fast path. Here it is an ordinary request.
             Submit: lambda peer, submit: self._dispatch(peer, request_of(submit)),
-            # A *barrier*, which flushes earlier writes, must not pass those that wait for memory.
+            # A *barrier*, which flushes earlier writes, is refused while some of those wait for
+            # memory. Any other write is served. ``write`` is the state, the peer and the message.
             m.Replicate: gated(lambda *write: refuse_barrier(*write) or serve_replicate(*write)),
             m.Fetch: gated(serve_fetch),
             m.FetchRange: gated(serve_range),
@@ -176,7 +187,8 @@ class RequestRouter:
         }
         # A guarded handler acknowledges a write only when no leased copy can be older.
         self.messages = confirmations.guarded(node.state, handlers)
-        # The fast path's handlers of messages. ``choose_paths`` puts one of the two in ``_fast``.
+        # The fast path's handlers of messages, without and with the guard. ``choose_paths`` puts
+        # one of the two tables into ``_fast``.
         self._fast = self._unguarded = node.fast_path.messages | node.read_leases.fast_handlers
         self._guarded = confirmations.guarded(node.state, self._unguarded)
         self.tables = self.messages, self._unguarded, self._guarded
@@ -193,7 +205,7 @@ class RequestRouter:
         node, state, kind = self._node, self._state, type(message)
         origin = tuple.__new__(Origin, (LOCAL, ticket))  # saves a call in a local hit of the store
         if state.features.strict and is_sloppy(message):
-            # Some member runs a release without sloppy quorums.
+            # ``strict`` has the members that run a release without sloppy quorums.
             return [e.answer(origin, state.upgrade_needed(ticket))]
         # ``why_no_time`` is ``None``, or a function that says why the system's time is impossible.
         no_time = kind in _WRITES and state.health.why_no_time
@@ -231,10 +243,14 @@ class RequestRouter:
         fast = self.uses_fast_path and self._fast.get(kind)
         if fast and (effects := fast(peer, message)) is not None:
             has_to_store = state.dots.has_new_actor or state.hybrid.needs_ceiling
+            # ``doubtful``: horizons were dropped, because this member may have lost data below
+            # them. The review deletes them from the disk before any other write. ``request`` needs
+            # no such test: a coordinator that finds a record lost also takes a new actor.
             return node.review(effects) if has_to_store or state.horizons.doubtful else effects
         # Repair gets answers of the same types. Its requests are in ``state.calls``.
         if kind in _OF_KEYS and (message.id, peer) not in state.calls.open:
             return self.after_request(self._dispatch(peer, message))
+        # A *relay* is a write that crosses to a region once, and is passed on to its owners there.
         if kind is SubmittedAccept or kind in RELAYS:
             return self._on_indirect_write(peer, message)
         effects = self._dispatch(peer, message)
@@ -276,7 +292,7 @@ class RequestRouter:
         state = self._state
         return not state.health.is_fully_eligible or bool(
             state.dots.has_new_actor  # its new id in version vectors has to be stored
-            or state.horizons.doubtful  # watermarks of tombstone collection have to be deleted
+            or state.horizons.doubtful  # dropped horizons have to be deleted from the disk
             or self._node.gate.parked  # requests wait for a newer topology
             or self._node.stale_disk.awaited  # a peer has yet to confirm that this disk is current
         )
@@ -293,7 +309,8 @@ class RequestRouter:
             topology = state.ring.topology
             assert topology is not None
             # A positive level below the sloppy ones is a number of replicas. ``n`` is the number of
-            # copies in one region, and ``copies`` that in all regions.
+            # copies in one region, and ``copies`` that in all regions. The test of ``n`` only
+            # spares usual requests the look at ``copies``.
             if topology.n < request.level < min(SLOPPY) and topology.copies < request.level:
                 text = (
                     f"consistency {request.level} cannot be met, because the ring keeps only "
@@ -305,6 +322,7 @@ class RequestRouter:
     def _coordinate_for(self, state: ExtendedState, peer: bytes, request: Any) -> list[Effect]:
         """Coordinate a request that a client or another member has forwarded."""
         is_able = type(request) in (m.GetRequest, m.ListRange) or state.health.writable
+        # ``could_serve``: it has its place in the ring, and at most waits for more partitions.
         if is_able and (self._node.life.phase is SERVING or self._node.life.could_serve):
             return self.coordinate(Origin(peer, request.id), request)
         return [Send(peer, m.Refused(request.id, m.RefusedReason.NOT_READY, "not ready yet"))]
@@ -319,6 +337,7 @@ class RequestRouter:
         kind = SloppyGet if request.level in SLOPPY else GetOp
         is_own_batch = origin.peer == LOCAL and len(request.names) > 1
         if is_own_batch and kind is GetOp and may_delegate(state, request):
+            # This member owns none of the keys, and lets one owner coordinate the whole batch.
             kind = DelegatedGet
         return self._pending.start(kind(state.new_id(), origin, request, now), now)
 
@@ -378,6 +397,8 @@ class RequestRouter:
             return [e.Forward(origin.id, request)]
         text = state.health.refusal or m.CLOSING
         failed = m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text)
+        # ``OUT``: it was removed or replaced, or has given way to another ring. ``rejoins``: it
+        # then joins again as a new member.
         may_return = life.phase not in ENDED or (life.phase is Phase.OUT and life.rejoins)
         if is_own and may_return and not state.health.closing and type(request) not in _OF_FEEDS:
             # The member may serve again before the request's time is over, so retry it.
@@ -402,7 +423,11 @@ class RequestRouter:
         return handler(peer, message)
 
     def _on_indirect_write(self, peer: bytes, message: Any) -> list[Effect]:
-        """Serve a write that one member sends for another, which gets the acknowledgement."""
+        """Serve a write that one member sends for another, which gets the acknowledgement.
+
+        It is served as if that other member had sent it. ``passed_on`` lets the time that it has
+        waited in the queue count for that member too, so that an expired write is refused.
+        """
         node, state = self._node, self._state
         if state.peers.unheard and node.stale_disk.holds_back(peer, message):
             return node.review([])

@@ -24,6 +24,7 @@ from dynamokv.wire.stored import keys as row_keys
 
 def first_owner(state: ProcessState, name: bytes) -> NodeId:
     """The owner that coordinates forwarded puts of this name."""
+    # ``locate`` returns the row key first. That names the partition, whose owners are in order.
     return state.ring.owners[row_keys.partition_of(state.ring.locate(name)[0])][0]
 
 
@@ -31,8 +32,10 @@ def common_owners(state: ProcessState, name: bytes, put_level: int | None = None
     """The grouping key that ``group`` uses: two names can share a request if it is equal for
     both. It is ``None`` if all names can."""
     any_owner_will_do = put_level is None or put_level in state.requests.any_owner_levels
+    # ``shared_owners`` is set if all partitions have the same owners. ``owns_all``: this member is
+    # one of those, so it coordinates all puts itself, and the first owner does not matter.
     if state.ring.owns_all or (any_owner_will_do and state.ring.shared_owners is not None):
-        return None  # All partitions have the same owners.
+        return None
     owners = state.ring.locate(name)[1]
     if any_owner_will_do or state.node_id in owners:
         return owners
@@ -55,6 +58,7 @@ def group(
     if names and common_owners(state, names[0], put_level) is None:
         by_owners[None] += range(len(names))
     elif put_level is None or put_level in state.requests.any_owner_levels:
+        # As ``common_owners``, but quicker: ``requested[partition]`` is ``locate(name)[1]``.
         for position, partition in enumerate(state.ring.partitions_of(names)):
             by_owners[state.ring.requested[partition]].append(position)
     else:
@@ -68,6 +72,8 @@ def _cut(positions: list[int], sizes: Sequence[int]) -> Iterator[list[int]]:
     # ``totals`` are the running sums of the sizes, in which each run's end is found by bisection.
     totals, start = [*accumulate(map(sizes.__getitem__, positions))], 0
     while start < len(positions):
+        # ``room`` is the highest running sum that still fits: the sum before this run, plus the
+        # limit of a message.
         room = totals[start] - sizes[positions[start]] + limits.BATCH_GROUP_BYTES
         most = min(start + limits.BATCH_GROUP_ITEMS, len(positions))
         end = bisect_right(totals, room, start + 1, most)

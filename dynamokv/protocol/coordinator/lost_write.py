@@ -42,8 +42,11 @@ _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedC
 
 def is_lost_put(request: Any, answer: m.Failed) -> bool:
     """Whether this failure says that the put's coordinator shut down cleanly before it answered.
-    Such a put is looked up too. One whose coordinator has crashed is not: a look-up needs that
-    owner's answer, and it may stay away."""
+
+    That is a second way into the search, besides the loss of the worker's own member. If the member
+    lives, and the owner to which it has forwarded the put has crashed, there is no search: that
+    needs the owner's answer, and it may stay away.
+    """
     return m.Cause.STOPPED in answer.cause and type(request) is m.PutRequest
 
 
@@ -111,9 +114,10 @@ class LostPutLookup:
         possible if an owner hangs. Its first two fields, id and ring version, are set later."""
         level, budget_ms = self._level, (left_ms + 1) // 2
         if not self._is_barrier_due:
-            # sealed=True: the answer includes the seals.
+            # ``True`` is the field ``sealed``: the answer includes the seals.
             return m.GetRequest(0, 0, budget_ms, level, True, self._names[self._read_names :])
-        # sloppy=False, delete=True, ttl_ms=0, one name, its empty value, no contexts.
+        # After the level come sloppy=False, delete=True, ttl_ms=0, one name, its empty value, and
+        # no contexts.
         return m.PutRequest(0, 0, budget_ms, level, False, True, 0, [self._barrier()], [b""], [])
 
     def on_answer(self, answer: Any) -> Next:
@@ -127,8 +131,11 @@ class LostPutLookup:
         if type(answer) is m.Failed and answer.code not in _NOT_YET:
             return Next.GIVE_UP
         # Some owner has not answered. A majority can still show that the put was applied. So begin
-        # again at the put's level if that means a majority, at a majority in place of ``ONE`` or a
-        # sloppy level, and else at ``ALL``.
+        # again, at a level that depends on the put's:
+        #   ONE                QUORUM
+        #   a sloppy level     SLOPPY_QUORUM, which is one of the ``MAJORITIES``
+        #   another majority   the same
+        #   any other          ALL
         level = Consistency.QUORUM if self._put.level == Consistency.ONE else self._put.level
         level = Consistency.SLOPPY_QUORUM if level in SLOPPY else level
         self._begin(level if level in MAJORITIES else Consistency.ALL)
@@ -136,6 +143,7 @@ class LostPutLookup:
 
     def _on_read(self, read: m.GetDone) -> Next:
         names, state = self._put.names, self._state
+        # An answer may have only the first records. With none at all, the search would not advance.
         # After a sloppy read, the barrier would wait in vain for a majority of the owners.
         if not read.records or read.sloppy:
             return Next.GIVE_UP
@@ -152,6 +160,7 @@ class LostPutLookup:
                 self._repaired.update(read.replicas)
             elif self._may_be_applied(at, record):
                 return Next.GIVE_UP
+        # The count returns to 0 once all names are read.
         self._read_names = (self._read_names + len(read.records)) % len(self._names)
         if self._read_names:
             return Next.ASK
@@ -180,8 +189,9 @@ class LostPutLookup:
         own = [it for it in own if not covers(self._earlier, it.dot)]
         if own and len(versions) == 1:
             return token_of(record, seal)
-        # The context of the record would cover siblings which the caller has not seen. So
-        # return the put's own context. A put without one then counts as not found.
+        # The context of the record would cover siblings which the caller has not seen. So return
+        # the put's own context. If it has none, the result is empty: ``_may_be_applied`` then sees
+        # the recent dot, and the search gives up, so the put is not repeated.
         return token if any(self._is_recent(it.dot.time) for it in own) else b""
 
     def _may_be_applied(self, at: int, record: bytes) -> bool:
@@ -190,9 +200,12 @@ class LostPutLookup:
         # A dot is earlier than the put if the put's context covers it, or a context that this
         # worker had received before. If the put has no context, an old timestamp shows that too.
         earlier = join_contexts(self._earlier, _covered_by([token]))
-        # The floor, which sums up the old entries of a context, is no write. If it hides the put,
-        # then the write that raised it is later still.
+        # The entry ``FLOOR`` is no write, but a time up to which the context knows all writes. It
+        # replaces the entries below it. If it hides the put's dot, then the write that raised it is
+        # later still, and is found here instead.
         dots = [Dot(*it) for it in records.context_of(record).items() if it[0] != FLOOR]
+        # ``token`` is a flag here: if the put has a context, each uncovered dot counts, however
+        # old.
         return any(token or self._is_recent(it.time) for it in dots if not covers(earlier, it))
 
     def _token(self, at: int) -> bytes:
@@ -211,7 +224,8 @@ class LostPutLookup:
         return self._began_ms <= version.expires_ms - put.ttl_ms <= self._state.clock.wall_ms()
 
     def _barrier(self) -> bytes:
-        """An unused name in the partition of the put."""
+        """An unused name in the partition of the put's first name. All names of a request have the
+        same owners, and each owner commits in one order, so this barrier serves them all."""
         locate = self._state.ring.locate
         partition = partition_of(locate(self._put.names[0])[0])
         names = (name_of(BARRIER_BUCKET, b"%d" % number) for number in count())

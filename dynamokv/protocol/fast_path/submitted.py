@@ -48,10 +48,20 @@ _LOST: Final = "the coordinator's proposal was lost"
 
 
 class FastSubmission(FastWrite):
-    """A submitted write while all goes well. ``FastQuorums`` counts the answers into ``yes``.
+    """A submitted write while all goes well. It has no handlers: ``FastQuorums`` counts for it.
 
-    It takes them from the owners in ``asked``, and only once ``on_proposal`` has set ``reply``. At
-    a majority it sends that, when no holder of a read lease has older records than ``written``.
+    1. The constructor notes the request, its ``size`` in bytes, the key's ``owners``, the
+       ``epoch`` of the topology, and when the write ``began``.
+    2. ``start`` registers it with the table of pending requests (``enter``), which sets its ``id``,
+       and ``asked`` to the coordinator. It notes the ring's ``version``, which the request carries.
+    3. ``on_proposal`` widens ``asked`` to all owners, and prepares the ``reply`` and the records
+       that it acknowledges (``written``).
+    4. From then on, ``FastQuorums`` adds each owner that has stored the write to ``yes``. At a
+       majority it sends the reply, once no holder of a read lease has older records. The fast path
+       serves at most three owners, so ``MAJORITY`` is always 2.
+
+    At any other event, the table calls ``full``, and passes the event to the result. That inherits
+    ``sent``: messages that the table sends again if their answers stay out for long.
     """
 
     is_light = True  # no answer to it causes background work
@@ -64,7 +74,8 @@ class FastSubmission(FastWrite):
         self.coordinator, self.version, self.yes = coordinator, state.ring.version, []
         state.load.retries.earn()  # each request pays for a fraction of a retry
         submit = Send(coordinator, submit_of(id, self.version, self.request))
-        # Queued notices about read leases travel in the same frame.
+        # ``untold`` has the notices of ended writes that wait for a message to a lease holder. The
+        # coordinator's travel in the same frame.
         notices = state.sent_with_write((coordinator,)) if state.leases.untold else ()
         return [submit, *notices]
 
@@ -79,8 +90,9 @@ def on_proposal(
     """Prepare to count the owners' answers. The router calls this when the ``SubmittedAccept`` for
     a write of this member arrives. ``accept`` is the same proposal as an ordinary Accept."""
     state, write = quorums.state, quorums.pending.operations.get(proposal.id)
-    # Stay on the fast path for the first proposal, if all owners are still healthy. Otherwise
-    # ``healthy_others`` is empty, and ``full_operation`` makes the write a ``SubmittedWrite``.
+    # Stay on the fast path for the first proposal, if all owners are still healthy.
+    # ``healthy_others`` is a cache that fills itself: it gives the owners without this member, or
+    # none if one is not healthy. Otherwise ``full_operation`` makes the write a ``SubmittedWrite``.
     if (
         type(write) is FastSubmission
         and not write.proposal
@@ -91,6 +103,7 @@ def on_proposal(
         write.sent = _await_owners(state, write, accept, others)
         write.reply = answer_to(write.origin.id, write.request, proposal)
         cached = () if is_lock_row(proposal.keys[0]) else proposal.keys  # nobody caches a lock
+        # ``confirmed`` is the very list ``yes``, so it grows with the answers.
         write.written = AcknowledgedRecords(
             keys=cached,
             records=proposal.records,
@@ -109,12 +122,14 @@ def _await_owners(
     others: Sequence[NodeId],
 ) -> list[Effect]:
     """Account for the Accept as if this member had sent it, because it gets the answers: take
-    flow-control credit from ``others``, and return the messages, for retransmission."""
+    flow-control credit from ``others``, and return the messages. These are not sent now, but kept
+    in ``sent``, from which the table of pending requests repeats those that get no answer."""
     size = sum(map(len, accept.records), MESSAGE_BYTES)
     sent_at = (write.began + state.clock.monotonic()) / 2  # an estimate
-    # ``-inf`` stands for no deadline. The proposal may be lost between the coordinator and the
-    # third owner, which must not count as unresponsive for that. Any later answer from that owner
-    # returns the credit.
+    # The tuple is the message's size, its time and its deadline, and ``fetches=False`` says that it
+    # is no read. ``-inf`` stands for no deadline. The proposal may be lost between the coordinator
+    # and the third owner, which must not count as unresponsive for that. Any later answer from that
+    # owner returns the credit.
     state.load.credit.take_from(others, write.id, (size, sent_at, -inf), fetches=False)
     return [Send(owner, accept) for owner in (write.coordinator, *others)]
 
@@ -129,8 +144,10 @@ class SubmittedWrite(ForwardOp):
     have forgotten the token, the retry fails as uncertain.
 
     Of the parent class, ``take_over`` makes an operation whose request was already sent to one
-    owner, and ``_end`` fails it. Its own handlers pass the coordinator's reply to the caller, try
-    the next owner after a failure, and fail at the deadline.
+    owner: that is ``asked``, and all others are ``untried``. ``_end`` fails it. The parent's
+    handlers pass the coordinator's reply to the caller, and try the next owner after a failure,
+    which this class allows only before the proposal. Its timer does nothing for an atomic write
+    until the deadline, and then fails it.
 
     Attributes:
         yes, no: the owners that have stored the proposal, and those that will not.
@@ -148,6 +165,8 @@ class SubmittedWrite(ForwardOp):
     def from_fast(cls, fast: FastSubmission) -> SubmittedWrite:
         """Continue a write of the fast path, with the answers that it has had."""
         sent = fast.id, fast.origin, fast.request, fast.owners, fast.coordinator
+        # ``epoch`` tells the table whether the topology has changed since the write began.
+        # ``version`` is what a further attempt carries to the next owner.
         it = cls.take_over(*sent, epoch=fast.epoch, version=fast.version, began=fast.began)
         it.owners, it.coordinator = fast.owners, fast.coordinator
         it.proposal, it.yes = fast.proposal, [*fast.yes]
@@ -165,13 +184,17 @@ class SubmittedWrite(ForwardOp):
         self, state: ExtendedState, proposal: SubmittedAccept, accept: Accept | AcceptAll
     ) -> None:
         """The coordinator has proposed the write. Await the owners that can still answer."""
+        # ``untried`` are the owners after the coordinator in the order of attempts: all others,
+        # unless an attempt has failed.
         silent = [it for it in self.untried if it not in (state.node_id, *self.yes, *self.no)]
         self.no += tuple([it for it in silent if it not in state.peers.up])
         others = [it for it in silent if it in state.peers.up]
         self.proposal, self.sent = proposal, _await_owners(state, self, accept, others)
 
     def on_reply(self, state: Any, peer: bytes, message: Message) -> list[Effect]:
-        if type(message) is Replicated or type(message) is Siblings:  # both mean "stored"
+        # Both mean "stored". An acceptor may merge the proposal like an ordinary write, and then
+        # answer as a replica does, with ``Siblings`` if the key keeps another version.
+        if type(message) is Replicated or type(message) is Siblings:
             if peer not in self.yes:
                 self.yes.append(peer)
             # The coordinator has stored its proposal, so no reply of its own will follow.
@@ -222,7 +245,8 @@ class SubmittedWrite(ForwardOp):
             if {*self.no, self.coordinator}.issuperset(self.owners):
                 return self._repeat(state, "no majority of the owners accepted the write")
             return []
-        # It is decided. A holder of read leases gives its own disk a moment to store it too.
+        # It is decided. If this member holds read leases (``leased``), it gives its own disk a
+        # moment to store the write too.
         if me not in yes and me not in self.no and state.leases.leased:
             self.turn = min(self.turn, state.clock.monotonic() + OWN_DISK_SECONDS)
             return []

@@ -13,6 +13,8 @@ Rules:
       Failures are not measured, so a peer cannot seem fast by refusing.
     - The network is no lag. A far peer's round trip, its *distance*, is taken off each time, and so
       is what a coordinator may have waited for far owners.
+    - Distances are measured by probes (``round_trips.py``). A quick answer is passed on to that
+      module, because it shows that a slow probe has met a queue, and not a longer way.
     - An answer that takes clearly longer than usual is late. A peer's *lag* is the moving average
       of what its late answers took beyond the usual time. Each timely answer halves it, until it is
       dropped.
@@ -69,7 +71,8 @@ class RecentAnswers:
     Attributes:
         usual: their lower quartile, which holds even if most peers are slow.
         late: seconds after which an answer adds to its peer's lag.
-        outlier: seconds after which a lagging peer is not waited for.
+        outlier: seconds after which a read of a lagging peer is hedged. ``load_control.py`` and
+            ``coordinator/routing.py`` use it.
         tail: their 99th percentile; 0 until it is known. A forwarded get is hedged after it.
         due: answers until the next computation.
     """
@@ -136,9 +139,11 @@ class AnswerTimes:
         if self._round_trips.distances:
             # Take off the peer's distance.
             seconds = self._round_trips.beyond(peer, seconds)
+            # Up to ``NEAR_SECONDS`` (10 ms), a coordinator cannot have waited for a far owner: a
+            # member with so short a round trip counts as near.
             if seconds > NEAR_SECONDS and kind in (m.GetDone, m.PutDone):
-                # Allow for the coordinator's own wait. ``patience(x)`` is ``x`` plus two round
-                # trips to the farthest member.
+                # Take off the coordinator's own wait, too. ``patience(0.0)`` is two round trips to
+                # the farthest member.
                 seconds -= self._round_trips.patience(0.0)
                 if seconds <= 0:
                     return  # It has asked far owners, which says nothing about its own speed.
@@ -155,7 +160,8 @@ class AnswerTimes:
         self, peers: Iterable[NodeId], now: float, tolerance: float = 0.0
     ) -> dict[NodeId, float]:
         """Those of the peers that lag over twice as much as the best of them, plus ``tolerance``
-        seconds, each with its lag."""
+        seconds, each with its lag. The routing of puts passes a tolerance: it leaves a key's first
+        owner only for a clear gain, because puts at two coordinators may become siblings."""
         current, queueing = {}, 0
         for peer in peers:
             lag, expires = self.lags.get(peer, (0.0, inf))

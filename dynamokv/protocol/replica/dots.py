@@ -6,6 +6,8 @@ so covers all earlier dots of that actor.
 
 The coordinator of a write calls ``mint``. The hybrid clock follows the wall clock, but never goes
 back, and stays ahead of all timestamps that the member has seen.
+
+The counters of Paxos ballots are times of the same clock, so ``unused_counter`` is here too.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ class DotSource:
 
     Attributes:
         has_new_actor: the actor id has changed, and has yet to be written to the disk.
-        lacks_writes: a lost write has caused that change, and the log has yet to report it.
+        lacks_writes: a lost write has caused that change, and the operator has yet to be told.
     """
 
     def __init__(self, actor: Actor, hybrid: HybridClock, clock: Clock, rng: Rng) -> None:
@@ -49,24 +51,28 @@ class DotSource:
         """Return a Paxos ballot counter above all that were used so far. An acceptor that may have
         lost its promises refuses all ballots up to it, which covers whatever it had promised.
 
-        It lies a fixed time ahead of the clock. So it exceeds the earlier results of this member,
-        and those of other members as far as their wall clocks agree with this one.
+        Each such bound is a hybrid time, a fixed lead ahead of the clock, and all releases use the
+        same lead. So a later bound exceeds the earlier ones of this member, and those of other
+        members as far as their wall clocks agree with this one.
         """
         # The ceiling already has one step of that lead. ``time_at`` converts ms to hybrid time.
         return self.next_ceiling() + time_at(limits.BALLOT_LEAD_MS - limits.CLOCK_CEILING_STEP_MS)
 
     def take_new_actor(self, *, regained: bool = False) -> None:
         """Take a new actor id, because other replicas may know a write of this node that its store
-        lacks. With ``regained``, no lost write is logged, as when the member gets back a partition
-        whose rows it had deleted on purpose.
+        lacks. Under the old id, the next write's version vector would cover that write, and erase
+        it.
 
-        Under the old id, the next write's version vector would cover the lost write, and erase it.
+        ``regained``: the writes are not lost, as when the member gets back a partition whose rows
+        it had deleted on purpose. Its store lacks them all the same, so it needs the new id, but
+        the operator gets no warning.
         """
         self.actor = new_actor(self._rng)
         self.has_new_actor = True
         self.lacks_writes |= not regained
 
     def on_actor_written(self) -> bool:
-        """The new actor id is on its way to the disk. Returns whether a lost write caused it."""
+        """Note that the write of the new actor id is issued; it need not be durable yet. Returns
+        whether a lost write caused the change."""
         lacked_writes, self.has_new_actor, self.lacks_writes = self.lacks_writes, False, False
         return lacked_writes

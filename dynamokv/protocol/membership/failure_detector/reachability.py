@@ -55,10 +55,11 @@ class Reachability(Mechanism):
 
     Attributes:
         speaks: the boot time of this run is durable, so that no later run reuses it; only then are
-            probes answered.
+            probes answered. ``Lifecycle`` sets it, once it has stored the member's identity.
         is_probing: verdicts decide where requests are sent, and not connections alone.
-        is_passed_over: eviction has found too little space. So the disk counts as refusing,
-            although it may take small writes.
+        is_passed_over: the store is full, eviction cannot make room, and the other owners take the
+            writes without it. ``Lifecycle`` reads this, so that a small write which still fits does
+            not make the disk count as working.
         on_return: called when a member is up again, or no longer slow after a long time.
         missing_since: when each member that is slow or down last answered in time.
         vitals: the exchange of clocks and of full stores, which probes do not show.
@@ -66,6 +67,7 @@ class Reachability(Mechanism):
 
     def __init__(self, state: NodeState) -> None:
         self.state = state
+        # ``None`` stands for the detector's default settings.
         self.detector = FailureDetector(
             state.node_id, next_boot(state), state.rng, None, state.counters, state.round_trips
         )
@@ -149,7 +151,8 @@ class Reachability(Mechanism):
             if peer in state.peers.linked:
                 out += self.detector.on_link(peer, True, now)
         out += self.detector.tick(now)
-        # Other periodic work aligns its ticks with the detector's periods.
+        # ``origin`` is the time of one of the detector's probes. Other periodic work aligns its
+        # ticks with it.
         state.deadlines.beat_origin = self.detector.origin
         return self._route(out)
 
@@ -166,12 +169,17 @@ class Reachability(Mechanism):
         return [Report("ring", "WARNING", text)]
 
     def on_stall(self, *, is_stalled: bool, withdraws: bool) -> list[Effect]:
-        """Tell the other members the verdict on this node's disk (``disk_watch.py``)."""
+        """Tell the other members the verdict on this node's disk (``disk_watch.py``).
+
+        A member whose disk hangs *withdraws*, and is no longer asked, if the stall lasts and the
+        other owners of its partitions are a sound majority. Otherwise a slow disk beats none.
+        """
         self.detector.member_table.record_stall(is_stalled=is_stalled, withdraws=withdraws)
         return self._route(self.detector.tell_all(self.state.clock.monotonic()))
 
     def set_passed_over(self, is_passed_over: bool) -> list[Effect]:
-        """Follow the eviction's verdict (``eviction/budget.py``)."""
+        """Follow the eviction's verdict (``eviction/budget.py``). The node calls this once a
+        second, which renews the refusal before ``tick`` would end it after ``FULL_SECONDS``."""
         self.is_passed_over = is_passed_over
         if not is_passed_over:
             return []
@@ -192,6 +200,7 @@ class Reachability(Mechanism):
         return self._update_routing(peer) + self._route(out, peer if is_lost else None)
 
     def on_message(self, peer: bytes, message: LivenessMessage) -> list[Effect]:
+        # ``features.refused`` are the members whose release is too old for the ring.
         if not self.speaks or peer in self.state.features.refused:
             return []
         now = self.state.clock.monotonic()
@@ -200,12 +209,18 @@ class Reachability(Mechanism):
     def on_undelivered(self, peer: NodeId, message: LivenessMessage) -> list[Effect]:
         """A probe could not be sent. Without an earlier connection, that counts as a broken one."""
         known = self.detector.member_table.peers.get(peer)
+        # ``linked`` is ``None`` until the first event of the connection, and then true or false.
         if type(message) is not Probe or known is None or known.linked is not None:
             return []
         return self._route(self.detector.on_link(peer, False, self.state.clock.monotonic()))
 
     def tick(self, now: float) -> list[Effect]:
-        """Run the failure detector, and probe the members whose answers to requests are late."""
+        """Run the failure detector, and probe the members whose answers to requests are late.
+
+        Three times decide that. ``hedging.percentile`` is what slow reads take now, their 95th
+        percentile. ``hedging.delay`` is the same, kept between a floor and the setting
+        ``hedge_after``: a read is late after it. ``answer_within`` is the timeout of a probe.
+        """
         # Coordinators put the peers whose answers are late into ``peers.late``.
         late_peers, self.state.peers.late = self.state.peers.late, {}
         self._recheck_at = inf
@@ -218,7 +233,8 @@ class Reachability(Mechanism):
         for peer in late_peers:
             if now >= (silent_at := self._silent_at(peer)):
                 out += self.detector.doubt(peer, now)
-            # It has answered something lately, but still owes an overdue answer: look again.
+            # It has answered something lately. If it still owes the answer to a read that was sent
+            # more than ``delay`` ago (``is_behind``), look again when it would count as silent.
             elif load.credit.is_behind(peer, now - load.hedging.delay, now):
                 self.state.peers.late[peer] = None
                 self._recheck_at = min(self._recheck_at, silent_at)
@@ -232,8 +248,12 @@ class Reachability(Mechanism):
         return min(self.detector.next_deadline(), self._recheck_at) if self.is_probing else inf
 
     def _silent_at(self, peer: NodeId) -> float:
-        """When a member's last answer stops standing in for a probe. A probe suppresses the next
-        for ``answer_within``, so half of that delays a verdict no more than constant probing."""
+        """When a late member counts as silent: as long after its last answer as slow reads take.
+
+        The wait is at most half of ``answer_within``. If each late read caused a probe, those would
+        still be ``answer_within`` apart, so a member that freezes would get the next after half of
+        that time on average. Waiting no longer than this thus delays no verdict more.
+        """
         load, longest = self.state.load, self.detector.settings.answer_within / 2
         return load.answer_times.heard_at.get(peer, -inf) + min(load.hedging.percentile, longest)
 
@@ -247,7 +267,8 @@ class Reachability(Mechanism):
         return effects
 
     def _report(self, peer: NodeId, is_lost: bool) -> list[Effect]:
-        # Not a warning: restarts of other members are routine, and no fault of this one.
+        # An entry is ``known`` once the detector has news of some run of that member. Before that,
+        # its verdict is only a default, and not worth a line or a count.
         if not self.detector.member_table.peers[peer].known:
             return []
         verdict, why, _ = self.detector.verdict(peer)
@@ -256,6 +277,7 @@ class Reachability(Mechanism):
         if is_lost:
             why = CLEAN_STOP if peer in state.peers.stopping else NO_NOTICE
         text = f"member {state.ring.address_of(peer)} is {verdict.value}: {why}"
+        # Not a warning: restarts of other members are routine, and no fault of this one.
         return [Report("ring", "INFO", text)]
 
     def _update_routing(self, peer: NodeId) -> list[Effect]:
@@ -273,7 +295,9 @@ class Reachability(Mechanism):
         else:
             peers.slow.discard(peer)
             slow_since = self._slow_since.pop(peer, now)
-        # It goes down, or comes up.
+        # The two sides are equal if it goes down (``DOWN``, but still in ``up``) or comes up
+        # (neither). What comes and goes at the address of a ``displaced`` member is another
+        # process.
         if (verdict is MemberVerdict.DOWN) == (peer in peers.up) and peer not in peers.displaced:
             peers.changed_at[peer] = now
         if verdict is MemberVerdict.DOWN:
@@ -281,7 +305,8 @@ class Reachability(Mechanism):
             return []
         if peer not in peers.up:
             peers.up.add(peer)
-            # ``seen_up`` are the members that have been up before in this run.
+            # ``seen_up`` are the members that have been up before in this run. Such a one has
+            # ``returned``, and for a while counts as one that may have missed writes.
             if peer in peers.seen_up:
                 peers.returned[peer] = now
             peers.seen_up.add(peer)
@@ -294,8 +319,9 @@ class Reachability(Mechanism):
 def next_boot(state: NodeState) -> Incarnation:
     """The boot time of this run, later than that of every earlier run from the same store.
 
-    The hybrid clock starts at its stored upper bound, or at the last time of a clean stop. That
-    time may be just before the boot time of the earlier run, hence the 2 ms.
+    The hybrid clock starts at its stored upper bound, or at the last time of a clean stop. A run
+    with the boot time 1000 ms raises that clock only to the last instant of 999 ms (the ``- 1``),
+    and may stop there. Adding 1 ms would give the next run 1000 again, hence the 2 ms.
     """
     hybrid = state.hybrid
     boot_ms = min(BOOT_MS_MAX, max(state.clock.wall_ms(), wall_ms_of(hybrid.last) + 2))

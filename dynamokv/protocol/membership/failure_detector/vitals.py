@@ -9,7 +9,8 @@ no writes, so a host that is out of the load balancer also finds out when it is 
 Rules:
     - The receiver judges the time as it would judge a write. A late message only looks less far
       ahead, so neither a queue nor a pause raises an alarm.
-    - A member takes its own clock for the wrong one if most of the others say so.
+    - A member takes its own clock for the wrong one if most of those that have replied say so, even
+      if only one has.
     - It tells a few members a second, first those that do not know its present state.
 """
 
@@ -40,10 +41,10 @@ class VitalSigns(Mechanism):
 
     Attributes:
         ahead_ms: by member, the lead of its clock if this member refuses its writes, or else 0.
-        full: by member, whether its store has reached its bound.
+        full: by member, whether its store has reached its size limit, in memory or on disk.
     """
 
-    upkeep_needs_ready = True
+    upkeep_needs_ready = True  # ``upkeep`` is called only while the member serves
 
     def __init__(self, state: NodeState) -> None:
         self.ahead_ms: dict[bytes, int] = {}
@@ -52,12 +53,13 @@ class VitalSigns(Mechanism):
         self._state = state
         self._own_lead_ms: dict[bytes, int] = {}  # by member, its last ``ClockLead``
         self._told_at: dict[bytes, float] = {}
-        # As of the last news: the wall clock less the monotonic one, and whether it was full.
+        # When a change was last noticed: the wall clock less the monotonic one, and whether the
+        # store was full.
         self._offset_ms, self._was_full = 0.0, False
 
     @property
     def own_lead_ms(self) -> int:
-        """The lead of this member's clock if most others refuse its writes, or else 0."""
+        """The lead of this member's clock if most who have replied refuse its writes, or else 0."""
         leads = sorted(self._own_lead_ms.values())
         # The lower median is above 0 only if more than half of the leads are.
         return leads[(len(leads) - 1) // 2] if leads else 0
@@ -78,6 +80,7 @@ class VitalSigns(Mechanism):
         for known in (self.ahead_ms, self.full, self._own_lead_ms, told_at):
             for gone in known.keys() - state.peers.up:
                 del known[gone]
+        # Despite its name, ``memory_full`` is set for any store that is at its size limit.
         wall_ms, is_full = state.clock.wall_ms(), state.health.memory_full is not None
         if abs(wall_ms - now * 1000 - self._offset_ms) > JUMP_MS or is_full != self._was_full:
             self._offset_ms, self._was_full = wall_ms - now * 1000, is_full
@@ -98,6 +101,7 @@ class VitalSigns(Mechanism):
         hybrid = self._state.hybrid
         lead_ms = message.time_ms - self._state.clock.wall_ms()
         # A write is refused if it would push the hybrid logical clock too far past the wall clock.
+        # A time that the hybrid clock has reached already does not push it, and so is accepted.
         is_refused = lead_ms > hybrid.drift_max_ms and message.time_ms > wall_ms_of(hybrid.last)
         self.ahead_ms[peer], self.full[peer] = lead_ms if is_refused else 0, message.full
         return [Send(peer, ClockLead(self.ahead_ms[peer]))]

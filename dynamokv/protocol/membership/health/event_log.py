@@ -1,6 +1,7 @@
 """Event log: one line at INFO for each step in a member's life, and for each change of members.
 
 These lines have both the address and the id of a member. All other messages use the address.
+They are ``Report`` effects, whose first field, ``"ring"``, is the area of the operator's log.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ def full_name(address: str, node_id: NodeId) -> str:
 
 
 def own_event(state: ProcessState, done: str) -> Report:
-    """The line that says what this member has done."""
+    """The line that says what this member has done. ``done`` is a phrase, as "left the ring"."""
     name = full_name(state.settings.address, state.node_id)
     return Report("ring", "INFO", f"this member, {name}, has {done}")
 

@@ -6,19 +6,31 @@ earlier address gets neither answers nor gossip. But two questions are answered 
 which they came, by every release: the greeting of a new link, whose answer names the peer's epoch,
 and an *anonymous* request for the record, which has no node id, as if from a client.
 
+For example, the directory of member M is copied from host A to host B. It starts there, and the
+ring records the address B. Later the process at A starts again:
+
+1. A greets its peers. One names a higher epoch (``on_identified``), so A asks it anonymously.
+2. The record that comes back has M at B (``on_record``). So A is *superseded*: ``why_superseded``
+   has a reason, and ``Meetings``, which calls ``tick`` once a second, stops it from serving.
+3. ``Meetings`` also connects to ``address_of_copy``, which is B, and calls ``on_copy_met`` at each
+   tick while M answers there. In this *meeting*, the two processes exchange the facts about their
+   rings, and both find in the table of ``verdicts.py`` which of them goes on.
+
 Rules:
     - A member that restarts waits for each peer's epoch, unless the connection has failed. Once one
       has answered, the others get only a moment, so that a frozen host does not delay each restart.
     - If a peer has a newer record, that member serves nothing until it has the record too.
     - A member that serves already is not stopped by an epoch: it is briefly behind at every change.
       It asks anonymously if a peer greets with another epoch, or is connected and stays silent.
-    - If that record has this member at another address, ``meetings.py`` asks who runs there. Unless
-      the record is older than its own, the member is *superseded*, and serves nothing.
-    - An only voter can raise its epoch alone. So an older record supersedes it too if it is *passed
-      over*: a peer keeps answering it anonymously, but none under its id. That takes a while,
-      because ``verdicts.py`` decides instead if the two copies can meet.
-    - It is superseded until it is answered under its own id, which shows that the peer reaches no
-      other process of that id. It may then move back (``address_change.py``).
+    - A record that has this member at another address supersedes it, unless it is older than the
+      member's own. That ends when the member has a newer record, or one with that address. A peer
+      sends it one only if it reaches no other process of that id. The member may then move back
+      (``address_change.py``).
+    - A copy of the ring's only voter can record its own address without any peer. It then has the
+      highest epoch, while the peers keep the older record, and talk to the original. So an older
+      record supersedes a member too if it is *passed over*: a peer keeps answering it anonymously,
+      but none under its id. One answer under its id ends that. The verdict takes a while, so that
+      a meeting can decide instead.
 """
 
 from __future__ import annotations
@@ -49,13 +61,15 @@ class RecordCheck:
     """What the peers of one member have said about their records. ``Meetings`` calls ``tick``, and
     stops the member if ``why_superseded`` has a reason.
 
-    A peer answers the question for its feature level only at the address in its own record. So an
-    entry in ``state.features.levels`` proves that this process is answered under its own id.
+    A peer answers the question for its feature level only at the address in its own record, and
+    ``state.features.levels`` has the answers. So wherever that is tested here, it means "this
+    process is answered under its own id".
 
     Args:
         reach: knows since when each peer is silent.
-        remembered: has the ``unconfirmed`` addresses, which may be those of a ring that this
-            directory was copied from. No peer is awaited there.
+        remembered: has the ``unconfirmed`` addresses. A directory that starts at a new address may
+            be a copy, so it distrusts the addresses in it until its seeds lead there, or the
+            process there calls. No peer is awaited at such an address.
     """
 
     def __init__(self, reach: Reachability, remembered: RememberedAddresses) -> None:
@@ -75,13 +89,16 @@ class RecordCheck:
         state = self._state
         if self._may_be_passed_over:
             return True
+        # The first rule: wait 1 s if some peer has named an epoch, and else 10 s, which is enough
+        # for a slow connection. ``in_progress`` leaves out the peers whose connection has failed.
         seconds = limits.FOUND_GRACE_SECONDS if any(self._epochs.values()) else seeds.SLOW_SECONDS
         ends = self._began + min(seconds, state.settings.join_timeout / 2)
         return state.clock.monotonic() < ends and bool(seeds.in_progress(state, self._unheard()))
 
     @property
     def _may_be_passed_over(self) -> bool:
-        # Each peer is asked for its feature level under this member's id, until it answers.
+        # Whether the verdict is still open. It needs a second anonymous question, which is sent
+        # after ``SILENCE_SECONDS``, and its answer gets as long again.
         seconds = self._state.clock.monotonic() - self._unanswered_since
         return 0 <= seconds < 2 * SILENCE_SECONDS and not self._state.features.levels
 
@@ -105,6 +122,7 @@ class RecordCheck:
         if not counts or is_own_address(state, self._elsewhere):
             return ""
         where = "another address" if is_withheld(self._elsewhere) else self._elsewhere
+        # ``AS_NEW`` is the text that tells the operator how to start again as a new member.
         return (
             f"member {state.node_id.hex()[:8]} has moved to {where}, so this data directory is an "
             f"outdated copy, which cannot serve while its original runs: stop this process, or "
@@ -113,7 +131,9 @@ class RecordCheck:
 
     def address_of_copy(self) -> str:
         """Where another process may run as this member; empty if there is no address to ask."""
-        # A peer that must not pass an address on sends a placeholder (``is_withheld``).
+        # While any address is unconfirmed, this one may belong to the ring that the directory was
+        # copied from, and must not be called under this member's id. For the same reason, a peer
+        # sends a placeholder for an address that it has not confirmed (``is_withheld``).
         if self._remembered.unconfirmed or is_withheld(self._elsewhere):
             return ""
         is_searching = self._state.clock.monotonic() < self._search_ends
@@ -121,7 +141,8 @@ class RecordCheck:
 
     def on_copy_met(self) -> None:
         """This member has reached its copy. ``verdicts.py`` decides between the two from now on,
-        unless this one has stopped already."""
+        unless this one has stopped already. So stop the timer that leads to being passed over, and
+        extend the search, which keeps the link to the copy open."""
         self._unanswered_since = inf
         self._search_ends = self._state.clock.monotonic() + SEARCH_SECONDS
 
@@ -152,10 +173,14 @@ class RecordCheck:
         self._search_ends = now + SEARCH_SECONDS
         if record.epoch < mine.epoch and not state.features.levels:
             self._unanswered_since = min(self._unanswered_since, now)
+            # Half of the pause between two questions: a prompt answer to the first is too early to
+            # count, and the answer to the second is not.
             self._is_passed_over |= now >= self._unanswered_since + SILENCE_SECONDS / 2
         return True
 
     def on_peer_down(self, peer: NodeId) -> None:
+        # One timer serves all peers, and this broken link may be why no answer has come under this
+        # member's id. So the timer starts anew with the next older record or greeting.
         if self._epochs.pop(peer, None):
             self._unanswered_since = inf
 
@@ -165,9 +190,10 @@ class RecordCheck:
         if state.features.levels:
             self._unanswered_since, self._is_passed_over = inf, False
         unheard = sorted(self._unheard() & state.peers.linked) if is_starting else []
+        # ``Identify`` is the greeting, which ``Identified`` answers. The 0 is its request id.
         effects: list[Effect] = [Send(peer, Identify(0)) for peer in unheard]
         effects += [Send(peer, state.features.topology_request) for peer in ahead[:1]]
-        # Ask for the feature levels again: an answer ends the state of being passed over.
+        # Ask the peers that still owe their feature level again: an answer ends being passed over.
         effects += state.features.repeat(self._epochs) if self._is_passed_over else []
         missing = self._reach.missing_since
         due = [peer for peer in self._epochs if peer in ahead or missing.get(peer, now) <= since]

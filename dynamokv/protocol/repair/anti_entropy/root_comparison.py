@@ -39,6 +39,7 @@ class RootComparison:
         self._on_equal = on_equal
         self._on_ended = on_ended
         # At most one question to each peer is open. Its answer or timeout goes to ``_on_outcome``.
+        # ``state.calls`` is the member's table of all such background requests.
         self._calls = RpcCaller(state.calls, self._on_outcome)
         # By peer, the partitions that await their exchange, and are not asked about again.
         self._differing: dict[NodeId, set[int]] = {}
@@ -48,6 +49,7 @@ class RootComparison:
         few that their exchanges can all start at once. An exchange begins with the root anyway."""
         if peer in self._calls.open:
             return []
+        # ``trees.by_partition`` has the Merkle trees that are built.
         differing, trees = self._differing.setdefault(peer, set()), self._state.trees
         new = [p for p in partitions if p not in differing and p in trees.by_partition]
         if len(new) <= limits.EXCHANGES_PER_PEER:
@@ -57,6 +59,7 @@ class RootComparison:
         request = CompareRoots(self._state.new_id(), self._state.ring.version, asked, roots)
         # A repetition keeps the request's id, so a late answer over a slow link still counts.
         seconds = limits.EXCHANGE_RETRY_SECONDS
+        # The first ``peer`` is the call's key in ``open``, and the second its recipient.
         return self._calls.send(peer, peer, request, seconds, limits.EXCHANGE_TRIES)
 
     def is_open(self, peer: NodeId, partition: int) -> bool:
@@ -79,6 +82,8 @@ class RootComparison:
         if type(answer) is not NoAnswer:
             # After a refusal, each partition gets its own exchange.
             same = set(answer.partitions) if type(answer) is SameRoots else set()
+            # ``ask`` has made the peer's entry. Only a new topology removes it, and that cancels
+            # the call, which then has no outcome.
             self._differing[call.peer].update(set(call.request.partitions) - same)
             for partition in same.intersection(call.request.partitions):
                 self._on_equal(call.peer, partition)

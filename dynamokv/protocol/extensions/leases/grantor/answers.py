@@ -5,12 +5,22 @@ A holder confirms an answer in one of two ways. It replies to the request that i
 it has stored the write, or has the very record that was read. Or it replies to ``DropCopies``, by
 which it stops reading the key locally. Otherwise the answer waits until its lease has run out.
 
-A coordinator passes each answer to ``answer``, and later replies of owners to ``on_reply``. A
-holder may *go without* the lease of an owner that seems to be away. Such an owner does not wait for
-it as a coordinator, so this member does that as a replica, in ``confirm``. A lease is *assumed* if
-this member may have granted it before its restart. To *pause* a holder is to refuse its renewals
-for a while. A *barrier* is a dummy write, by which a worker waits out any write of a member that
-has crashed.
+Three kinds of answer are held. Each comes with the records that it shows, as ``shown``:
+
+- ``answer``: a coordinator's answer to a write, or to a read of atomic keys. The operation sets
+  ``shown.is_new`` if it has written the records, and ``shown.is_read`` if the request is a read
+  whose result may be cached. Later replies of owners go to ``on_reply``.
+- ``confirm``: a replica's answer to a ``Replicate``, or to a Paxos Accept or Prepare. Say that A, B
+  and C own a key, and C seems to be away. Then the holder A may *go without* the lease of C. If C
+  coordinates a write after all, it does not wait for A. So B, which has granted A a lease, holds
+  back its answer to C until A has confirmed.
+- ``invalidate``: an owner's answer to a coordinator that no longer owns the key.
+
+The last two set neither flag: this member does not end their request, so it settles nothing.
+
+A lease is *assumed* if this member may have granted it before its restart. To *pause* a holder is
+to refuse its renewals for a while. A *barrier* is a dummy write, by which a worker waits out any
+write of a member that has crashed.
 
 Rules:
     - The leases that count are those at the moment of the quorum, not those at the start. A lease
@@ -73,7 +83,8 @@ CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.DigestMatch})
 
 
 class _Confirmation(e.Coordinated):
-    """A coordinator's request to this member as a replica."""
+    """A coordinator's request to this member as a replica. The base class is no effect: it holds
+    a request's id, origin and deadline."""
 
 
 class _Held(NamedTuple):
@@ -97,6 +108,11 @@ class _Held(NamedTuple):
 class HeldAnswers:
     """The answers of one coordinator.
 
+    Args:
+        grants: the leases that this member has granted, and the notices that wait for holders.
+        copies: this member's own state as a holder. ``partitions`` are those that it reads locally,
+            and ``loans`` what it has lent.
+
     Attributes:
         held: by request id, the oldest first.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
@@ -108,6 +124,7 @@ class HeldAnswers:
         self._state = state
         self._grants = grants
         self._copies, self._loans = copies, copies.loans
+        # A ``read_lease`` of 0 switches leases off, and then no holder is ever late.
         self._late = state.settings.read_lease * LATE_SHARE or inf
 
     def answer(
@@ -126,7 +143,8 @@ class HeldAnswers:
             and state.node_id not in shown.confirmed
             and not is_atomic_row(shown.keys[0])
         ):
-            # A write has its quorum without this member's disk, so the own copy may be older.
+            # A write has its quorum without this member's disk. Stop reading locally each key whose
+            # stored record is another than the one written.
             self._copies.drop_others(shown.keys, [*map(records.digest, shown.records)])
         leases = self._grants.unconfirmed(owners, shown.confirmed, now)
         effects: list[Effect] = []
@@ -169,8 +187,8 @@ class HeldAnswers:
         """Answer as a replica, and wait for the holders that go without this coordinator."""
         state, origin = self._state, Origin(peer, request.id)
         operation = _Confirmation(state.new_id(), origin, request, state.clock.monotonic())
-        # The coordinator itself waits for the holders that have its lease, so they count as
-        # confirmed here.
+        # ``it.without`` are the owners whose leases that holder goes without. The coordinator,
+        # ``peer``, itself waits for all other holders, so they count as confirmed here.
         known = [holder for holder, it in self._grants.leases.items() if peer not in it.without]
         shown = e.AcknowledgedRecords(
             request.keys, getattr(request, "records", ()), confirmed=known, awaited=()
@@ -189,6 +207,8 @@ class HeldAnswers:
 
     def on_recalling(self, holder: bytes, message: Recalling) -> list[Effect]:
         if lease := self._grants.leases.get(NodeId(holder)):
+            # One lease time as a grantor counts it: longer by ``MARGIN``, because the holder's
+            # clock may run slower.
             until = self._state.clock.monotonic() + self._grants.term.seconds * MARGIN
             lease.excused.setdefault(message.id, until)
         return []
@@ -204,8 +224,9 @@ class HeldAnswers:
             return []
         held.asked.append(holder)
         keys, digests = [*held.shown.keys], [*map(records.digest, held.shown.records)]
+        # A Prepare carries no records, only the digests of those that its sender has.
         if keys and not digests:
-            digests = held.operation.request.digests  # of a Prepare
+            digests = held.operation.request.digests
         return [Send(holder, DropCopies(held.operation.id, keys, digests))]
 
     def on_reply(self, holder: NodeId, message: Any) -> list[Effect]:
@@ -231,7 +252,8 @@ class HeldAnswers:
         operation, message, shown, leases, since, _ = held
         if operation.id not in (lease := leases.pop(holder)).excused:
             # ``due``: as long after the quorum as the quorum took, or later for a far holder. Only
-            # the wait beyond it counts against the holder, when its next renewal is judged.
+            # the wait beyond it counts. At a renewal, ``Grants._judge`` takes the mean of these
+            # waits, and pauses a holder that was slow again and again.
             trips, due = self._state.round_trips, 2 * since - operation.began
             if trips.distances:
                 due = max(due, trips.patience(since, (holder,)))
@@ -252,19 +274,23 @@ class HeldAnswers:
         """Send the answer, and let holders read its keys locally again."""
         copies, origin = self._copies, operation.origin
         if shown.is_read and copies.partitions:
+            # The quorum has shown the current records. Settle and cache the keys of which this
+            # member has stored the same.
             copies.after_read(operation.began, shown.keys, shown.records, shown.confirmed)
         if shown.is_new and is_atomic_row(shown.keys[0]):
             # An atomic write has ended, so its keys may be read locally again. Queue it for the
             # notices to the holders (``answered``), and for this member's own copies (``ended``).
-            # Both are handled at once if the write took a key out of the own read table
-            # (``was_cached``), which shows that it is being read. A batch gets its notices at once
-            # too.
             digests = [*map(records.digest, shown.records)]
             self._grants.answered.append(write := (shown.keys, digests))
             copies.ended.append(write)
+            # ``settled.was_cached`` has the keys that a write has taken out of the own read table.
+            # For such a key, ``settle_ended`` empties ``ended`` at once. It returns whether that
+            # has put a key back into the table, which needs the write to be stored here.
             was_cached = not copies.settled.was_cached.isdisjoint(shown.keys)
             is_in_use = was_cached and copies.settle_ended()
             if is_in_use or len(digests) > 1:
+                # The key is being read, or this is a batch: make the notices now. Only the one for
+                # the caller's process is sent here, together with the answer.
                 self._grants.make_notices()
                 return [*self._grants.notices((origin.peer,)), answer(origin, message)]
         return [answer(origin, message)]
