@@ -34,9 +34,12 @@ from dynamokv.util.threads import on_own_thread
 
 log = logs.get_logger("dynamokv.runtime")
 
-SERVE_SECONDS: Final = 0.005
-"""The application runs for this long between two turns of the ring. It is Python's default switch
-interval: a member on a thread of its own would get its turns as often."""
+SERVE_SECONDS: Final = 0.01
+"""In a long round, the application runs for this long between two turns of the ring."""
+
+LONG_ROUND_TURNS: Final = 5
+"""A round is long after this many such times. Each turn splits the batches of its round, so turns
+in the rounds of a server that is merely busy would lower its peak."""
 
 _STEPS: Final = tuple(f"dynamokv.{it}." for it in ("protocol", "runtime", "transport"))
 """Each step of a runtime, and each read of its store, has a function of these on the stack."""
@@ -54,7 +57,7 @@ class ServedInLongRounds(abc.ABC):
         self.loop = loop
         self.serve_at = math.inf
         self._context = copy_context()
-        self._is_same_round = False
+        self._is_same_round, self._began = False, 0.0
 
     @abc.abstractmethod
     def handle_due(self) -> None:
@@ -70,14 +73,15 @@ class ServedInLongRounds(abc.ABC):
             self.serve_at = monotonic()
 
     def serve_in_round(self) -> None:
-        """``handle_due``, if the loop has not come round since the last time. A call runs this
-        before it reads or submits anything, or after all its replies. Any thread may call."""
+        """``handle_due``, if the loop has not come round for long. A call runs this before
+        it reads or submits anything, or after all its replies. Any thread may call."""
         if not self._runs_here():
             return
+        is_long = monotonic() >= self._began + LONG_ROUND_TURNS * SERVE_SECONDS
         if not self._is_same_round:
             self.loop.call_soon(self._on_next_round)
-            self._is_same_round = True
-        elif not _is_in_step(sys._getframe(1)):
+            self._is_same_round, self._began = True, monotonic()
+        elif is_long and not _is_in_step(sys._getframe(1)):
             self._context.run(self._serve)
         self.serve_at = monotonic() + SERVE_SECONDS
 
