@@ -69,6 +69,8 @@ class Rerunnable:
         if kind is partial:
             return self._kept_partial(argument)
         if kind is FunctionType or kind is MethodType:
+            if kind is MethodType:
+                self._watch_parts(argument.__self__, are_private=True)
             for variable in _variables_of(argument):
                 self._keep_variable(variable)
         elif (file := _file_in(argument)) is not None:
@@ -77,6 +79,8 @@ class Rerunnable:
             if issubclass(kind, _CONTAINERS):
                 self._watch(argument, must_last=True)
             self._watch_parts(argument)
+            if callable(argument):
+                self._watch_parts(argument, are_private=True)
         elif _only_iterates(kind):
             replay = (_SyncReplay if hasattr(kind, "__next__") else _AsyncReplay)(argument)
             argument = self._replays.setdefault(id(argument), replay)
@@ -113,8 +117,8 @@ class Rerunnable:
         except OSError:  # a pipe, or a text file in the middle of an iteration
             self._restorers.append(partial(_refuse, file))
 
-    def _watch_parts(self, whole: Any) -> None:
-        parts = _parts_of(whole)
+    def _watch_parts(self, whole: Any, *, are_private: bool = False) -> None:
+        parts = _parts_of(whole, are_private=are_private)
         for part in compress(parts, map(_can_run_out, map(type, parts))):
             self._watch(part)
 
@@ -150,14 +154,17 @@ def _variables_of(function: Any) -> list[Any]:
     return variables
 
 
-def _parts_of(whole: Any) -> list[Any]:
-    """Its first items, or its attributes."""
+def _parts_of(whole: Any, *, are_private: bool) -> list[Any]:
+    """Its first items, or its public attributes; or else its private ones. Those count only for
+    the function's ``self``, because other objects may run generators of their own."""
     kind, parts = type(whole), list[Any]()
     if issubclass(kind, (list, tuple, dict)):
         items: Iterable[Any] = whole.values() if issubclass(kind, dict) else whole
         return [*islice(items, limits.TRANSACTION_KEYS_MAX)]
     if kind.__dictoffset__:
-        parts += islice(_attributes_of(whole).values(), limits.TRANSACTION_KEYS_MAX)
+        for name, part in [*islice(_attributes_of(whole).items(), limits.TRANSACTION_KEYS_MAX)]:
+            if f"{name}".startswith("_") == are_private:
+                parts.append(part)
     elif hasattr(kind, "__slots__"):
         parts += gc.get_referents(whole)[: limits.TRANSACTION_KEYS_MAX]
     return parts
