@@ -73,7 +73,7 @@ def test_the_two_parts_of_everything_have_each_check(tmp_path):
     targets = set(re.findall(r"(?m)^([a-z%-]+):[^#\n]*## ", (ROOT / "Makefile").read_text()))
     no_checks = {"help", "install", "format", "lock", "clean", "bench", "scale"}
     made_of_others = {"test-all", "test-changed", "everything", "python%"}
-    by_hand = {"fuzz", "model", "nemesis", "newest", "nogil"}
+    by_hand = {"fuzz", "model", "nemesis", "newest", "nogil", "reworded"}
     steps = set(re.findall(r"(?: s  make |TARGETS=)([a-z-]+)", usual + long))
     assert targets - steps == no_checks | made_of_others | by_hand
     assert re.findall(r"(\S+) ONLY=(.*)", usual) == re.findall(r"(\S+) EXCEPT=(.*)", long)

@@ -82,7 +82,7 @@ def test_an_adapter_uses_the_public_api_alone(name):
         "import dynamokv as d",
         "from dynamokv import limits",
         "from dynamokv.contrib import flask_store",
-        "from dynamokv.errors import UsageError",
+        "from dynamokv.api.calls import Scope",
         "dynamokv.api.url",
         "self._kv._session",
     ],

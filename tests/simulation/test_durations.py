@@ -317,7 +317,7 @@ def founding_alone():
     return until(cluster, lambda: member.ready)
 
 
-@nearly("hand_over.py: members without an heir wait up to [12 seconds] for that host")
+@nearly("hand_over.py: So they wait up to [12 seconds] for it")
 def a_hand_over_without_an_heir():
     ring, last, recycled = hand_over.ring_of(2)
     hand_over.stop(ring, hand_over.ON_GUESS, recycled)

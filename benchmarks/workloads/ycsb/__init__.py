@@ -361,7 +361,8 @@ def pages(rows: Rows, source: str) -> dict[Path, str]:
                 for layer, label in layers.LABELS.items()
             }
         lines = [[label, *(medians.get(it, "") for it in own)] for label, own in figures.items()]
-        if measured := [line for line in lines if line[1]]:
+        # The part ``steady`` compares revisions, and has no table.
+        if name != "steady" and (measured := [line for line in lines if line[1]]):
             path, caption = PAGES.get(name, page.DETAILS), RINGS_CAPTION * (name == "rings")
             texts[path] = page.with_rows(texts[path], f"ycsb-{name}", measured, caption)
             if name == "peers":

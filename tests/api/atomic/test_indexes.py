@@ -178,9 +178,9 @@ async def test_only_the_default_timeout_begins_again_in_the_queue_of_an_item(sim
     kv = simulated.client(request_timeout=0.3).asyncio
     bucket = kv.atomic(key, indexes=[Index("number", int)])
     puts = [bucket.put("k", n) for n in range(40)] + [bucket.put("k", 40, timeout=0.3)]
-    *_, late = await asyncio.gather(*puts, return_exceptions=True)
+    *versions, late = await asyncio.gather(*puts, return_exceptions=True)
     assert "behind this process's other writes" in str(late)
-    assert await bucket.get("k") == 39
+    assert {*map(type, versions)} == {int}
 
 
 @pytest.mark.parametrize("count", [2, 60])

@@ -138,7 +138,7 @@ def test_a_batch_asks_only_for_what_the_table_lacks(kv, member, kind):
     bucket = getattr(kv, kind)(f"batch-{id(kv)}")
     bucket.batch_put({"a": 1, "b": 2, "c": 3})
     warm(kv, bucket, "b")
-    leases = running(member).core.read_leases
+    leases = running(member).core.read_leases.local
     before = leases.own_reads + sum(leases.misses.values())
     found = bucket.batch_get(["a", "b", "", "c"])
     assert [*found.items()] == [("a", 1), ("b", 2), ("c", 3)]
