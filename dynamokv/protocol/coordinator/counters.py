@@ -3,38 +3,49 @@ the compaction of old increments. The coordinator of a put calls them to make it
 
 A counter is an ordinary record. Its siblings are its *parts*, and a read adds them up:
 
-- A *share* is the running total of one *actor*, a member's id in vector clocks. A share that no
-  increment has changed for its ``rest_ms`` *closes* for ever, and the actor *opens* a new one.
+- A *share* is the running ``total`` of one *actor*, a member's id in vector clocks, since the time
+  at which it was ``opened``. A share that no increment has changed for its ``rest_ms`` *closes* for
+  ever, and the actor opens a new one.
 - A *base* is the sum of all shares that closed before a time, its *cut*. To *fold* is to replace
   closed shares with a base, so that the record stays small.
-- A *reset* replaces all parts that it has seen, and notes each actor's total as an *offset*. If a
-  share of 100 is reset while its actor raises it to 105, the count is 105 - 100.
+- A *reset* replaces all parts that it has seen. It has a cut too, just after its own time, and no
+  base with an earlier cut counts. For each actor it notes an *offset*: the ``total`` and ``time``
+  of the latest share that it saw, and when that ``closes``. If a share of 100 is reset while its
+  actor raises it to 105, the count is 105 - 100.
 
-``CounterParts`` sorts a record's siblings into these. All times are those of the hybrid logical
-clock. A partition's *horizon* is a time below which this owner holds every write, and no more are
-made. A version's *dot* is its actor and time.
+All times are those of the hybrid logical clock. A partition's *horizon* is a time below which this
+owner holds every write, and no more are made. A version's *dot* is its actor and time.
 
 An example: the actors a and b have the shares 3 and 4, so the count is 7. An increment of 2 at a
 replaces a's share with 5. Once b's share has closed and the horizon has passed that time, the next
 increment folds it into a base of 4. The count is still the sum of all parts.
 
-``CounterParts`` has the ``shares`` and the ``bases``, as dicts keyed by version, the ``resets``,
-their ``offsets`` by actor, and the ``cut`` of the latest reset. A share has its ``total``, and the
-time at which it was ``opened``. An offset has the ``time`` of the share that the reset saw, and
-when that share ``closes``. The methods used here are:
+A reset, or a delete, takes two requests. The caller (``api/counters/calls.py``) first reads the
+counter, and then puts with the context of that read. That context may cover shares which the
+coordinator lacks, and it has no totals. So the caller sends the offsets of what it has read in the
+put's value. The coordinator joins the context into the counter's vector clock, and calls ``reset``.
 
-- ``closes(share)``: when the share closes.
-- ``offset_of(share)``: how much of it was reset.
-- ``sums(shares)``: for each expiry, the sum of these shares and the base.
-- ``count(wall_ms)``: the counter's value and expiry, or ``None`` if there is no counter.
+``CounterParts`` sorts a record's siblings into ``shares`` and ``bases``, dicts keyed by version in
+the order of the dots, and ``resets``. Of all resets together, it has the latest ``cut``, and each
+actor's latest offset in ``offsets``. The methods used here are:
+
+- ``latest_share(actor)``, ``closes(share)``, and ``offset_of(share)``: how much of it was reset.
+- ``sums(shares)``: a dict from expiry to the sum of these shares, less their offsets, and of the
+  base that counts for that expiry. It includes expired parts, and sums of 0. So it is empty only if
+  no share is given and no base counts.
+- ``count(wall_ms)``: the total of those sums of all shares that have not expired, with the last of
+  their expiries. ``None`` if there is no such sum: the counter is missing, deleted or expired.
+- ``merge_reset(encoded)``: adds an encoded reset to ``cut`` and ``offsets``.
+- ``offsets_after_reset()``: ``offsets``, brought up to each actor's latest share.
 
 Rules:
     - An increment replaces only the latest share of its own actor. A member that may have lost a
       write takes a new actor id, so a forgotten total never replaces a larger one.
     - Only shares that closed before the horizon are folded. An open one could be replaced
       meanwhile, and would count twice. Both times are hybrid, so clock skew cannot break this.
-    - Nothing is folded until the horizon has passed every cut. Only the base with the latest cut
-      counts, and none from before a reset, so the new base would not.
+    - For each expiry, only the base with the latest cut counts, and only if that cut is not before
+      a reset's. A new base has the horizon as its cut. So nothing is folded until the horizon has
+      passed every cut, or the new base might not count.
     - An offset stays until its share has closed before the horizon. A reset expires no earlier, so
       that it is not collected while the old total can still return.
     - An increment joins the counter's present expiry. The coordinator's copy may lack a creation or
@@ -42,8 +53,9 @@ Rules:
       share is *reissued* before the reply: with a new dot and the same total, so it counts once.
     - A share with earlier increments is not reissued. They were promised the expiry that they have.
 
-Readers could not decide the expiry instead: a share does not tell which ``ttl`` came first after a
-delete, and listings, tombstone collection and clients of 0.6 go by the stored expiries.
+The right expiry has to be stored, and cannot be worked out at each read: a share does not tell
+which ``ttl`` came first after a delete, and listings, tombstone collection and older clients go by
+the stored expiries.
 """
 
 from __future__ import annotations
@@ -82,7 +94,12 @@ class SentIncrement(NamedTuple):
 
     def corrected(self, merged: KeyState, actor: Actor, wall_ms: int) -> Version | None:
         """Its share in ``merged``, with the expiry that follows from the other parts there.
-        ``None`` if the share stays as it is."""
+        ``None`` if the share stays as it is.
+
+        For example, the coordinator has missed the creation of a counter that expires at noon. So
+        it opens a share with the increment's own expiry, one o'clock. ``merged``, which includes
+        the quorum's copies, shows the older share, and the result is the new one, expiring at noon.
+        """
         parts = CounterParts(merged.versions)
         sent, held = self.parts.latest_share(actor), parts.latest_share(actor)
         if not (sent and held):
@@ -100,9 +117,13 @@ class SentIncrement(NamedTuple):
         if others := CounterParts({*merged.versions} - {held}).count(wall_ms):
             expires_ms = others.expires_ms  # The counter exists, so the increment joins it.
         elif is_new and not self.parts.sums(self.parts.shares.keys() - {sent}):
-            return None  # It has created the counter, and rightly so.
+            # The coordinator had no other share or base, not even an expired one. So the share has
+            # joined nothing, and already has the expiry of a new counter.
+            return None
         else:
-            expires_ms = self.expires_ms  # The counter was gone, so the increment creates it.
+            # The share may have joined a counter that has since turned out to be deleted or
+            # expired. So the increment creates the counter, with its own expiry.
+            expires_ms = self.expires_ms
         return held._replace(expires_ms=expires_ms) if expires_ms != held.expires_ms else None
 
 
@@ -130,7 +151,7 @@ class CounterWrite:
         self._fold()
         time = self._next_time()
         share = Share(time, REST_MIN_MS, 0)
-        # This actor's latest live share, if it has one.
+        # This actor's latest live share, if it has one: an actor's dots are in order of time.
         for last in own[-1:]:
             # A share has one expiry, so an increment with another expiry opens a new share.
             if time < parts.closes(last) and last.expires_ms == expires_ms:
@@ -143,14 +164,15 @@ class CounterWrite:
         self._add(time, share._replace(total=share.total + amount).encode(), expires_ms)
 
     def reissue(self, share: Version) -> None:
-        """Replace the share of the same dot, unless it has closed, and so may be folded."""
+        """Store the result of ``SentIncrement.corrected`` under a new dot, in place of the share
+        with its old dot. A share that has closed stays, because it may have been folded."""
         if (time := self._next_time()) < CounterParts([share]).closes(share):
             self._drop([it for it in self.state.versions if it.dot == share.dot])
             self._add(time, share.value, share.expires_ms)
 
     def reset(self, read: bytes, count: int | None, expires_ms: int) -> None:
-        """Replace all parts with this count, or with none. ``read`` is a reset with the offsets of
-        the parts that the context covers, and this replica may lack."""
+        """Replace all parts with this count, or with none for a delete. ``read`` is the encoded
+        offsets of the parts that the caller has read, some of which this replica may lack."""
         parts, time = CounterParts(self.state.versions), self._next_time()
         parts.merge_reset(read)
         # Keep an offset only for a share that may still come back. This actor's own cannot grow any
@@ -161,7 +183,9 @@ class CounterWrite:
             if actor != self._actor and it.closes >= self._horizon
         }
         self._drop({*self.state.versions})
-        cut = time + 1  # An owner with such a horizon knows of this reset.
+        # A base's cut is its maker's horizon, and only a horizon above ``time`` proves that the
+        # maker held this reset. Any other base may include shares from before it.
+        cut = time + 1
         self._add_reset(time, cut, offsets)
         if count is not None:
             # As a base, the count does not add up with that of a repeated or concurrent call.
@@ -198,5 +222,6 @@ class CounterWrite:
 
     def _add(self, time: int, value: bytes, expires_ms: int) -> None:
         versions, context = self.state
-        new = Version(Dot(self._actor, time), value, False, expires_ms)
+        new = Version(Dot(self._actor, time), value, False, expires_ms)  # not a tombstone
+        # ``pruned`` drops redundant entries of the vector clock, and no version.
         self.state = pruned(tuple(sorted((*versions, new))), {**context, self._actor: time})

@@ -1,8 +1,9 @@
 """The join request, and the replies to join requests and management calls.
 
-These helpers only build messages, for the rest of the package. A process sends a join request to
-get a *place*, an entry among the topology's members. A management call is an operator's, such as
-``leave``. An ``Origin`` says where a reply goes: the peer, and the id of its request.
+These helpers build messages and their texts for the rest of the package, and change no state. A
+process sends a join request to get a *place*, an entry among the topology's members. A management
+call is an operator's, such as ``leave``. An ``Origin`` says where a reply goes: the peer, and the
+id of its request.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ def member_of(request: m.AnyJoinRequest, state: MemberState = MemberState.UP) ->
 
 def as_newcomer(state: ProcessState) -> Introduction:
     """How this process introduces itself, without its ring. ``run`` is a random number that tells
-    it from any other process."""
+    it from any other process. ``queue_delay`` already has such a number, its ``life``."""
     settings, run = state.settings, state.load.queue_delay.life
     layout = settings.cluster, settings.partitions, settings.n
     return newcomer(*layout, state.node_id, settings.address, run)
@@ -89,16 +90,18 @@ def as_newcomer(state: ProcessState) -> Introduction:
 
 def turn_away(me: Introduction, origin: Origin, request: m.AnyJoinRequest) -> list[Effect]:
     """Refuse a place if the asker has other settings than this process, ``me``, or claims its
-    address; nothing otherwise. ``meet`` (``joining/verdicts.py``) then says ``IGNORE`` or
-    ``STOP``."""
+    address; nothing otherwise. ``meet`` (``joining/verdicts.py``) says ``IGNORE`` for another
+    cluster name, and ``STOP`` for other ``partitions`` or ``n``, or for the address."""
     layout = request.cluster, request.partitions, request.n
     try:
-        # The request has no ``run``, so any other than the own stands in.
+        # The request has no ``run``, and any number other than this process's will do.
         asker = newcomer(*layout, member_of(request).node_id, request.address, me.run ^ 1)
     except ValueError as error:
         return no(origin, m.JoinReason.MISMATCH, str(error))
     if meet(asker, me) not in (IGNORE, STOP):
         return []
+    # These are the first three fields of ``me``. ``same_name`` is ``==``, except that it ignores
+    # quotes and white space around a text.
     differences = "; ".join(
         f"{name} is {ours!r} in the ring and {theirs!r} in the joining process"
         for name, ours, theirs in zip(("cluster", "partitions", "n"), me, layout, strict=False)
@@ -132,6 +135,7 @@ def undecided(origin: Origin, text: str) -> list[Effect]:
 
 
 def unknown_member(origin: Origin, name: str) -> list[Effect]:
-    """Refuse a call that names a member which the ring does not have."""
+    """Refuse a call that names a member which the ring does not have. The caller may have meant to
+    remove a key, and not a member."""
     advice = "status() lists the members, and delete() removes a key"
     return refused(origin, f"no member has the address or id {name!r}: {advice}")

@@ -23,14 +23,18 @@ class LoadControl:
     """The load control of one member or client. The arguments are its settings.
 
     Attributes:
+        has_rate_limits: the runtime sets it if it limits the rate of calls to this member.
         round_trips: how far away each member is. Its ``distances`` is empty in a local network.
-        admission: bounds the requests in flight, by count and by bytes.
+        admission: bounds the requests in flight, by count and by bytes. Its ``trailing`` reads
+            have replied, and only wait for further answers to repair.
         large_records: bounds the bytes of stored records that they hold.
         credit: flow control, which bounds the unanswered messages at each peer.
         hedging: when a late read asks one more owner.
-        answer_times: which peers *lag*: their recent answers were later than usual.
+        answer_times: which peers *lag*: their recent answers were later than usual. It
+            passes new read latencies to ``hedging.adapt``.
         retries: limits retries to a share of all requests.
-        background_rate: throttles repair and moves while they slow requests down.
+        background_rate: throttles repair and moves while they slow requests down. For that it
+            times all requests, so it also has their totals.
         queue_delay: how long incoming messages have waited, so that expired requests are refused.
     """
 
@@ -44,7 +48,7 @@ class LoadControl:
         hedge_after: float,
         background_bytes_per_second: int | None,
     ) -> None:
-        self.has_rate_limits = False  # whether the runtime counts the calls that reach this member
+        self.has_rate_limits = False
         self.round_trips = RoundTrips()
         self.admission = Admission(in_flight_max, in_flight_bytes_max)
         self.large_records = LargeRecords(in_flight_bytes_max)
@@ -59,7 +63,8 @@ class LoadControl:
         """Seconds after which a read that has asked these replicas is hedged."""
         delay, answer_times = self.hedging.delay, self.answer_times
         if answer_times.lags and not answer_times.lags.keys().isdisjoint(asked):
-            # One of them lags, so do not wait for it much longer than answers usually take.
+            # One of them lags. While hedges are to spare, shorten the delay to ``outlier`` seconds,
+            # a multiple of the usual answer time.
             delay = self.hedging.early(answer_times.reads.outlier, delay)
         return self.round_trips.patience(delay, asked) if self.round_trips.distances else delay
 

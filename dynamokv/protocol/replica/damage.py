@@ -3,7 +3,8 @@
 The storage engine *quarantines* a key range whose file is corrupt: reads of it fail. Anti-entropy
 then fetches the copies of all other owners. This module records the lost ranges, and who has sent a
 copy since. When all have, those ranges may be read again. Only the recorded ones are released,
-because the store may lose more in the meantime.
+because the store may lose more in the meantime. A key that is written in a quarantined range is
+readable again, so the store then reports that range in pieces.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from dynamokv.wire.stored import keys as row_keys
 
 UNREADABLE: Final = b"\xff" * SUM_BYTES
 """The Merkle root that an owner sends if it cannot read its whole partition. It equals no real
-root, so the comparison always finds a difference."""
+root, so the comparison finds a difference. If the peer's copy is damaged too, the peer answers that
+everything differs."""
 
 
 class UnreadableTree(Tree):
@@ -44,8 +46,8 @@ class PartitionDamage:
         self.given: set[NodeId] = set()
 
     def covers(self, lost: list[Range]) -> bool:
-        """Whether all these ranges lie inside the known damage. A new write to a quarantined range
-        splits it, so the remaining pieces are no new damage."""
+        """Whether all these ranges lie inside the known damage. The pieces of a range that a write
+        has split are no new damage."""
         return all(
             any(start <= first and last <= end for start, end in self.lost)
             for first, last in set(lost).difference(self.lost)
@@ -55,6 +57,7 @@ class PartitionDamage:
 class DamagedPartitions(dict[int, PartitionDamage]):
     """The current damage of each partition of this member. The anti-entropy scheduler calls ``now``
     before an *exchange*, its comparison and repair with one owner, and ``given_by`` after it.
+    ``MerkleTrees.cannot_read`` calls ``begin`` at the first failed read.
 
     Args:
         fresh: anti-entropy's list of partitions to compare. New damage adds its partition to it.

@@ -5,15 +5,21 @@ unreadable rows or an unfinished move rule out other uses. A ``Use`` is the tupl
 that forbid it. For example, counting in a quorum excludes ``UNPREPARED``. A partition is
 *unprepared* if this member is its new owner, and has yet to delete the rows of an earlier copy.
 
-Other parts of the core report what has happened by the ``on_...`` methods, and assign no attribute.
-Before they use the copy, they ask ``why_not``. The fast path of puts and gets tests only
+Other parts of the core must assign no attribute, but report what has happened by the ``on_...``
+methods. Before they use the copy, they ask ``why_not``. The fast path of puts and gets tests only
 ``is_fully_eligible``.
 
 From its neighbours:
+    - ``eligibility.py`` lists each use with its conditions. ``IN_DOUBT`` is about the given
+      partitions, and ``ANY_DOUBT`` about any: it forbids reads without a quorum. ``UNREADABLE``
+      means that a read has failed, and forbids listing or streaming a whole partition. ``DAMAGED``
+      includes loss that no read has met yet, and forbids Paxos promises.
+    - ``doubt.partitions``: for each partition in doubt, the owners with which this member has
+      caught up. ``doubt.begin`` enters partitions, each with no such owner.
     - ``ring.unprepared``: the unprepared partitions.
     - ``trees.unreadable``: the partitions in which a read has failed. ``trees.cannot_read`` enters
-      one, and returns whether it is new there. ``has_loss`` is true of these, and also of those in
-      which the store has *quarantined* a key range, because its file is corrupt.
+      one, and returns whether it is new there. ``unreadable.has_loss`` is true of these, and of
+      those in which the store has *quarantined* a key range, because its file is corrupt.
     - ``ring.replicas``: the members that take a partition's writes.
 """
 
@@ -38,12 +44,13 @@ class ReplicaHealth:
 
     Attributes:
         is_fully_eligible: the member is in service, and all its partitions count in quorums.
+            Damage does not prevent that, because a read of a damaged key fails by itself.
         doubt: the partitions in which it may lack writes that it has acknowledged.
         in_grace: it has just started, and waits for peers to confirm that its data is current.
         refusal: why it serves nothing: it is in no ring any more, or a rival ring outranks it.
         closing: a clean shutdown is in progress, and nothing new is accepted.
         writable: its disk takes writes, as far as is known.
-        stalled: its disk does not answer, and the other owners go on without it.
+        stalled: its disk does not answer, and it has withdrawn: the other owners go on without it.
         holds_off_writes: it queues no more writes, because it is ``stalled``, or because too many
             already wait for a disk that does not answer.
         memory_full: the error for writes that add data, while the store is at its size limit. Any
@@ -53,7 +60,8 @@ class ReplicaHealth:
         was_clean: the last run ended cleanly, or there was none. Otherwise its last writes may be
             lost.
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
-        store_damaged: it may have lost synced writes, and does not know of which keys.
+        store_damaged: that loss may include synced writes of unknown keys, as when a corrupt log
+            was cut off. If only unsynced writes are lost, ``store_forgot`` alone is set.
     """
 
     def __init__(

@@ -17,21 +17,26 @@ them, after a start or a change of owners. ``HintDelivery`` calls ``count`` unti
 ended. It also sends each ``page`` to its target, and then calls ``forget``.
 
 The count and the writes run side by side. The totals cover the rows before the count's ``_cursor``,
-so a write updates them only there, and leaves later rows to the count. If a hint cannot be read,
-its partition becomes ``doubtful``: it counts as having hints, so that none of its tombstones is
-collected.
+so a write updates them only there, and leaves later rows to the count. So ``counted`` says that the
+totals are complete. If a hint cannot be read, its partition becomes ``doubtful``: it counts as
+having hints, so that none of its tombstones is collected. (That is not a replica's being in doubt.)
 
 From its neighbours:
-    - A row is *cold* if it has to be fetched from the disk. The *working set* holds the others, and
-      ``has`` asks for them. A cold read raises ``WouldBlock`` while ``may_retry`` is set, which
-      says that the step has changed nothing yet, and can be repeated. Otherwise the read waits for
-      the disk. ``require`` fetches rows at the start of a step, and ``attempt`` lets one function
-      raise ``WouldBlock`` even later.
-    - The *read budget* cuts a scan to one ``page`` for each step. It draws rows from an iterator
-      until their number, their size or its time is used up, or a row is cold. ``is_last`` says that
+    - A row is *cold* if it has to be fetched from the disk. The *working set* holds the others. A
+      cold read raises ``WouldBlock`` while ``may_retry`` is set, which says that the step has
+      changed nothing yet, and can be repeated. Otherwise the read waits for the disk. ``attempt``
+      sets it for one function that is safe to repeat. ``require`` begins to fetch those of some
+      rows that are cold, and then raises. ``has`` does the same, but returns False instead.
+    - The *read budget's* ``page`` draws rows from an iterator, with ``may_retry`` set, until their
+      number, their size or its time is used up. It takes at least one row, and never draws one that
+      it does not take, so a generator may do its work before each ``yield``. ``is_last`` says that
       the iterator has ended.
+    - If the *first* row of such a page is cold, ``WouldBlock`` passes through, and the caller tries
+      again later. At a *later* cold row, the page just ends. So an empty page means that there are
+      no rows, never that they are cold.
     - ``reader.scan`` raises ``StorageError`` at a key range that the store has *quarantined*,
-      because its file is corrupt. ``scan_readable`` skips such ranges.
+      because its file is corrupt. ``scan_readable`` skips such ranges. ``reader.staged`` has the
+      rows whose write is queued or under way.
 
 Sources: Dynamo (DeCandia et al., SOSP 2007), section 4.6.
 """
@@ -114,9 +119,11 @@ def after_partition(hint_key: bytes) -> bytes:
 def after_window(cursor: bytes, partitions: int) -> bytes:
     """The key at which a scan from this cursor ends, in a ring with this many partitions:
     ``WINDOW_PARTITIONS`` further on. The range is kept short because a scan copies all its rows
-    that are in memory, however few are read."""
+    that are in memory, however few are read. A target's last window is open-ended, so that the scan
+    finds the next target, whose id is not known."""
     for partition in partitions_of(cursor):  # at most one
         if partition + WINDOW_PARTITIONS < partitions:
+            # The last two bytes of that key are the partition.
             return after_partition(cursor)[:-2] + (partition + WINDOW_PARTITIONS).to_bytes(2)
     return row_keys.END_OF_HINTS
 
@@ -171,17 +178,22 @@ class HintStore:
     Attributes:
         by_target: totals, by target with at least one hint.
         size: bytes of all hints.
-        is_cold: the last step of the count has ended at a cold row.
+        is_cold: the last step of the count has stopped because the first row of a page was cold.
         doubtful: partitions with hints that could not be read in the last count.
         unhinted: partitions in which an owner missed a write without a hint; anti-entropy has to
             compare them.
         missed_ms: by owner, the wall time of the first write without a hint that it may still lack.
-        arriving_until: until then, in monotonic seconds, another region is taken to be still
-            delivering its hints to this member.
+            Anti-entropy reports the replication lag from it, and compares with these owners even
+            if they are in another region. It removes an entry when that owner has caught up.
+        arriving_until: only kept here. ``HintDelivery`` sets it, in monotonic seconds, when hints
+            arrive from another region. Until then, anti-entropy does not compare with other
+            regions, because that would carry the same records.
         actors: by partition, the *actor* id, its name in vector clocks, under which this member
-            makes versions without owning the partition. A new version covers all earlier ones of
-            its actor, so an id holds only as long as every hint that was made under it is here. It
-            is never stored.
+            makes versions without owning the partition. ``make_as_fallback`` builds such a version
+            on the key's hints, and enters a random id here if there is none. It is never stored.
+            This class removes an id as soon as a hint that was made under it may be gone, because a
+            version covers all earlier ones of its actor. Suppose that x was written, delivered and
+            forgotten. A later y under the same id would erase x, although nobody who wrote y saw x.
     """
 
     def __init__(
@@ -226,7 +238,8 @@ class HintStore:
 
     @property
     def total(self) -> int:
-        """The number of hints that have been counted."""
+        """The number of hints that have been counted. A target's totals may be negative after
+        damage (see ``_update_totals``)."""
         return sum(max(0, stats.keys) for stats in self.by_target.values())
 
     @property
@@ -259,14 +272,16 @@ class HintStore:
         self._working_set.require([it for it in rows if not self._is_absent(it)])
 
     def full_for(self) -> list[NodeId]:
-        """The targets whose limit is reached: the largest hints that were refused still do not fit.
-        Without a refusal, which a restart forgets, a hundredth of the limit has to fit."""
+        """For alerts and metrics, the targets whose limit is reached: the largest hints that were
+        refused still do not fit. Without a refusal, which a restart forgets, a hundredth of the
+        limit has to fit."""
         least = min(self._target_bytes, self._all_bytes) // 100
         targets = sorted({*self.by_target, *self._refused})
         return [it for it in targets if not self._has_room(it, self._refused.get(it, least))]
 
     def forget_refusals(self, absent: Container[NodeId]) -> None:
-        """Forget what did not fit for the targets that have no hints, and are not ``absent``."""
+        """Forget what did not fit for the targets that have no hints, and are not among the
+        ``absent``, the members that are down. That ends their alert."""
         self._refused = {
             it: size for it, size in self._refused.items() if it in absent or it in self.by_target
         }
@@ -339,8 +354,8 @@ class HintStore:
     def add_data(
         self, target: NodeId, keys: Sequence[bytes], new: Sequence[bytes], *, bounded: bool = True
     ) -> list[Row] | None:
-        """Rows with hints that contain these records; ``None`` if there is no room. The caller has
-        validated the records.
+        """Rows with hints that contain these records; ``None`` if ``_add_hints`` refuses them. The
+        caller has validated the records.
 
         ``bounded=False`` ignores the size limits. It is for stored hints that are reassigned to a
         row's new owners, because refusing those could lose an acknowledged write.
@@ -363,16 +378,19 @@ class HintStore:
         bounded: bool = True,
     ) -> list[Row] | None:
         """Add the hints of these keys and their ``new`` records to the totals, and return their
-        rows; ``None`` if they are refused."""
-        self._working_set.may_retry = False  # the totals are about to change
+        rows. If ``bounded``, the result is ``None`` when there is no room, the member is departing,
+        or an old hint that has to be merged is cold."""
+        # The totals are about to change, so the whole step cannot be repeated any more. But
+        # ``_changes`` only reads, so it may still raise instead of waiting for the disk.
+        self._working_set.may_retry = False
         try:
             changes = self._working_set.attempt(self._changes, target, keys, new, kind)
         except WouldBlock:
             if bounded:
                 # An owner has failed in the middle of the request, so ``require`` has not fetched
-                # its hints.
+                # its hints. Refuse them, rather than make the event loop wait.
                 return None
-            changes = self._changes(target, keys, new, kind)
+            changes = self._changes(target, keys, new, kind)  # This read waits for the disk.
         # The bytes that the hints add. A replaced hint already has its key.
         grown = sum(len(it) - len(old) if old else len(at) + len(it) for at, old, it in changes)
         if bounded and self._is_departing():
@@ -430,6 +448,7 @@ class HintStore:
 
         Raises:
             StorageError: the target has hints, and none can be read.
+            WouldBlock: the page's first hint, or its record, is cold.
         """
         first = row_keys.HINTS + target
         if start > first:
@@ -447,6 +466,8 @@ class HintStore:
         partitions = sorted(stats.partitions) if stats is not None else []
         begins = [first + partition.to_bytes(2) for partition in partitions]
         damage: StorageError | None = None
+        # Usually the first pass is the only one. Another follows only if damage has left the page
+        # empty. A target's hints end at ``first + END_OF_DATA``, which is above every row key.
         for begin in [start, *(begin for begin in begins if begin > start)]:
             try:
                 self._fill(page, self._reader.scan(begin, first + row_keys.END_OF_DATA), items)
@@ -531,7 +552,8 @@ class HintStore:
         self.size = 0
         self._cursor = row_keys.HINTS
         self.doubtful.clear()
-        self.actors.clear()  # The disk may have refused a hint.
+        # The disk may have refused a hint. If only owners have changed, a new id does no harm.
+        self.actors.clear()
         self._unreadable_targets.clear()
 
     def count(
@@ -558,7 +580,9 @@ class HintStore:
             }
             for target, stats in self.by_target.items():
                 if not self._has_room(target, limits.BATCH_GROUP_BYTES):
-                    # Further hints may not have fitted, and a restart has forgotten that.
+                    # There is no room for the writes of one full message of a batch. So hints may
+                    # have been dropped before a restart, which has forgotten ``missed_ms``. If not,
+                    # the entry costs at most some comparisons, and overstates the lag meanwhile.
                     self.missed_ms.setdefault(target, stats.oldest_ms)
         return strays
 

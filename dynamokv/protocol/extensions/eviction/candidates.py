@@ -1,13 +1,14 @@
 """Candidates for eviction: decides whether a stored row holds a value that may be removed.
 
-That is a value which has an expiry, or is *marked*: the application has written it as a cache
-entry, with a prefix that says so. Eviction and the sweep of expired values call ``candidate_of``
-for each row that they scan.
+That is a value which has an expiry and at least ``SMALL_BYTES``, or one that is *marked*: the
+application has written it as a cache entry, with a prefix that says so. Eviction and the sweep of
+expired values call ``candidate_of`` for each row that they scan.
 
 Rules:
     - An ordinary key is marked only if all of its siblings are, and expires with the last of them.
     - A lock is no candidate: it ends by its owners' timers, not by a wall clock.
-    - Nor is a set or a counter: the removals in an expired sibling still count.
+    - Nor is a set or a counter. Their siblings also record removed elements and resets, which count
+      after the sibling's expiry. Without them, what was removed could come back.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from dynamokv.wire.stored.set_values import SET_HEADER
 
 SMALL_BYTES: Final = 256
 """A smaller value takes less room than its tombstone. Its removal gains little until that is
-collected, and an expired one is collected as soon without it."""
+collected, and an expired value is collected just as early if no tombstone is written."""
 
 
 class Candidate(NamedTuple):
@@ -73,8 +74,10 @@ def _atomic(key: bytes, record: bytes) -> Candidate | None:
     if register is None or not register.content:
         return None
     _, version, expires_ms, _, _, content = register
-    # The time of the last write is in its dot. Extending the expiry renews that, not the version.
+    # The time of the last write is in its dot. A touch of an atomic key makes a new dot, although
+    # the key's version number stays.
     written_ms = wall_ms_of(max(dot.time for dot in records.dots_of(record)))
+    # An atomic key has two marks: for a whole value, and for the head of one that is split.
     is_marked = content.startswith(evictable.KINDS)
     digest = records.digest(record)
     return Candidate(key, digest, version, len(content), written_ms, expires_ms, is_marked)

@@ -1,19 +1,34 @@
 """A process's profile: the facts that it tells in an ``Introduction``, taken from its state.
 
-Split-brain detection (``meetings.py``) exchanges introductions. If two processes are *rivals*,
-members of two rings of one name or copies of one directory, these facts decide which one stays:
+Split-brain detection (``meetings.py``) exchanges introductions, and ``verdicts.py`` compares them.
+A ``cluster`` is the configured name of a deployment. A ``ring`` is the id that one founding has
+made, ``cluster_id`` in the topology. Two processes of one cluster are *rivals* if they have two
+rings, two topologies of one epoch (``lineage``, a hash of the members, tells these apart), or
+copies of one directory. ``run``, a random number, tells any two processes apart.
 
-- ``reach``: whether its ring has only a minority, has a quorum, or serves.
-- ``stake``: what its ring would lose: nothing, its independence (it has no seeds), or writes.
-- ``lineage``: a hash of the members and their addresses, which tells two records of one epoch
-  apart.
-- ``is_home``: it runs at the address that its directory has recorded, so it is probably no copy.
-- ``run``: a random number for each process. ``run ^ 1`` stands for any other process.
+Only one rival stays. Between different members, the first of these that differs decides:
 
-The verdict on two rivals (``verdicts.py``) favours the higher stake, and then, roughly, the older
-ring or the higher reach. Of two copies of one member, it favours the one that serves or is at home.
+1. The higher ``stake``, which is what the ring would lose: ``NOTHING``, ``INDEPENDENCE`` (a member
+   has no seeds, so it was never told to join another ring), or ``WRITES``.
+2. The earlier founding time, which is part of the ring id. It does not help an only member that
+   does not serve yet, probably a forgotten disk, unless the other ring ``is_provisional``.
+3. The higher ``reach``: ``MINORITY``, ``MAJORITY`` (it has a quorum), or ``SERVING``.
+4. The larger ``size``, the number of members; then the earlier founding, and the higher ring id.
+
+At equal stakes, a ring with only a ``MINORITY`` makes no other stop.
+
+Between two copies of a member that has fellows, the order is ``reach``, ``is_home`` (it runs at the
+address that its directory has recorded), the epoch, and the earlier ``started_ms``. Of two copies
+of an only member, the one that started first stays. But the other does if its directory was used
+later (``used_ms``), and is at home or was last used before the first started. At equal times of
+use, the one at home stays, unless the first already serves.
+
+The loser stops serving. It joins the winner by itself only if it has nothing to lose, or if it
+``rejoins``, the winner serves, and its own ring is the same or was provisional. A ring that
+``is_durable`` never joins one that is only in memory.
+
 Some processes cannot introduce themselves. ``of_earlier`` and ``of_other_ring`` make up facts for
-them, chosen so that the verdict comes out right.
+them, which put them at the right place in these orders. Their ``run ^ 1`` is just another number.
 """
 
 from __future__ import annotations
@@ -41,7 +56,8 @@ _TRACES: Final = (
     (b"", row_keys.END_OF_DATA),
     (row_keys.HORIZONS, row_keys.WATERMARK_ROW),
 )
-"""What a write leaves: a row, a hint, or the horizon of a row that was collected."""
+"""The key ranges in which a write leaves a trace: all data rows, and the horizons, which remain
+when a deleted row is collected. A third trace, a hint, is looked for in the hint store."""
 
 
 class Profile:
@@ -57,9 +73,9 @@ class Profile:
         self._stake: int = Stake.NOTHING.value if state.seeds else Stake.INDEPENDENCE.value
         address = state.settings.address
         self._is_home = addresses_of(stored).get(state.node_id, address) == address
-        # Only a clean shutdown takes back the lead of the ceiling. With it, a snapshot would seem
-        # later than the shutdown that followed.
-        # A running member stores its ceiling ``CLOCK_CEILING_STEP_MS`` ahead of the clock.
+        # A running member stores its ceiling ``CLOCK_CEILING_STEP_MS`` ahead of the clock, and only
+        # a clean shutdown takes that lead back. Otherwise it is subtracted here, or a snapshot of a
+        # running member would seem later than the shutdown that followed.
         lead_ms = 0 if state.health.was_clean else CLOCK_CEILING_STEP_MS
         self._used_ms = max(0, wall_ms_of(state.hybrid.ceiling) - lead_ms)
         self._started_ms = state.clock.wall_ms()
@@ -80,7 +96,8 @@ class Profile:
             is_provisional=is_provisional(ring.cluster_id, state.clock.wall_ms()),
             # It may set its store aside, and join a rival as a new member.
             rejoins=state.settings.rejoins and state.settings.durable,
-            # Once its fellows write to it here, a stale original must not oust it.
+            # A directory that has moved to a new address is at home there once it has served
+            # with fellows. The stale copy at the old address must not oust it then.
             is_home=self._is_home or (self.has_served and len(members) > 1),
             used_ms=self._used_ms,
             started_ms=self._started_ms,
@@ -92,7 +109,8 @@ class Profile:
         # A member is ``displaced`` if another process answers at its address.
         reachable = state.peers.up - state.peers.displaced
         group = state.ring.topology and GroupService(state.ring.topology, reachable)
-        # The members that it reaches are a quorum of some partition, at least in one region.
+        # The members that it reaches are a quorum of ``any`` one partition: among its owners in
+        # some region (``regions`` lists those), or among all its owners.
         if group and (group.regions(any) or group.serves(Consistency.QUORUM, quantifier=any)):
             reach = Reach.SERVING if self.has_served and not health.refusal else Reach.MAJORITY
         # A store that is in doubt may have lost writes, so its ring is taken to have some.
@@ -117,9 +135,13 @@ class Profile:
 
     def of_earlier(self, address: str, it: Identified) -> Introduction:
         """The introduction that stands for a process of an earlier release, which only names its id
-        and epoch. That process never gives way. So it counts as the incumbent, which has run since
-        the time 0, unless it is clearly a copy of this member. A disk image has the release of its
-        day, and that copy is refused by its own rules."""
+        and epoch. That process never gives way. So it gets the best facts of a copy: it serves, is
+        at home, and has run since the time 0.
+
+        The exception is a clear copy of this member, such as a disk image from before an upgrade,
+        which boots the old release. It keeps the lowest reach and is not at home, so this member
+        goes on. It is left to the checks of the old release to refuse that copy.
+        """
         me = self.sketch()
         known = me._replace(member=it.node_id, address=address, run=me.run ^ 1, epoch=it.epoch)
         # The epoch 0 means that it has no ring. Otherwise it is taken to be in this one.
@@ -132,9 +154,16 @@ class Profile:
 
     def of_other_ring(self, address: str, cluster: str) -> Introduction:
         """A process of another ring that has not introduced itself, and never will if it is of an
-        earlier release. It outranks an unwritten ring, and a lone member that is starting."""
+        earlier release.
+
+        It may hold data, so it gets ``WRITES``, and outranks an unwritten ring. Against a written
+        one, ``MAJORITY``, the size 1 and the highest id let it outrank only a minority, or an only
+        member that does not serve yet. So it stops no written ring that serves.
+        """
         me = self.sketch()
+        # Its node id is unknown, so 16 zero bytes stand in.
         known = me._replace(cluster=cluster, member=bytes(16), address=address, run=me.run ^ 1)
-        # A ring id begins with its founding time, so this ring counts as the younger one.
+        # The founding time follows the first six bytes of a ring id. So neither ring is the older,
+        # and this id wins a tie.
         known = known._replace(ring=b"\xff" * 6 + me.ring[6:], size=1)
         return known._replace(reach=Reach.MAJORITY.value, stake=Stake.WRITES.value)

@@ -2,8 +2,8 @@
 
 A member keeps a rising counter for each peer, stores it, and then sends it. The peer remembers the
 highest value. If that is above what the member's store holds, the store has gone back in time.
-``StaleDiskDetection`` runs that exchange, and this module keeps its rows. Messages and stored
-formats call a counter a *mark*::
+``stale_disk.py`` runs that exchange, and this module keeps its rows. Messages and stored formats
+call a counter a *mark*::
 
     marks row = version u8 = 1 | told u64 | heard u64          one for each other member
 """
@@ -26,14 +26,15 @@ _ROW: Final = Struct(">BQQ")
 
 @dataclass(slots=True)
 class HighWaterCounters:
-    """What this member and one other know of each other.
+    """What this member and one other know of each other. Only ``told`` and ``heard`` are stored.
 
     Attributes:
         told: this member's counter for the peer, which ``stale_disk.py`` raises and sends.
         heard: the highest counter that the peer has sent.
         confirmed: the value of ``told`` that the peer remembers; ``None`` until it has answered
             since this member started.
-        should_rise: the member has started or taken writes since ``told`` was raised.
+        should_rise: the member has started or taken writes since ``told`` was raised. A snapshot
+            that lacks those writes is noticed only if the counter rises after them.
         was_unreadable: the row was damaged, so a low ``told`` is blamed on that, not on a restore.
     """
 

@@ -6,10 +6,10 @@ deletion had not reached its owner yet. Another could come from after the tombst
 Merged, they return the deleted value.
 
 One member leads a collection, and asks all members to agree before any tombstone is dropped. Each
-member's tombstone collector passes its last answer, ``Agreed``, through this barrier: it calls
-``hold``, and then ``release`` on its ticks. Tombstones are dropped only in the partitions that
-every member's answer lists. Safety depends on no clock: a read may take any time, and a member that
-is paused does not answer.
+member's tombstone collector passes ``Agreed``, its answer to the step ``ADOPT`` (store the new
+horizon), through this barrier: it calls ``hold``, and then ``release`` on its ticks. Tombstones are
+dropped only in the partitions that every member's answer lists. Safety depends on no clock: a read
+may take any time, and a member that is paused does not answer.
 """
 
 from __future__ import annotations
@@ -25,8 +25,11 @@ from dynamokv.wire.messages.rounds import Agreed
 
 class PendingReads(Protocol):
     def partitions_read(self, partitions: Collection[int], before: int) -> set[int]:
-        """The partitions, among these, that unanswered reads with ids below ``before`` need. No
-        such read repairs a key in the other partitions afterwards."""
+        """The partitions, among these, that unanswered reads with ids below ``before`` need.
+
+        It must also end the earlier reads of these partitions that have replied, and only wait to
+        repair stale owners. Such a repair could write a deleted value back.
+        """
 
 
 class _HeldAnswer(NamedTuple):

@@ -9,8 +9,10 @@ it checks its rows against a peer with a newer horizon, one page of one partitio
     HOLD    ->   does the peer still have that horizon? If so, ``Agreed`` lists the partition
     delete the versions below the horizon that the peer does not know; merge the others as usual
 
-This only deletes and updates local rows. Anti-entropy and hints bring the missing ones. When both
-members are equal, the horizon is adopted (``horizon_gossip``).
+``HOLD`` is only a question, and changes nothing at the peer. A resync only deletes and updates
+local rows. Anti-entropy and hints bring the missing ones. When both members have the same records,
+the horizon is adopted (``horizon_gossip``). Metrics call a resync a *rebuild*, and its limits are
+named ``CATCH_UP_...``.
 """
 
 from __future__ import annotations
@@ -43,7 +45,8 @@ class Resync(BackgroundTask):
 
     Horizon gossip calls ``begin``. The base class calls ``step`` between ``wake`` and ``sleep``.
     Its ``has_turn`` asks the rate limit of background work, and its ``scan`` reads one page of
-    rows. Each request's answer or timeout goes to ``_on_outcome``.
+    rows. That returns ``None`` if the rows are cold, so that the next step tries again, or after it
+    has called ``on_damage``. Each request's answer or timeout goes to ``_on_outcome``.
     """
 
     name = "resync"
@@ -57,7 +60,7 @@ class Resync(BackgroundTask):
         self._partition, self._peer, self._horizon = 0, b"", 0
         self._cursor = b""  # the first key of the next page; empty after the last page
         # The keys of the page in progress, and the peer's records of them: ``b""`` for none, and
-        # ``SAME`` for one that equals this member's.
+        # ``records.SAME`` for one that equals this member's.
         self._keys: list[bytes] = []
         self._found: list[bytes] = []
 
@@ -167,7 +170,7 @@ class Resync(BackgroundTask):
                 row = None if theirs == records.SAME else self._row(key, theirs)
             except ClockDrift:
                 continue
-            except ValueError:
+            except ValueError:  # the peer's record is malformed
                 self.state.counters["poison_records"] += 1
                 continue
             rows += [row] if row is not None else []
@@ -178,6 +181,8 @@ class Resync(BackgroundTask):
         """The new value of a row, or ``None`` if it does not change. Raises what
         ``ReplicaStore.merge`` raises."""
         state = self.state
+        # ``merge`` stores nothing. It returns the merged record, or ``None`` for no change.
+        # ``read_for_write`` returns the local one, or ``None`` if that is missing or damaged.
         joined = state.store.merge(key, theirs) if theirs else None
         held = state.store.read_for_write(key)
         if held is None:
