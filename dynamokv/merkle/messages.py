@@ -14,12 +14,7 @@ from typing import Annotated, Final, TypeAlias
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, ParallelOrEmpty, Trait, message
-from dynamokv.wire.fields import (
-    Bulk,
-    Cursor,
-    RowKeys,
-    exactly,
-)
+from dynamokv.wire.fields import Bulk, Cursor, RowKeys, exactly
 
 EDGE: Final = b""
 

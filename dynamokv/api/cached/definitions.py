@@ -22,13 +22,7 @@ from functools import cache, cached_property, partial
 from types import CellType, CodeType, FunctionType, MethodDescriptorType, MethodType, ModuleType
 from typing import Any, Final, NoReturn
 
-from dynamokv.api.cached.forms import (
-    NoStableForm,
-    attributes,
-    canonical,
-    is_pure_python,
-    qualified,
-)
+from dynamokv.api.cached.forms import NoStableForm, attributes, canonical, is_pure_python, qualified
 from dynamokv.errors import UsageError
 from dynamokv.util.interrupts import ignoring
 

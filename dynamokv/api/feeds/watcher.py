@@ -28,12 +28,7 @@ from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.scheduler import Scheduler, Task
 from dynamokv.api.waiting import Future, settle
 from dynamokv.causality.vector_clock import Context, Dot, covers, dominates
-from dynamokv.errors import (
-    ClosedError,
-    DynamoKVError,
-    ReadFailed,
-    UsageError,
-)
+from dynamokv.errors import ClosedError, DynamoKVError, ReadFailed, UsageError
 from dynamokv.types import Consistency
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m

@@ -14,15 +14,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from dynamokv.ports import Row
-from dynamokv.protocol.base.effects import (
-    LOCAL,
-    Effect,
-    Origin,
-    Send,
-    Write,
-    WriteFailed,
-    Written,
-)
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, Write, WriteFailed, Written
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.node_state import MemberState, NodeState
 from dynamokv.protocol.replica import eligibility

@@ -17,12 +17,7 @@ from functools import partial
 from typing import Any, Final
 
 from dynamokv.protocol.base.effects import Observe, Send
-from dynamokv.runtime.calls.observer import (
-    SLOW_CALLS_MAX,
-    CallObserver,
-    cause_in_caller,
-    names_of,
-)
+from dynamokv.runtime.calls.observer import SLOW_CALLS_MAX, CallObserver, cause_in_caller, names_of
 from dynamokv.runtime.calls.sampling import KeyCounts, KeySample
 from dynamokv.runtime.inspection import stored
 from dynamokv.runtime.inspection.reporter import GREETING_SECONDS
