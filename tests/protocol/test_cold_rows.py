@@ -93,7 +93,7 @@ def test_a_leased_read_waits_for_a_cold_row_and_other_uses_go_without_it(ring):
     state, key = state_and_row(ring)
     assert state.leases.copies.durable(key) is None
     with pytest.raises(WouldBlock):
-        state.reader.working_set.attempt(partial(state.leases.copies.durable, key, waits=True))
+        state.reader.working_set.attempt(partial(state.leases.copies._visible, key, waits=True))
 
 
 def test_a_merge_with_a_sibling_needs_the_whole_record(ring):

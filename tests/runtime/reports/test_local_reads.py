@@ -96,10 +96,10 @@ def test_a_holder_reports_its_store_and_the_owner_that_it_goes_without():
         node, writer, third = ring.nodes
         assert leases_of(node)["settled_share"] == 0
         read_until(ring, node, lambda: leases_of(node)["settled_share"] == 1)
-        writer.put("new", 1)
+        writer.atomic().put("new", 1)
         assert leases_of(node)["unsettled_keys"] == 1
         before = reads_of(node)["misses"]
-        node.get("new")
+        node.atomic().get("new")
         assert reads_of(node)["misses"] == {**before, "unsettled": before["unsettled"] + 1}
         absent = [third.node_id]
         third.close()

@@ -136,6 +136,13 @@ def test_a_coordinator_marks_the_record_and_names_the_cause_of_its_refusal():
     assert (refusal.code, refusal.cause) == (FailedCode.OVERLOADED, Cause.HELD)
 
 
+def test_a_coordinator_names_the_cause_of_an_intent_that_is_too_large():
+    one = Coordinator()
+    one.put(write(bytes(600_000)))
+    refusal = reply(one.ask(hold(bytes(600_000))))
+    assert (refusal.code, refusal.cause) == (FailedCode.USAGE, Cause.TOO_LARGE)
+
+
 @pytest.mark.parametrize(
     ("found", "step", "counted"),
     [
