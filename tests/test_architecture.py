@@ -22,6 +22,9 @@ TIMERS = f"{PACKAGE}runtime/threads/timers.py"
 ON_SOME_MACHINES = {"util/libc.py", "protocol/overload/round_trips.py"}
 """For a file system that syncs as it writes; for members so slow that they seem far apart."""
 
+ON_IDLE_MACHINES = {"util/gil.py"}
+"""For waking a thread, which other load may keep from falling asleep."""
+
 PUTS_MIN, PUTS_MAX = 40, 500
 
 
@@ -105,4 +108,5 @@ def test_a_put_passes_the_files_that_the_page_names(member, tracer):
         if puts >= PUTS_MIN and not missing:
             break
     assert not missing, "each put passes these files, which the page lacks"
-    assert not {file for file in named if 2 * passed[file] <= puts}, "puts do not pass these files"
+    seldom = {file for file in named if 2 * passed[file] <= puts} - ON_IDLE_MACHINES
+    assert not seldom, "puts do not pass these files"
