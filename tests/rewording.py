@@ -33,6 +33,12 @@ _EQUALITIES = ast.Eq, ast.NotEq, ast.In, ast.NotIn
 WORDING_ONLY = {"RECOVER_ADVICE"}
 """The search for this only keeps a message from giving the same advice twice."""
 
+NAMES = {"newcomer ", "exchanges of peers"}
+"""These name something, as the keys of a ``TABLE`` do. They are no error texts."""
+
+QUOTES_THE_WIRE = "tests/protocol/test_scenarios.py::test_the_story_is_as_it_was[amnesia]"
+"""It prints a refusal, to whose new wording the wire adds the text that earlier releases need."""
+
 
 def reworded(text):
     parts = _PLACEHOLDER.split(text)
@@ -77,8 +83,14 @@ class _InCore(ast.NodeTransformer):
     def visit_Expr(self, node):
         return node if _is_literal(node.value) else self.generic_visit(node)  # a docstring
 
+    def visit_AnnAssign(self, node):
+        if getattr(node.target, "id", "") == "TABLE" and isinstance(node.value, ast.Dict):
+            node.value.values = [*map(self.visit, node.value.values)]
+            return node
+        return self.generic_visit(node)
+
     def visit_Constant(self, node):
-        if _is_literal(node) and _TEXT.search(node.value):
+        if _is_literal(node) and _TEXT.search(node.value) and node.value not in NAMES:
             node.value = reworded(node.value)
         return node
 
@@ -111,6 +123,12 @@ class _InTests(ast.NodeTransformer):
 
     def visit_Assert(self, node):
         self.is_in_assertion = True
+        self.generic_visit(node)
+        self.is_in_assertion = False
+        return node
+
+    def visit_FunctionDef(self, node):
+        self.is_in_assertion = node.name in ("count", "logged")  # helpers that search the log
         self.generic_visit(node)
         self.is_in_assertion = False
         return node
@@ -169,7 +187,8 @@ def main(seeds=SEEDS, *arguments):
     text_of = raises.stringify_exception  # what ``pytest.raises`` matches
     raises.stringify_exception = lambda *it, **how: restored(text_of(*it, **how))
     # pytest's own rewriting of assertions would bypass the loader.
-    failed = pytest.main(["-q", "--assert=plain", *(arguments or ["tests/protocol"])])
+    options = ["-q", "--assert=plain", f"--deselect={QUOTES_THE_WIRE}"]
+    failed = pytest.main([*options, *(arguments or ["tests/protocol"])])
     if int(seeds):
         from tests.simulation.__main__ import main as simulate
 
