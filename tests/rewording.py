@@ -17,6 +17,7 @@ Modules are changed as they are imported:
 from __future__ import annotations
 
 import ast
+import faulthandler
 import re
 import sys
 from importlib.machinery import SourceFileLoader
@@ -192,6 +193,7 @@ def main(seeds=SEEDS, *arguments):
     if int(seeds):
         from tests.simulation.__main__ import main as simulate
 
+        faulthandler.cancel_dump_traceback_later()  # the time limit of the last test
         failed |= simulate(["campaign", "--seeds", str(seeds), "--jobs", "1"])
     return failed
 
