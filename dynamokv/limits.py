@@ -84,6 +84,10 @@ CLEAR_LENGTHS_MAX: Final = 4
 REPLICAS_MAX: Final = 9
 """Copies of a key. More copies cost more writes than any real failure rate justifies."""
 
+SAFE_COPIES: Final = 3
+"""The fewest copies of which a majority outlives a failed member. The ring restores these in a
+hurry, and does not give them up by itself. Copies beyond them mainly serve reads."""
+
 LOAD_FACTOR: Final = 1.10
 """No member owns more than this times its fair share of partition replicas: consistent hashing with
 bounded loads (Mirrokni, Thorup, Zadimoghaddam 2016)."""

@@ -445,6 +445,11 @@ class RingRecord:
         return self.n * max(1, len(self.regions))
 
     @property
+    def safe_n(self) -> int:
+        """The copies in each region that a partition cannot do without: ``n``, up to three."""
+        return min(self.n, limits.SAFE_COPIES)
+
+    @property
     def owner_sets(self) -> int:
         """How many different sets of owners the partitions have."""
         return len(set(map(frozenset, set(self.owners))))

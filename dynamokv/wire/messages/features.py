@@ -35,6 +35,7 @@ class Feature(IntEnum):
     CUSTODY = KEY_KINDS = HOT_KEYS = 15
     RELEASE_0_7 = WHOLE_BATCHES = TRANSACTIONS = 16
     REGROUPING = 17
+    RELEASE_0_8 = CHANGE_OF_N = ROOM = 18
 
 
 FEATURE_LEVEL: Final = max(Feature).value
@@ -44,7 +45,15 @@ FINISHED_LEVEL: Final = Feature.RELEASE_0_7.value
 """The level of a ring whose upgrade is finished. Regrouping moves data, so it is asked for
 separately."""
 
-RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13, "0.5.0": 14, "0.6.0": 15, VERSION: 17}
+RELEASES: Final = {
+    "0.2.0": 5,
+    "0.3.0": 9,
+    "0.4.0": 13,
+    "0.5.0": 14,
+    "0.6.0": 15,
+    "0.7.0": 17,
+    VERSION: 18,
+}
 """The level of each release, the oldest first."""
 
 ASKS_FEATURES: Final = 1 << 63
