@@ -13,7 +13,6 @@ from dynamokv.causality.vector_clock import FLOOR
 from dynamokv.cli.commands import main
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
 from dynamokv.protocol.replica import saved_trees
-from dynamokv.version import ROLLBACK_RELEASES
 from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.support.handles import runtime_of
 from tests.support.ports import free_addresses
@@ -110,7 +109,7 @@ def test_a_ring_is_upgraded_and_rolled_back_one_member_at_a_time(
 @pytest.mark.parametrize("old_source", [RELEASE_0_7], indirect=True)
 def test_transactions_go_on_through_an_upgrade_and_back(old_release, tmp_path, capsys):
     # ``rollback_to`` takes only releases before the package's own version.
-    way_back = {"rollback_to": "0.7.0"} if "0.7.0" in ROLLBACK_RELEASES else {}
+    way_back = {"rollback_to": "0.7.0"}
     with RingWithTransactions(old_release, tmp_path, 3, **SMALL) as ring:
         page = cache_in(ring.client)
         for number in range(3):
