@@ -2,7 +2,7 @@
 
 Keys share a request only if they have the same set of owners. With few sets, it is also rare that
 members which fail together own the same key. The planner calls ``gather`` for each *round* of
-regrouping, and ``gather_at_once`` for a new ring.
+regrouping, ``gather_at_once`` for a new ring, and ``gather_resized`` when n has changed.
 
 The sets are chosen greedily, the largest present one first. Each gets as many partitions as its
 members have room for, provided that the other partitions can still be placed. That fills a member,
@@ -70,6 +70,22 @@ def gather_at_once(table: OwnerTable) -> None:
         table.assign(filter(None, chain(*turns)))
 
 
+def gather_resized(table: OwnerTable, held: Sequence[Sequence[int]]) -> None:
+    """Gather a balanced table whose partitions gain or lose owners, so that teams merge or split.
+
+    The table stays as it is if that would take more copying, beyond one copy for each member, which
+    the rounding of shares may cost.
+
+    Args:
+        held: partition -> the members that hold it before any move.
+    """
+    present, planned = [tuple(sorted(holders)) for holders in held], table.copysets()
+    target = _assigned(present, _sizes(table, present))
+    is_cheap = _copied(present, target) <= _copied(present, planned) + len(table.shares)
+    if is_cheap and len(set(target)) < len(set(planned)):
+        table.assign(target)
+
+
 def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
     """Make one round of regrouping in a balanced table. ``leaders``: see ``OwnerTable.balance``.
 
@@ -78,8 +94,7 @@ def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
     """
     present = table.copysets()
     target = _assigned(present, _sizes(table, present))
-    copied = sum([len(set(new) - set(old)) for old, new in zip(present, target, strict=True)])
-    moved = Fraction(copied, sum(map(len, present)))
+    moved = Fraction(_copied(present, target), sum(map(len, present)))
     if not _pays(set(present), set(target), shares_moved=moved * len(table.shares)):
         return False
     # An even sample of the sorted moves keeps the loads nearly even, and ``balance`` does the rest.
@@ -91,6 +106,11 @@ def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
         if _pairs_together(table.copysets()) > _pairs_together(present):
             return True
     return False
+
+
+def _copied(present: Sequence[Copyset], target: Sequence[Copyset]) -> int:
+    """The copies that have to be made on the way to the target."""
+    return sum([len(set(new) - set(old)) for old, new in zip(present, target, strict=True)])
 
 
 def _pays(present: Set[Copyset], target: Set[Copyset], *, shares_moved: Fraction) -> bool:
@@ -113,11 +133,12 @@ def _sizes(table: OwnerTable, present: Sequence[Copyset]) -> Counter[Copyset]:
     If the shares in one team were rounded differently, the odd copies would need sets of their own.
     So a draft finds the teams. Then whole teams are rounded up, and the odd copies go to the last.
     """
-    known = _largest_first(Counter(present))
-    draft = _largest_first(Unplaced(present, table.zones, Counter(chain(*present))).divide(known))
+    known = _largest_first(Counter([it for it in present if len(it) == table.replicas]))
+    loads = Counter(chain(*table.copysets()))
+    draft = _largest_first(Unplaced(present, table.zones, loads).divide(known))
     order = deque(dict.fromkeys(chain(*draft, range(len(table.shares)))))
     # The first members are rounded up. Put the last ones first, one for each odd copy.
-    order.rotate(-sum([share // COPY for share in table.shares]) % len(present[0]))
+    order.rotate(-sum([share // COPY for share in table.shares]) % table.replicas)
     return Unplaced(present, table.zones, table.rounded_shares(order)).divide(draft + known)
 
 
@@ -138,7 +159,7 @@ class Unplaced:
     """
 
     def __init__(self, present: Sequence[Copyset], zones: Sequence[int], due: Counter[int]) -> None:
-        self._replicas = len(present[0])
+        self._replicas = due.total() // len(present)
         self._partitions = len(present)
         self._zones = zones
         self._due = +due  # without the members that are due nothing

@@ -45,6 +45,7 @@ class OwnerTable:
 
     Attributes:
         held: partition -> its owners, in no particular order.
+        replicas: as given.
         shares: member -> its fair share, in units of ``COPY``.
         zones: member -> the number of its zone.
     """
@@ -58,7 +59,7 @@ class OwnerTable:
     ) -> None:
         self.held = held
         self.shares = [0] * len(members)
-        self._replicas = replicas
+        self.replicas = replicas
         self.zones = [0] * len(members)
         self._own_all: list[int] = []
         self._low: list[int] = []
@@ -90,8 +91,8 @@ class OwnerTable:
             self._shrink(partition, self._high, 0)
             missing = sum([max(0, low - self._count(partition, zone)) for zone, low in needed])
             self._grow(partition, self._low, len(mine) + missing, teams)
-            self._shrink(partition, self._low, self._replicas)
-            self._grow(partition, self._high, self._replicas, teams)
+            self._shrink(partition, self._low, self.replicas)
+            self._grow(partition, self._high, self.replicas, teams)
 
     def copysets(self) -> list[Copyset]:
         """Partition -> its set of owners."""
@@ -132,7 +133,7 @@ class OwnerTable:
         """
         loads = Counter({member: self.shares[member] // COPY for member in members})
         in_zone = Counter([self.zones[member] for member in loads.elements()])
-        left = self._replicas * len(self.held) - loads.total()
+        left = self.replicas * len(self.held) - loads.total()
         by_remainder = sorted(loads, key=lambda member: -(self.shares[member] % COPY))
         for limits in (self._low, self._high):
             for member in by_remainder:
@@ -150,7 +151,7 @@ class OwnerTable:
         So within both kinds, those go first whose first owner is that too often, and last those of
         which the member itself should stay the first owner.
         """
-        excess = [-(share // self._replicas) for share in self.shares]
+        excess = [-(share // self.replicas) for share in self.shares]
         for leader in leaders:
             if leader is not None:
                 excess[leader] += COPY
@@ -170,7 +171,7 @@ class OwnerTable:
 
     def _teams(self) -> dict[int, Copyset]:
         """Member -> its team, if it has one: the set of owners with over half of its share."""
-        sizes = Counter([owners for owners in self.copysets() if len(owners) == self._replicas])
+        sizes = Counter([owners for owners in self.copysets() if len(owners) == self.replicas])
         return {
             member: owners
             for owners, size in sizes.items()

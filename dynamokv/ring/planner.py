@@ -15,7 +15,9 @@ the first reasons go before the others:
    asks at most one member more than usual. Later plans contain the partition's other changes.
 5. With ``regroup``, and when nothing else moves, the partitions gather in few sets of owners, in a
    few rounds (``ring/copysets.py``). Such a move may replace several owners at once. A new ring
-   begins with few sets.
+   begins with few sets, and a change of n ends with few, if that takes hardly any more copying.
+6. A partition with more than n owners first drops the surplus, in a move that copies nothing and so
+   needs no room. Owners that are down go first, or it could be left with a bare quorum.
 
 Further rules:
     - The result depends on the arguments only: members are sorted by id, and no set is iterated.
@@ -36,7 +38,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import Enum
 
-from dynamokv.ring.copysets import gather, gather_at_once
+from dynamokv.ring.copysets import gather, gather_at_once, gather_resized
 from dynamokv.ring.owner_table import COPY, OwnerTable
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
@@ -66,6 +68,7 @@ class PlannedMember(NamedTuple):
         visitor: a member in memory, in a ring that was founded with data directories. It owns
             partitions only while fewer than n other members are ``UP``. These then own every
             partition, so that no data depends on visitors alone.
+        down: it cannot take writes at the moment. Only rule 6 asks.
     """
 
     node_id: NodeId
@@ -74,6 +77,7 @@ class PlannedMember(NamedTuple):
     state: PlannedState = PlannedState.UP
     replaces: NodeId | None = None
     visitor: bool = False
+    down: bool = False
 
 
 class Move(NamedTuple):
@@ -123,10 +127,11 @@ def plan(
     replicas = min(n, len(chosen))
     heirs = _heirs(chosen, known)
     residents = [index for index, member in enumerate(chosen) if not member.visitor]
+    held = [_holders(present, heirs) for present in owners]
     table = OwnerTable(
         chosen,
         replicas,
-        held=[_holders(present, heirs) for present in owners],
+        held=[[*holders] for holders in held],
         owning_all=residents if len(residents) < len(chosen) else (),
     )
     table.repair()
@@ -134,6 +139,8 @@ def plan(
     table.balance(leaders)
     if not any(owners):
         gather_at_once(table)
+    elif all(owners) and any(len(present) != replicas for present in owners):
+        gather_resized(table, held)
 
     changes = _changes(table, chosen, owners)
     if regroup and not changes and not moving and gather(table, leaders):
@@ -141,7 +148,7 @@ def plan(
         following = changes if len(changes) <= moves_max else {}
     else:
         free = {partition: it for partition, it in changes.items() if partition not in moving}
-        following = dict(_steps(free, owners, known)[:moves_max])
+        following = dict(_steps(free, owners, known, n)[:moves_max])
     return _with_coordinators(
         following,
         owners,
@@ -187,16 +194,35 @@ def _steps(
     targets: Mapping[int, list[NodeId]],
     owners: Sequence[Sequence[NodeId]],
     known: Mapping[NodeId, PlannedMember],
+    n: int,
 ) -> list[tuple[int, list[NodeId]]]:
     """Each partition with its owners after one move towards its target, the most urgent first."""
     steps = []
     for partition, target in targets.items():
         present = owners[partition]
         alive = [o for o in present if o in known and known[o].state is not PlannedState.LOST]
-        following = _next_owners(alive, target, known)
+        staying = [known[owner] for owner in alive if known[owner].state is PlannedState.UP]
+        if len(staying) > n:
+            following = _without_surplus(staying, target)
+        else:
+            following = _next_owners(alive, target, known)
         copied = sum([owner not in present for owner in following])
         steps.append((min(0, len(alive) - len(target)), copied, partition, following))
     return [(partition, following) for _, _, partition, following in sorted(steps)]
+
+
+def _without_surplus(staying: Sequence[PlannedMember], target: Sequence[NodeId]) -> list[NodeId]:
+    """As many of the present owners as the target has, and its own as far as possible (rule 6)."""
+    kept: list[PlannedMember] = []
+    for _ in target:
+        zones = [member.zone for member in kept if member.zone]
+        ranks = {
+            it: (it.visitor, it.down, it.node_id not in target, zones.count(it.zone))
+            for it in staying
+            if it not in kept
+        }
+        kept.append(min(ranks, key=ranks.__getitem__))
+    return [member.node_id for member in kept]
 
 
 def _next_owners(

@@ -16,6 +16,8 @@ Rules:
       write that a quorum of the new owners has acknowledged.
     - A partition gets one new version in a record at most, also if that combines several steps.
       From ``copying`` to settled in one record, no quorum would hold both old and new owners.
+    - ``n`` is a target, to which ordinary moves bring the owners. So a partition may have fewer or
+      more, and quorums count its owners, never ``n``.
     - A lost member stays lost, is no new owner, and does not vote.
     - Two members have one address only if one of them is lost. A replacement often starts at the
       address of its predecessor, which stays in the record until its partitions have moved.
@@ -314,6 +316,10 @@ def shown(value: object) -> str:
             return type(value).__name__
 
 
+CHANGE_OF_N_LEVEL: Final = 18
+"""From this level on, ``n`` can change. Earlier releases refuse a record with more owners than
+``n``, and a member whose setting differs from it."""
+
 VOTERS_MAX: Final = 5
 """Two of five voters may be down. More voters would make each change slower."""
 
@@ -335,14 +341,15 @@ class RingRecord:
         cluster: name of the ring, 1 byte or more.
         epoch: number of this record, 1 for the founders'.
         partitions: number of equal parts of the key space, a power of two.
-        n: copies of each key in each region, if there are enough members.
+        n: copies that each key is to have in each region, if there are enough members.
         seed: seed of all hashes of the ring, 0 to 2^64 - 1.
         context_key: 16 bytes, the key of the checksums in contexts; b"" in a copy for a client. It
             is secret, and never printed.
         durable: whether the ring was founded with data directories.
         members: 1 or more, in join order.
         voters: the members that vote on the next record: 1, 3 or 5, in ascending order.
-        owners: for each partition its owners, up to n in each region, the primary first.
+        owners: for each partition its owners, the primary first. A region has more than n of them
+            only while n is being lowered.
         versions: for each partition the epoch at which those who count for it last changed.
         moves: for each partition its move, or None.
         clears: the marks of caches that are cleared and not yet swept; none in a copy for a client.
@@ -445,6 +452,12 @@ class RingRecord:
         return self.n * max(1, len(self.regions))
 
     @property
+    def widest(self) -> int:
+        """The most owners or next owners that a partition has in a region, and at least ``n``."""
+        sets = {*self.owners, *(move.next_owners for move in self.moves if move)}
+        return max(self.n, *(len(it) for owners in sets for it in self.by_region(owners).values()))
+
+    @property
     def safe_n(self) -> int:
         """The copies in each region that a partition cannot do without: ``n``, up to three."""
         return min(self.n, limits.SAFE_COPIES)
@@ -535,6 +548,34 @@ class RingRecord:
         """A member is removed that is no voter, no owner and no next owner."""
         known = self._known(node_id)
         return self._with_members(tuple(each for each in self.members if each is not known))
+
+    def with_n(self, n: int) -> RingRecord:
+        """The partitions are to have this many copies in each region. The planner does the rest.
+
+        Moves that lead away from the new number are aborted, in either phase. So a change is called
+        off at once by the opposite one, also if its moves wait for a member that is down.
+        """
+        check_integer("n", n, 1, limits.REPLICAS_MAX)
+        if n * len(self.regions) > limits.REPLICAS_MAX:
+            raise ValueError(
+                f"n={n} in each of {len(self.regions)} regions is more than the "
+                f"{limits.REPLICAS_MAX} copies that a key can have: choose n="
+                f"{limits.REPLICAS_MAX // len(self.regions)} or less, or drop a region"
+            )
+        if self.level < CHANGE_OF_N_LEVEL:
+            raise ValueError(
+                "n can change only in a ring that no longer admits releases before 0.8: upgrade "
+                "all members, and start them without the setting rollback_to"
+            )
+
+        def leads_away(owners: tuple[NodeId, ...], move: PartitionMove) -> bool:
+            if n > self.n:
+                return len(move.next_owners) < len(owners)
+            return n < self.n and max(map(len, self.by_region(move.next_owners).values())) > n
+
+        pairs = enumerate(zip(self.owners, self.moves, strict=True))
+        unwanted = [at for at, (owners, move) in pairs if move and leads_away(owners, move)]
+        return replace(self.aborted(unwanted), n=n)
 
     def with_region(self, name: str) -> RingRecord:
         """The members of this region may become owners."""
@@ -748,17 +789,20 @@ def _check_partition(record: RingRecord, partition: int, ids: frozenset[NodeId])
 def _check_owners(
     record: RingRecord, partition: int, owners: object, ids: frozenset[NodeId]
 ) -> None:
-    n = record.copies
-    if type(owners) is not tuple or not 1 <= len(owners) <= n:
-        raise ValueError(f"partition {partition} must have 1 to {n} owners, not {shown(owners)}")
+    regions = max(1, len(record.regions))
+    n = record.n if record.level < CHANGE_OF_N_LEVEL else limits.REPLICAS_MAX // regions
+    if type(owners) is not tuple or not 1 <= len(owners) <= n * regions:
+        raise ValueError(
+            f"partition {partition} must have 1 to {n * regions} owners, not {shown(owners)}"
+        )
     if not ids.issuperset(owners):
         raise ValueError(
             f"invalid ring record: partition {partition} has an owner that is not a member"
         )
     if len(set(owners)) < len(owners):
         raise ValueError(f"invalid ring record: partition {partition} lists the same owner twice")
-    if record.regions and max(map(len, record.by_region(owners).values())) > record.n:
-        raise ValueError(f"partition {partition} has more than {record.n} owners in one region")
+    if record.regions and max(map(len, record.by_region(owners).values())) > n:
+        raise ValueError(f"partition {partition} has more than {n} owners in one region")
 
 
 def _in_phase(

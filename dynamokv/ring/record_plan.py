@@ -34,14 +34,15 @@ def voters_of(record: RingRecord) -> list[NodeId]:
 
 
 def due_regions(record: RingRecord, up: Set[NodeId]) -> list[str]:
-    """The regions that can begin to own data, because ``n`` of their members are there."""
+    """The regions that can begin to own data, because ``n`` of their members are there. One that
+    fits only a lowered ``n`` waits until the surplus copies are dropped."""
     able = up & set(residents_of(record))
     counts = Counter(
         member.region
         for member in record.members
         if member.node_id in able and member.state is MemberState.UP and not record.may_own(member)
     )
-    room = limits.REPLICAS_MAX // record.n - len(record.regions)
+    room = limits.REPLICAS_MAX // record.widest - len(record.regions) if counts else 0
     return [name for name, count in counts.items() if count >= record.n][:room]
 
 
@@ -91,7 +92,7 @@ def plan_region(
     while it can be reached. ``states``: in place of those in the record."""
     owning = {owner for owners in region.owners for owner in owners}
     members = [
-        candidate(member, durable=region.durable)
+        candidate(member, durable=region.durable)._replace(down=member.node_id not in up)
         for member in region.members
         if member.node_id in up or member.node_id in owning
     ]

@@ -1,7 +1,7 @@
 """Regions: which owners have to answer at each level, and the part of the record that one region
 plans for itself.
 
-Each region has up to ``n`` owners of every partition. A ring without regions is one region.
+Each region is to have ``n`` owners of every partition. A ring without regions is one region.
 
 Rules:
     - ``LOCAL_QUORUM`` is a majority of the owners in the caller's region. If that has none, the
@@ -161,4 +161,6 @@ def without_regions(record: RingRecord) -> RingRecord:
     counts the quorum, by the true record.
     """
     members = tuple([replace(member, region="") for member in record.members])
-    return replace(record, n=record.copies, members=members, regions=())
+    return replace(
+        record, n=record.widest * max(1, len(record.regions)), members=members, regions=()
+    )

@@ -401,8 +401,8 @@ class Changes:
         found = {phase: list[int]() for phase in NextPhase}
         for partition, move in enumerate(topology.moves):
             version = topology.versions[partition]
-            # A recovery in the same record has ended the moves of partitions with too few owners.
-            if move is None or after.versions[partition] != version:
+            # A recovery or a change of n in the same record may have ended the move.
+            if move is None or not after.moves[partition] or after.versions[partition] != version:
                 continue
             new = set(move.next_owners) - set(topology.owners[partition])
             # For each region: the next owners that are not lost, and how many of them are needed.
