@@ -356,6 +356,8 @@ class RingRecord:
         regions: those that own data or are getting it, the oldest first; none if no member has a
             region. Members of other regions own nothing, and do not vote.
         level: the feature level that members need for what the ring has stored; 0 for any.
+        regrouping_held: an upgrade has taken the level past that of regrouping, but no operator has
+            asked for regrouping yet.
         region_of: the region of each member.
 
     Raises:
@@ -378,6 +380,7 @@ class RingRecord:
     clears: tuple[ClearMark, ...] = ()
     regions: tuple[str, ...] = ()
     level: int = 0
+    regrouping_held: bool = False
     region_of: Mapping[NodeId, str] = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -392,6 +395,7 @@ class RingRecord:
         check_bytes("context_key", self.context_key, CONTEXT_KEY_BYTES, 0)
         check_type("durable", self.durable, bool)
         check_integer("level", self.level, 0, U64_MAX)
+        check_type("regrouping_held", self.regrouping_held, bool)
         _check_members(self.members)
         object.__setattr__(self, "region_of", {it.node_id: it.region for it in self.members})
         self._check_regions()

@@ -5,8 +5,8 @@ partitions and 100 members take less than 10 KB, because each change sends the r
 
 Rules:
     - There is one way to write each record, and ``decode`` takes no other. So records are equal if
-      their encodings are. The exception is format 5 with a level of format 6, which early builds
-      of 0.7 have stored.
+      their encodings are. The exception is format 5 or 6 with the level of a later format, which
+      early builds of a release have stored.
     - The record begins with the number of its format. A new format is sent only when every member
       reads it, because an older release refuses it as a whole.
     - Sizes are checked before items, so that a huge list costs nothing.
@@ -48,19 +48,33 @@ FORMAT_WITH_KEY_KINDS: Final = 5
 of 0.5.0 notice, at its start, that it would misplace the keys in its store."""
 FORMAT_WITH_TRANSACTIONS: Final = 6
 """Likewise for levels above ``FORMAT_5_LEVEL_MAX``: a member of 0.6.0 would overwrite intents."""
+FORMAT_WITH_CHANGING_N: Final = 7
+"""For levels above ``FORMAT_6_LEVEL_MAX``: a member of 0.7.0 takes ``n`` for a constant. It has
+``regrouping_held`` after the level."""
 
 FORMAT_4_LEVEL_MAX: Final = 14
 FORMAT_5_LEVEL_MAX: Final = 15
+FORMAT_6_LEVEL_MAX: Final = 17
 
 _LEVELS: Final = {
     FORMAT_WITH_LEVEL: (1, FORMAT_4_LEVEL_MAX),
     FORMAT_WITH_KEY_KINDS: (FORMAT_4_LEVEL_MAX + 1, U64_MAX),
     FORMAT_WITH_TRANSACTIONS: (FORMAT_5_LEVEL_MAX + 1, U64_MAX),
+    FORMAT_WITH_CHANGING_N: (FORMAT_6_LEVEL_MAX + 1, U64_MAX),
 }
 """The lowest and the highest level that is read in each format."""
 
 _FIELDS: Final = 14
-"""Of format 1. Each later format up to 4 has one more."""
+"""Of format 1."""
+
+_ADDED: Final = (
+    (FORMAT_WITH_CLEARS, ()),
+    (FORMAT_WITH_REGIONS, ()),
+    (FORMAT_WITH_LEVEL, 0),
+    (FORMAT_WITH_CHANGING_N, False),
+)
+"""The fields after those of format 1, in their order: the first format that has each, and its value
+in earlier formats."""
 
 _FIELDS_MAX: Final = 64
 """Fields of any later format, so that it is refused as such."""
@@ -86,6 +100,7 @@ def encode(record: RingRecord) -> list[Any]:
     number = FORMAT_WITH_REGIONS if record.regions else FORMAT_WITH_CLEARS if clears else FORMAT
     if record.level:
         number = max(it for it, (lowest, _) in _LEVELS.items() if lowest <= record.level)
+    added = [clears, [*record.regions], record.level, record.regrouping_held]
     return [
         number,
         record.cluster_id,
@@ -105,7 +120,7 @@ def encode(record: RingRecord) -> list[Any]:
             for partition, move in enumerate(record.moves)
             if move is not None
         ],
-        *[clears, [*record.regions], record.level][: number - FORMAT],
+        *[value for value, (first, _) in zip(added, _ADDED, strict=True) if first <= number],
     ]
 
 
@@ -118,15 +133,15 @@ def decode(fields: object) -> RingRecord:
     """
     row = check_row("ring record", fields, 1, _FIELDS_MAX)
     number = row[0]
-    if type(number) is not int or not FORMAT <= number <= FORMAT_WITH_TRANSACTIONS:
-        raise ValueError(f"this release reads ring records of format 1 to 6, not {shown(number)}")
-    number, levels = min(number, FORMAT_WITH_LEVEL), _LEVELS.get(number, (0, 0))
-    count = _FIELDS + number - FORMAT
-    row = [*check_row("ring record", row, count, count), *[(), (), 0][number - FORMAT :]]
+    if type(number) is not int or not FORMAT <= number <= FORMAT_WITH_CHANGING_N:
+        raise ValueError(f"this release reads ring records of format 1 to 7, not {shown(number)}")
+    absent = [value for first, value in _ADDED if first > number]
+    count = _FIELDS + len(_ADDED) - len(absent)
+    row = [*check_row("ring record", row, count, count), *absent]
     # The field that a format adds is not empty in it, or an earlier format would be used.
     clears = check_row("clears", row[14], int(number == FORMAT_WITH_CLEARS), limits.CLEAR_MARKS_MAX)
     regions = check_row("regions", row[15], int(number == FORMAT_WITH_REGIONS), limits.REPLICAS_MAX)
-    level = check_integer("level", row[16], *levels)
+    level = check_integer("level", row[16], *_LEVELS.get(number, (0, 0)))
     epoch = check_integer("epoch", row[3], 1, U64_MAX)
     partitions = check_integer("partitions", row[4], 1, limits.PARTITIONS_MAX)
     rows = check_row("members", row[9], 1, limits.MEMBERS_MAX)
@@ -150,13 +165,14 @@ def decode(fields: object) -> RingRecord:
         clears=tuple(map(_decode_clear, clears)),
         regions=tuple(regions),
         level=level,
+        regrouping_held=row[17],
     )
 
 
 def is_known(fields: object, record: RingRecord) -> bool:
     """Whether these are of the same ring, and not newer than this record. Nothing else is checked:
     each member gets most records from several others."""
-    if not isinstance(fields, (list, tuple)) or not _FIELDS <= len(fields) <= _FIELDS + 3:
+    if not isinstance(fields, (list, tuple)) or not 0 <= len(fields) - _FIELDS <= len(_ADDED):
         return False
     epoch = fields[3]
     return fields[1] == record.cluster_id and type(epoch) is int and epoch <= record.epoch

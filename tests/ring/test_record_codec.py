@@ -242,10 +242,10 @@ REFUSED: list[tuple[str, Damage, str]] = [
     ("no list", lambda fields: None, "ring record must be a list of 1 to 64 items, not None"),
     ("a map", lambda fields: {}, "ring record must be a list of 1 to 64 items, not dict"),
     ("endless", lambda fields: fields * 9, "ring record must be a list of 1 to 64 items"),
-    ("a newer format", put(0, 7), "reads ring records of format 1 to 6, not 7"),
-    ("format is true", put(0, True), "reads ring records of format 1 to 6, not True"),
+    ("a newer format", put(0, 8), "reads ring records of format 1 to 7, not 8"),
+    ("format is true", put(0, True), "reads ring records of format 1 to 7, not True"),
     ("a field more", lambda fields: [*fields, 0], "a list of 14 to 14 items, not list of length"),
-    ("a newer one with more", lambda fields: [7, *fields], "format 1 to 6, not 7"),
+    ("a newer one with more", lambda fields: [8, *fields], "format 1 to 7, not 8"),
     ("cluster id", put(1, b"short"), "cluster_id must have 16 bytes"),
     ("epoch", put(3, "1"), "epoch must be an integer from 1 to .* not str"),
     ("partitions", put(4, 2**32), "partitions must be an integer from 1 to 32768"),
@@ -369,3 +369,18 @@ def test_a_level_with_transactions_has_the_sixth_format() -> None:
         assert decode([6, *fields]) == decode([5, *fields]) == record
         with pytest.raises(ValueError, match="level"):
             decode([6, *fields[:-1], 15])
+
+
+def test_a_level_at_which_n_can_change_has_the_seventh_format() -> None:
+    held = replace(EXAMPLE.needing(18), regrouping_held=True)
+    golden = (ROOT / "tests" / "golden" / "record-ring-v7.bin").read_bytes()
+    assert codec.encode(encode(held)) == golden
+    for record in (held, CLEARED.needing(18), IN_REGIONS.needing(19)):
+        number, *fields, level, is_held = encode(record)
+        assert number == 7
+        assert decode(encode(record)) == record
+        assert is_known(encode(record), record)
+        assert decode([6, *fields, level]) == replace(record, regrouping_held=False)
+        for added, wrong in (([17, is_held], "level"), ([level, 1], "held"), ([level], "list")):
+            with pytest.raises(ValueError, match=wrong):
+                decode([7, *fields, *added])
