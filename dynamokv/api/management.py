@@ -89,7 +89,7 @@ class AsyncManagement(AsyncStore):
         """
         await self._manage(Management.DROP_REGION, [name], timeout, accept_loss=accept_loss)
 
-    async def finish_upgrade(self, *, timeout: Duration | None = None) -> None:
+    async def finish_upgrade(self, *, timeout: Duration | None = None) -> bool:
         """Enable all features of this release, once every member runs it. Afterwards the ring
         refuses members of earlier releases, so it cannot go back. Earlier clients keep working.
         In a new ring, or after a finished upgrade, this changes nothing.
@@ -97,13 +97,17 @@ class AsyncManagement(AsyncStore):
         Args:
             timeout: seconds to wait; None means the timeout of other calls.
 
+        Returns:
+            Whether the upgrade is finished. A ring that has the features of 0.7 logs the obstacle
+            and returns False in place of the errors below, so each start may make this call.
+
         Raises:
             UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
             Unavailable: most voters are down, or a member whose release is unknown. If the timeout
                 has passed, the members may still agree. It is safe to repeat the call.
         """
         scope = self._scope._replace(budget_ms=self._scope.budget_of(timeout))
-        await self._run(ring_level.finish_upgrade(self._session, scope))
+        return await self._run(ring_level.finish_upgrade(self._session, scope))
 
     async def regroup(self, *, timeout: Duration | None = None) -> None:
         """Gather the partitions into few sets of owners now, and wait until their data has moved.
@@ -235,7 +239,7 @@ class BlockingManagement(BlockingStore):
         """
         self._manage(Management.DROP_REGION, [name], timeout, accept_loss=accept_loss)
 
-    def finish_upgrade(self, *, timeout: Duration | None = None) -> None:
+    def finish_upgrade(self, *, timeout: Duration | None = None) -> bool:
         """Enable all features of this release, once every member runs it. Afterwards the ring
         refuses members of earlier releases, so it cannot go back. Earlier clients keep working.
         In a new ring, or after a finished upgrade, this changes nothing.
@@ -243,13 +247,17 @@ class BlockingManagement(BlockingStore):
         Args:
             timeout: seconds to wait; None means the timeout of other calls.
 
+        Returns:
+            Whether the upgrade is finished. A ring that has the features of 0.7 logs the obstacle
+            and returns False in place of the errors below, so each start may make this call.
+
         Raises:
             UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
             Unavailable: most voters are down, or a member whose release is unknown. If the timeout
                 has passed, the members may still agree. It is safe to repeat the call.
         """
         scope = self._scope._replace(budget_ms=self._scope.budget_of(timeout))
-        self._run(ring_level.finish_upgrade(self._session, scope))
+        return self._run(ring_level.finish_upgrade(self._session, scope))
 
     def regroup(self, *, timeout: Duration | None = None) -> None:
         """Gather the partitions into few sets of owners now, and wait until their data has moved.

@@ -40,13 +40,13 @@ def test_a_deploy_does_not_forget_the_release_of_a_member_that_is_down(crashes):
             ring.restart(number)
         ring[1].counters("views").incr("home")
         assert ring[1].status()["rollback"]["open"]
-        ring.client().finish_upgrade()
+        assert ring.client().finish_upgrade()
         ring.heal()
         assert not any(it.status()["rollback"]["open"] for it in ring)
         assert ring[2].counters("views").get("home") == 1
 
 
-def test_rollback_to_the_previous_release_allows_counters_and_forbids_finishing():
+def test_rollback_to_0_6_allows_counters_and_forbids_finishing():
     async def finish(address):
         async with dynamokv.DistributedKVStore(nodes=[address]) as client:
             await client.finish_upgrade(timeout=60)
@@ -56,6 +56,35 @@ def test_rollback_to_the_previous_release_allows_counters_and_forbids_finishing(
         with pytest.raises(dynamokv.UpgradeRequired, match=f"{kv.address} .*rollback_to"):
             asyncio.run(finish(kv.address))
         assert kv.status()["rollback"]["kept_open"]
+
+
+def test_a_program_that_finishes_at_each_start_keeps_the_way_back_to_0_7(caplog, capsys):
+    with dynamokv.join(rollback_to="0.7.0", partitions=4) as kv:
+        assert kv.finish_upgrade() is False
+        assert f"{kv.address} runs an earlier release, or has the setting" in caplog.text
+        assert main(["finish-upgrade", kv.address]) == 0
+        assert "not finished" in capsys.readouterr().out
+        kv.counters("views").incr("home")
+        kv.transact(lambda tx: tx[kv.atomic("bank")].put("ada", 1))
+        kv.regroup()
+        way = kv.status()["rollback"]
+        assert (way["to"], way["kept_open"]) == ("0.7.0", True)
+
+
+def test_a_ring_of_0_7_keeps_its_way_back_until_a_majority_finishes_the_upgrade(caplog):
+    with patch("dynamokv.protocol.membership.joining.seeker.FEATURE_LEVEL", 17):
+        ring = Ring(3, partitions=4)
+    with ring:
+        ring[0].regroup()
+        ring.crash(1)
+        ring.crash(2)
+        ring.advance(15)
+        assert ring[0].finish_upgrade() is False
+        assert "cannot be reached" in caplog.text
+        ring.heal()
+        assert ring[0].status()["rollback"]["open"]
+        assert ring[0].finish_upgrade() is True
+        assert not ring[0].status()["rollback"]["open"]
 
 
 @founded_earlier()

@@ -42,7 +42,7 @@ def test_counters_and_items_keep_the_way_back_until_the_upgrade_is_finished(
 ):
     with Shop(old_release, tmp_path, 3, **SMALL) as ring:
         for number in range(3):
-            with pytest.raises(dynamokv.UpgradeRequired, match=dynamokv.__version__):
+            with pytest.raises(dynamokv.UpgradeRequired, match="earlier release"):
                 ring.client.finish_upgrade(timeout=SECONDS)
             ring.restart_under_load(number)
         for release in (old_release, dynamokv):

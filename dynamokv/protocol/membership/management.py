@@ -50,7 +50,7 @@ from dynamokv.ring.record_plan import due_regions, plan_moves
 from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import FINISHED_LEVEL
+from dynamokv.wire.messages.features import Feature
 
 PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
 """Plans that follow each other until nothing more would move."""
@@ -196,7 +196,7 @@ class Manager:
         return self.hand_over.begin(origin, for_good=for_good, is_guess=is_guess)
 
     def _regroup(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
-        if self.state.ring.record.level < FINISHED_LEVEL:
+        if self.state.ring.record.level < Feature.RELEASE_0_7:
             return refused(origin, _UNFINISHED)
         now = self.state.clock.monotonic()
         # A client does not say when it stops waiting.

@@ -41,9 +41,8 @@ class Feature(IntEnum):
 FEATURE_LEVEL: Final = max(Feature).value
 """The level of this release."""
 
-FINISHED_LEVEL: Final = Feature.RELEASE_0_7.value
-"""The level of a ring whose upgrade is finished. Regrouping moves data, so it is asked for
-separately."""
+FINISHED_LEVEL: Final = Feature.RELEASE_0_8.value
+"""The level of a ring whose upgrade is finished."""
 
 RELEASES: Final = {
     "0.2.0": 5,

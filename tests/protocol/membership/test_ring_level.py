@@ -63,7 +63,7 @@ def test_the_level_rises_only_when_a_member_needs_that(asker):
     assert record_of(member).versions == (before.epoch + 1,) * 2
     assert member.state.ring.may_use(Feature.FLOORS)
     assert not member.state.ring.wants_level
-    assert rollback_text(rollback(member.state)) == "rollback to 0.6.0: possible"
+    assert rollback_text(rollback(member.state)) == "rollback to 0.7.0: possible"
     ring.check()
 
 
@@ -89,7 +89,11 @@ def test_this_release_is_listed_with_its_level():
 @pytest.mark.parametrize(
     ("own", "of_peer", "level", "text"),
     [
-        ("", VERSION, 0, "0.6.0: possible"),
+        ("", VERSION, 0, "0.7.0: possible"),
+        ("", VERSION, 17, "0.7.0: possible"),
+        ("", VERSION, 18, "0.7.0: not possible"),
+        ("", "0.7.0", 16, "0.7.0: possible, and kept so"),
+        ("0.7.0", VERSION, 17, "0.7.0: possible, and kept so"),
         ("0.5.0", VERSION, RAISED_LEVEL, "0.5.0: possible, and kept so"),
         ("", "0.4.0", RAISED_LEVEL, "0.4.0: possible, and kept so"),
         ("0.4.0", VERSION, RAISED_LEVEL, "0.4.0: possible, and kept so"),
@@ -141,7 +145,8 @@ def test_a_member_or_a_newcomer_whose_rollback_to_comes_too_late_is_warned():
 @pytest.mark.slow
 @pytest.mark.parametrize("keeper", [0, 1])
 @pytest.mark.parametrize(
-    ("release", "level"), [("", FEATURE_LEVEL), ("0.6.0", 15), ("0.4.0", 13), ("0.3.0", 0)]
+    ("release", "level"),
+    [("", FEATURE_LEVEL), ("0.7.0", 17), ("0.6.0", 15), ("0.4.0", 13), ("0.3.0", 0)],
 )
 def test_a_ring_is_founded_with_what_all_its_founders_allow(keeper, release, level):
     cluster, settings = Cluster(0, memory=True), {"seeds": ("n1:1", "n2:1"), "partitions": 2}
@@ -283,6 +288,21 @@ def test_a_client_learns_of_the_level_in_a_format_that_it_reads():
     formats = [lone.node.life.gossip.topology_for(CLIENT, level)[0] for level in (13, 14, 15)]
     assert formats == [4, 4, 5]
     assert "0.6.0" in why_too_old(lone.state.ring.record, 14)
+
+
+def test_a_client_of_0_7_gets_the_format_of_its_release():
+    gossip = with_level(FEATURE_LEVEL).node.life.gossip
+    assert [gossip.topology_for(CLIENT, level)[0] for level in (17, 18)] == [6, 7]
+
+
+@pytest.mark.parametrize(
+    ("level", "wanted", "is_held"), [(0, 16, False), (0, 18, True), (16, 18, True), (17, 18, False)]
+)
+def test_a_higher_level_does_not_switch_on_regrouping(level, wanted, is_held):
+    lone = beside(FEATURE_LEVEL, FEATURE_LEVEL)
+    lone.node.ring_level._on_want(CLIENT, WantLevel(wanted))
+    record = lone.node.ring_level._next_record(lone.topology.needing(level))
+    assert (record.level, record.regrouping_held) == (wanted, is_held)
 
 
 def test_a_client_tells_old_members_from_absent_ones():

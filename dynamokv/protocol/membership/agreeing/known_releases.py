@@ -1,7 +1,7 @@
 """Durable version negotiation: the feature level that each other member has last named.
 
 The ring's level is the lowest feature level that it admits, and rises to ``FINISHED_LEVEL``, that
-of release 0.7, when an operator finishes an upgrade. The mechanism ``RingLevel`` raises it only if
+of this release, when an operator finishes an upgrade. The mechanism ``RingLevel`` raises it only if
 the level of every member is known, also of those that are down. So each member stores the levels
 that it has heard (``features.last_levels``) in one row. The row is loaded at the start, and
 ``RingLevel`` calls ``store`` once a second. It uses ``of_absent`` if ``may_count``.

@@ -11,9 +11,9 @@ Rules:
       down, stopping, full or in doubt. Otherwise each step of a deploy would move data in vain.
       Every member keeps that time, so that a new leader can go on.
     - An operator's request ends the wait, but only while all members are in order.
-    - Only a ring of the level ``Feature.REGROUPING`` regroups. A new ring has that level, and an
-      upgraded one gets it by its first request, so an upgrade alone moves no data. The level also
-      keeps out earlier releases, whose planners would scatter the sets again.
+    - A ring from before 0.7 regroups only after its first request, so an upgrade alone moves no
+      data. Until then it is below the level ``Feature.REGROUPING``, or has ``regrouping_held``. The
+      level keeps out earlier releases, whose planners would scatter the sets again.
     - The record does not say why a partition moves. So the leader names its round to the other
       members, which use that only for their status.
 
@@ -22,6 +22,7 @@ Source: Copysets (Cidon et al., USENIX ATC 2013).
 
 from __future__ import annotations
 
+from dataclasses import replace
 from math import inf
 from typing import Final
 
@@ -38,6 +39,10 @@ from dynamokv.wire.messages.features import Feature
 
 STABLE_SECONDS: Final = 600.0
 """Longer than the usual pause between two steps of a rolling deploy, or of an autoscaler."""
+
+
+def regroups_by_itself(record: RingRecord) -> bool:
+    return record.level >= Feature.REGROUPING and not record.regrouping_held
 
 
 class Regrouping(Mechanism):
@@ -64,7 +69,7 @@ class Regrouping(Mechanism):
     def is_done(self) -> bool:
         """Whether the ring regroups by itself, and has nothing left to move."""
         record = self._state.ring.record
-        return record.level >= Feature.REGROUPING and not (any(record.moves) or self._next_moves())
+        return regroups_by_itself(record) and not (any(record.moves) or self._next_moves())
 
     def request(self) -> list[Effect]:
         """Ask the leader to regroup now. The request may be lost, so the caller repeats it."""
@@ -139,11 +144,13 @@ class Regrouping(Mechanism):
         return self._planned
 
     def _next_record(self, record: RingRecord) -> RingRecord | None:
-        """The record that begins a round, or first the one that raises the ring's level; if due."""
-        now, is_enabled = self._state.clock.monotonic(), record.level >= Feature.REGROUPING
+        """The record that begins a round, or first the one that enables regrouping; if due."""
+        now, is_enabled = self._state.clock.monotonic(), regroups_by_itself(record)
         is_due = self._is_wanted or (is_enabled and now >= self._stable_at)
         if not is_due or any(record.moves) or not self._are_all_in_order():
             return None
+        if record.regrouping_held:
+            return replace(record, epoch=record.epoch + 1, regrouping_held=False)
         if not is_enabled:
             all_know = all(map(self._knows_regrouping, self._others()))
             # ``needing`` returns the next record, with the ring's level raised to this one.

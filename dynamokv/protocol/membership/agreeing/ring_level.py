@@ -24,6 +24,7 @@ Rules:
       one failed host would make the call fail. Restarts keep it (``known_releases.py``).
     - The record that raises it gives every partition a new version. An earlier release cannot read
       that record, so none of its requests is served from then on (``request_gate.py``).
+    - A level that passes that of regrouping does not switch it on: an upgrade alone moves no data.
     - A member below the level is told why it is refused, and counts as down. Otherwise calls would
       wait for it, and it could be the leader. Its probes get no answer, so its own checks fail too.
     - A newcomer below the level gets no place (``joining/address_check.py``). If only
@@ -33,6 +34,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final
 
 from dynamokv.protocol.base import effects as e
@@ -170,7 +172,10 @@ class RingLevel(Mechanism):
     def _next_record(self, record: RingRecord) -> RingRecord | None:
         """A wish counts once. The member that has it repeats it."""
         wanted, self._wanted = self._wanted, 0
-        return record.needing(wanted) if wanted > record.level and self._all_have(wanted) else None
+        if wanted <= record.level or not self._all_have(wanted):
+            return None
+        is_held = record.regrouping_held or record.level < Feature.REGROUPING < wanted
+        return replace(record.needing(wanted), regrouping_held=is_held)
 
     def _all_have(self, level: int) -> bool:
         levels = self._named_levels(level)

@@ -106,11 +106,18 @@ def test_a_request_ends_the_wait_and_one_round_runs_at_a_time():
 
 
 def test_an_upgraded_ring_gets_the_level_only_when_asked_and_all_members_have_it():
-    leader = Member(level=FINISHED_LEVEL)
+    leader = Member(level=16)
     assert leader.proposal(2 * STABLE) is None
     assert leader.is_asked().proposal().level == Feature.REGROUPING
-    leader.state.features.levels[leader.peers[0]] = FINISHED_LEVEL
+    leader.state.features.levels[leader.peers[0]] = 16
     assert leader.proposal() is None
+
+
+def test_a_finished_upgrade_holds_regrouping_until_it_is_asked_for():
+    leader = Member(replace(SCATTERED, regrouping_held=True))
+    assert leader.proposal(2 * STABLE) is None
+    leader.learn(leader.is_asked().proposal())
+    assert any(leader.proposal().moves)
 
 
 def test_a_ring_that_can_go_back_refuses_and_names_the_cure():
