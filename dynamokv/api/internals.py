@@ -114,6 +114,10 @@ class Internals:
         """Let any running member leave the ring. A member's public ``leave`` takes no name."""
         cast("BlockingManagement", self._handle)._manage(Management.LEAVE, [member], timeout)
 
+    def stay(self, member: str, timeout: float | None) -> None:
+        """Likewise, call off the leave of any member."""
+        cast("BlockingManagement", self._handle)._manage(Management.STAY, [member], timeout)
+
     # --- stored records, for backups and commands -------------------------------------------------
 
     def read_records(

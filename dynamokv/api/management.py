@@ -127,6 +127,29 @@ class AsyncManagement(AsyncStore):
         """
         await self._manage(Management.REGROUP, [], timeout)
 
+    async def change_n(self, n: int, *, timeout: Duration | None = None) -> None:
+        """Change the number of copies of each key, and wait until each partition has that many
+        owners, or all members if they are fewer. The ring serves meanwhile. ``plan(n=...)`` shows
+        what would move. To call a change off, change ``n`` back.
+
+        After the first change, the ring refuses members of releases before 0.8. A call with the
+        present ``n`` changes nothing, and only waits for copies that are still to come or go.
+
+        Args:
+            n: copies in each region, 1 to 9 in all. With fewer than 3, calls fail while an owner is
+                down, and a lost disk may lose data.
+            timeout: seconds to wait; None waits until the data has moved.
+
+        Raises:
+            ChangeRefused: the regions would have too many copies, the members have no room for
+                them, or another call has changed ``n`` meanwhile.
+            UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
+            Unavailable: too few members answer to begin the change.
+            ChangeTimeout: the timeout passed. A change that has begun continues in the background.
+                It is safe to repeat the call.
+        """
+        await self._manage(Management.CHANGE_N, [], timeout, n=n)
+
     async def plan(self, leaving: Sequence[str] = (), joining: int = 0) -> dict[str, Any]:
         """Compute how much data a membership change would move, without making the change.
 
@@ -277,6 +300,29 @@ class BlockingManagement(BlockingStore):
         """
         self._manage(Management.REGROUP, [], timeout)
 
+    def change_n(self, n: int, *, timeout: Duration | None = None) -> None:
+        """Change the number of copies of each key, and wait until each partition has that many
+        owners, or all members if they are fewer. The ring serves meanwhile. ``plan(n=...)`` shows
+        what would move. To call a change off, change ``n`` back.
+
+        After the first change, the ring refuses members of releases before 0.8. A call with the
+        present ``n`` changes nothing, and only waits for copies that are still to come or go.
+
+        Args:
+            n: copies in each region, 1 to 9 in all. With fewer than 3, calls fail while an owner is
+                down, and a lost disk may lose data.
+            timeout: seconds to wait; None waits until the data has moved.
+
+        Raises:
+            ChangeRefused: the regions would have too many copies, the members have no room for
+                them, or another call has changed ``n`` meanwhile.
+            UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
+            Unavailable: too few members answer to begin the change.
+            ChangeTimeout: the timeout passed. A change that has begun continues in the background.
+                It is safe to repeat the call.
+        """
+        self._manage(Management.CHANGE_N, [], timeout, n=n)
+
     def plan(self, leaving: Sequence[str] = (), joining: int = 0) -> dict[str, Any]:
         """Compute how much data a membership change would move, without making the change.
 
@@ -360,6 +406,20 @@ class AsyncMemberRole(AsyncManagement, MemberRole):
         """
         await self._manage(Management.LEAVE, [self.node_id], timeout)
 
+    async def stay(self, *, timeout: Duration | None = None) -> None:
+        """Call off this member's leave, if it has one. A ``leave`` that waits raises
+        ``ChangeRefused``. The member gets its share of the data back in the background.
+
+        Args:
+            timeout: seconds to wait; None waits until the members have agreed.
+
+        Raises:
+            ChangeRefused: it has left already, its host is stopping, or its region is being
+                dropped. Or the member that decides runs a release before 0.8.
+            ChangeTimeout: the timeout passed. It is safe to repeat the call.
+        """
+        await self._manage(Management.STAY, [self.node_id], timeout)
+
 
 class BlockingMemberRole(BlockingManagement, MemberRole):
     """A member in the blocking API."""
@@ -379,6 +439,20 @@ class BlockingMemberRole(BlockingManagement, MemberRole):
         """
         self._manage(Management.LEAVE, [self.node_id], timeout)
 
+    def stay(self, *, timeout: Duration | None = None) -> None:
+        """Call off this member's leave, if it has one. A ``leave`` that waits raises
+        ``ChangeRefused``. The member gets its share of the data back in the background.
+
+        Args:
+            timeout: seconds to wait; None waits until the members have agreed.
+
+        Raises:
+            ChangeRefused: it has left already, its host is stopping, or its region is being
+                dropped. Or the member that decides runs a release before 0.8.
+            ChangeTimeout: the timeout passed. It is safe to repeat the call.
+        """
+        self._manage(Management.STAY, [self.node_id], timeout)
+
 
 class AsyncClientRole(AsyncManagement):
     """A client in the asyncio API."""
@@ -397,6 +471,21 @@ class AsyncClientRole(AsyncManagement):
             ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         await self._manage(Management.LEAVE, [member], timeout)
+
+    async def stay(self, member: str, *, timeout: Duration | None = None) -> None:
+        """Call off a member's leave, if it has one. A ``leave`` that waits raises
+        ``ChangeRefused``. The member gets its share of the data back in the background.
+
+        Args:
+            member: the member's address, or a prefix of its id.
+            timeout: seconds to wait; None waits until the members have agreed.
+
+        Raises:
+            ChangeRefused: it has left already, its host is stopping, or its region is being
+                dropped. Or the member that decides runs a release before 0.8.
+            ChangeTimeout: the timeout passed. It is safe to repeat the call.
+        """
+        await self._manage(Management.STAY, [member], timeout)
 
     async def status(self) -> StatusT:  # type: ignore[type-var, unused-ignore]
         """Ask a reachable member, of this client's region if possible, for its status: a dict with
@@ -437,6 +526,21 @@ class BlockingClientRole(BlockingManagement):
         """
         self._manage(Management.LEAVE, [member], timeout)
 
+    def stay(self, member: str, *, timeout: Duration | None = None) -> None:
+        """Call off a member's leave, if it has one. A ``leave`` that waits raises
+        ``ChangeRefused``. The member gets its share of the data back in the background.
+
+        Args:
+            member: the member's address, or a prefix of its id.
+            timeout: seconds to wait; None waits until the members have agreed.
+
+        Raises:
+            ChangeRefused: it has left already, its host is stopping, or its region is being
+                dropped. Or the member that decides runs a release before 0.8.
+            ChangeTimeout: the timeout passed. It is safe to repeat the call.
+        """
+        self._manage(Management.STAY, [member], timeout)
+
     def status(self) -> StatusT:  # type: ignore[type-var, unused-ignore]
         """Ask a reachable member, of this client's region if possible, for its status: a dict with
         its health, its storage, and which members are up or down. Raises ``QuorumError`` if no
@@ -464,6 +568,7 @@ def checked(
     *,
     newcomers: int = 0,
     accept_loss: bool = False,
+    n: int | None = None,
 ) -> tuple[list[str], float | None]:
     """The normalized names, and the timeout. Raises ``UsageError`` for an invalid argument."""
     if isinstance(names, str):
@@ -472,6 +577,11 @@ def checked(
         raise UsageError(
             f"joining must be a number of members from 0 to {limits.MEMBERS_MAX}, not "
             f"{repr_of(newcomers)}"
+        )
+    has_n = n is not None or action is Management.CHANGE_N
+    if has_n and (type(n) is not int or not 1 <= n <= limits.REPLICAS_MAX):
+        raise UsageError(
+            f"n must be a number of copies from 1 to {limits.REPLICAS_MAX}, not {repr_of(n)}"
         )
     if type(accept_loss) is not bool:
         raise UsageError(f"accept_loss must be True or False, not {repr_of(accept_loss)}")

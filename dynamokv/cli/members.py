@@ -1,5 +1,5 @@
-"""Commands that change the membership: ``plan``, ``leave``, ``remove``, ``recover``,
-``drop-region``, ``regroup`` and ``finish-upgrade``.
+"""Commands that change the membership: ``plan``, ``leave``, ``stay``, ``remove``, ``recover``,
+``drop-region``, ``regroup``, ``change-n`` and ``finish-upgrade``.
 
 A command connects as a client, and any member serves it. The change continues if the command is
 interrupted.
@@ -16,6 +16,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final, TextIO
 
 import dynamokv
+from dynamokv import limits
 from dynamokv.api.internals import Internals
 from dynamokv.cli import connection
 from dynamokv.cli.status import change_text, pace_text
@@ -74,35 +75,52 @@ def _receivers(moves: dict[str, Any]) -> list[str]:
 
 
 def leave_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_member(parser, "leave")
+
+
+def leave(arguments: argparse.Namespace) -> int:
+    return _change_member(
+        arguments, "leave", "has left the ring: stop it, and move its directory aside"
+    )
+
+
+def stay_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_member(parser, "stay")
+
+
+def stay(arguments: argparse.Namespace) -> int:
+    return _change_member(arguments, "stay", "stays in the ring")
+
+
+def _add_member(parser: argparse.ArgumentParser, verb: str) -> None:
     _add_change(parser)
     parser.add_argument(
         "member",
         nargs="?",
         metavar="MEMBER",
-        help="address or id of the member that should leave (default: the member at ADDRESS)",
+        help=f"address or id of the member that should {verb} (default: the member at ADDRESS)",
     )
 
 
-def leave(arguments: argparse.Namespace) -> int:
+def _change_member(arguments: argparse.Namespace, verb: str, done: str) -> int:
+    """Call the method ``leave`` or ``stay`` for the member that the arguments mean."""
     member = arguments.member or arguments.address
 
     def request(store: connection.Store) -> None:
-        if arguments.member:  # a member's own ``leave`` takes no name
-            Internals(store).leave(member, arguments.timeout)
+        if arguments.member:  # a member's own method takes no name
+            getattr(Internals(store), verb)(member, arguments.timeout)
         elif not isinstance(store, dynamokv.Client):
-            store.leave(timeout=arguments.timeout)
+            getattr(store, verb)(timeout=arguments.timeout)
         elif len(connection.addresses_in([member])) == 1:
-            store.leave(member, timeout=arguments.timeout)
+            getattr(store, verb)(member, timeout=arguments.timeout)
         else:
             raise dynamokv.UsageError(
                 "ADDRESS is not a single host:port: add the MEMBER argument to say which member "
-                "should leave"
+                f"should {verb}"
             )
 
     name = member if arguments.member or connection.addresses_in([member]) else "the member"
-    return _change(
-        arguments, request, f"{name} has left the ring: stop it, and move its directory aside"
-    )
+    return _change(arguments, request, f"{name} {done}")
 
 
 def remove_arguments(parser: argparse.ArgumentParser) -> None:
@@ -189,6 +207,38 @@ def regroup(arguments: argparse.Namespace) -> int:
         lambda store: store.regroup(timeout=arguments.timeout),
         "the ring is regrouped, and regroups by itself after its members change",
     )
+
+
+def change_n_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_change(parser, nargs="?", default=connection.FROM_SETTINGS)
+    parser.add_argument(
+        "n",
+        type=int,
+        choices=range(1, limits.REPLICAS_MAX + 1),
+        metavar="N",
+        help=f"copies of each key in each region, 1 to {limits.REPLICAS_MAX}",
+    )
+    parser.add_argument(
+        "--accept-risk",
+        action="store_true",
+        help=f"lower n below {limits.SAFE_COPIES}, although the ring then tolerates no failure",
+    )
+
+
+def change_n(arguments: argparse.Namespace) -> int:
+    n = arguments.n
+
+    def request(store: connection.Store) -> None:
+        if n < limits.SAFE_COPIES and not arguments.accept_risk and n < store.status()["n"]:
+            loss = ", and a lost disk loses data" if n == 1 else ""
+            raise dynamokv.ChangeRefused(
+                f"with n={n}, calls at QUORUM fail while one owner of their key is down{loss}: "
+                "add --accept-risk to lower n all the same"
+            )
+        store.change_n(n, timeout=arguments.timeout)
+
+    done = f"the ring has n={n}, and each key as many copies as its members allow"
+    return _change(arguments, request, done)
 
 
 def finish_upgrade_arguments(parser: argparse.ArgumentParser) -> None:

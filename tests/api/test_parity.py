@@ -29,6 +29,7 @@ CALLS = (
 )
 LISTINGS = ("keys", "items", "buckets", "estimated_count")
 CHANGES = ("leave", "remove", "recover", "drop_region", "finish_upgrade", "regroup", "plan")
+CHANGES += ("stay", "change_n")
 VIEWS = ("status", "metrics", "ring")
 BLOCKING = (dynamokv.Node, dynamokv.Client, dynamokv.Bucket)
 ASYNC = (dynamokv.AsyncNode, dynamokv.DistributedKVStore, dynamokv.AsyncBucket)

@@ -217,6 +217,7 @@ MESSAGES: tuple[Message, ...] = (
     ranges.RangeFetched(1, [b"b"], b"", [b"b"]),
     m.WantRegrouping(),
     m.RegroupingRound(7),
+    m.WantN(1, 6, 7),
 )
 
 MODEST: tuple[Message, ...] = (

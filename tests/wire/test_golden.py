@@ -221,6 +221,7 @@ TAGS = [
     (155, "RangeFetched", "id sort_keys cursor doubtful"),
     (156, "WantRegrouping", ""),
     (157, "RegroupingRound", "began"),
+    (162, "WantN", "id n since"),
 ]
 
 
@@ -296,6 +297,8 @@ def test_every_message_has_one_tag() -> None:
                 "DROP_REGION": 10,
                 "PLAN_IN_REGION": 11,
                 "REGROUP": 12,
+                "CHANGE_N": 13,
+                "STAY": 14,
             },
         ),
         (

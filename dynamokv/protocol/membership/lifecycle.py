@@ -265,6 +265,7 @@ class Lifecycle(Mechanism):
             m.KnownEpoch: self.gossip.on_known_epoch,
             **dict.fromkeys(get_args(m.AnyJoinRequest), self.on_join_request),
             DropRegion: self.manager.drops.on_request,
+            m.WantN: self.manager.change_of_n.on_request,
             m.JoinAnswer: self.on_join_answer,
             m.Identified: self.on_identified,
             Introduction: self.on_introduction,
@@ -367,9 +368,9 @@ class Lifecycle(Mechanism):
         and an outranked ring would admit the members that have just left it."""
         health = self.state.health
         if health.refusal or self.phase is Phase.CHECKING or not self.identity.is_durable:
-            return self.manager, self.hand_over
-        calls = self.manager, self.manager.drops, self.hand_over, self.recovery
-        return self.transfers, self.ballots, self.changes, *calls
+            return self.manager, self.manager.change_of_n, self.hand_over
+        calls = self.manager, self.manager.change_of_n, self.manager.drops, self.hand_over
+        return self.transfers, self.ballots, self.changes, *calls, self.recovery
 
     @property
     def due(self) -> float:

@@ -1,12 +1,13 @@
-"""Management calls: an operator or an application lets members leave, gives them up, has the ring
-regroup, or asks what a change would move.
+"""Management calls: an operator or an application lets members leave or stay, gives them up, has
+the ring regroup or change its ``n``, or asks what a change would move.
 
 Any member takes a call, in ``Manager.begin``. For a leave or a removal, it sends the leader a
 ``ChangeRequest``, to have the member marked as ``LEAVING`` or as ``LOST``. Moves then take that
 member's partitions away, and a last record drops it. Other calls are passed on: the stop of this
 member's own host to ``HandOver``, the loss of members to ``Recovery``, the end of a region to
-``RegionDrops``, and the wish for fewer sets of owners to ``Regrouping``. An ``Origin`` names a
-caller; its peer is ``LOCAL`` if that is in this process.
+``RegionDrops``, the wish for fewer sets of owners to ``Regrouping``, and that for another number of
+copies to ``ChangeOfN``. An ``Origin`` names a caller; its peer is ``LOCAL`` if that is in this
+process.
 
 An ``RpcCaller`` keeps one ``open`` request for each subject, and matches its answers. The effect of
 its ``send`` to ``ANY_LEADER`` is dropped here, because ``_ask_leader`` sends the request to whoever
@@ -24,6 +25,8 @@ Rules:
       reaches too few voters. But a removal ends when its member returns.
     - Under ``leave_on_exit``, a member that starts while it is leaving asks to stay. Its
       application is back.
+    - An operator's ``stay`` ends the calls that wait for the leave (``called_off_leaves.py``). It
+      waits for a new record even if the member is not leaving, because a leave may be under way.
 """
 
 from __future__ import annotations
@@ -39,15 +42,23 @@ from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Report, Send
 from dynamokv.protocol.base.rpc import ANY_LEADER, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.membership.agreeing.recovery import Recovery
 from dynamokv.protocol.membership.agreeing.regrouping import Regrouping
+from dynamokv.protocol.membership.change_of_n import ChangeOfN
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.leaving.hand_over import HandOver
 from dynamokv.protocol.membership.leaving.region_drops import RegionDrops
-from dynamokv.protocol.membership.replies import done, not_here, refused, undecided, unknown_member
+from dynamokv.protocol.membership.replies import (
+    NOT_HERE,
+    cannot_serve,
+    done,
+    give_up,
+    not_here,
+    refused,
+    unknown_member,
+)
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import MemberState, RingMember, RingRecord, named
 from dynamokv.ring.record_plan import due_regions, plan_moves
-from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
@@ -61,8 +72,6 @@ ROUNDS_MAX: Final = 64
 LEARN_SECONDS: Final = 3.0
 """Within this time after a start, a member learns of the records that it has missed."""
 
-_NOT_HERE: Final = "this member has left the ring, or is cut off from it: call another member"
-
 _LEFT_WHILE_AWAY: Final = (
     "the ring has ended the leave while this member was cut off or its disk was full, so it may "
     "have the only copies of some writes: keep its data directory, and run "
@@ -74,12 +83,20 @@ _UNFINISHED: Final = (
     "all members, and run `python -m dynamokv finish-upgrade` first"
 )
 
+_TOO_LATE_TO_STAY: Final = (
+    "the member has left the ring already, or was removed: move its data directory aside, and let "
+    "it join as a new member"
+)
+
+_HOST_STOPS: Final = "member {} cannot stay, because its host is stopping: start it again"
+
 _STOPS: Final = (m.Management.HAND_OVER, m.Management.HAND_OVER_ON_GUESS, m.Management.STEP_ASIDE)
 
 _STATES: Final[dict[int, int]] = {
     m.Management.LEAVE: MemberState.LEAVING,
     m.Management.LEAVE_IF_SPARE: m.LEAVING_IF_SPARE,
     m.Management.REMOVE: MemberState.LOST,
+    m.Management.STAY: m.STAYING,
 }
 """What each action asks the leader for."""
 
@@ -109,6 +126,7 @@ class Manager:
         self.due = math.inf
         self.hand_over = HandOver(state, join_server.changes, copies, self._ask_leader)
         self.drops = RegionDrops(state, join_server.changes, recovery.begin)
+        self.change_of_n = ChangeOfN(state, join_server.changes)
         self._restarted_at = -math.inf
         self._last_epoch_as_member = 0
         self._join_server = join_server
@@ -118,6 +136,9 @@ class Manager:
         self._regroup_calls: dict[Origin, float] = {}
         # Requests by the callers that wait for them. ``tick`` sends each to the present leader.
         self._waiting: RpcCaller[Origin] = RpcCaller(state.calls, self._on_answer)
+        # By request: the epoch at which each ``stay`` began; the leaves that a record has shown.
+        self._stays_since: dict[int, int] = {}
+        self._granted: set[int] = set()
         # Requests that no caller waits for, by the member that they are about.
         self._background: RpcCaller[bytes] = RpcCaller(state.calls, self._on_answer)
 
@@ -138,7 +159,7 @@ class Manager:
         if topology is None:
             return refused(origin, "this process has not joined a ring yet: wait until it is ready")
         if not self.state.ring.is_member(self.state.node_id):
-            return not_here(origin, _NOT_HERE)
+            return not_here(origin, NOT_HERE)
         if request.action in _STOPS:
             return self._hand_over(origin, request)
         if request.action == m.Management.RECOVER:
@@ -147,6 +168,8 @@ class Manager:
             return self.drops.begin(origin, request)
         if request.action == m.Management.REGROUP:
             return self._regroup(origin, request)
+        if request.action == m.Management.CHANGE_N:
+            return self.change_of_n.begin(origin, request)
         found: list[RingMember] = []
         region = self.state.ring.region
         if request.action == m.Management.PLAN_IN_REGION and request.members:
@@ -171,9 +194,12 @@ class Manager:
                 "members",
             )
         if len(found) != 1:
-            return refused(origin, "leave and remove take exactly one member at a time")
-        (member,) = found
-        if request.action == m.Management.REMOVE and member.node_id in self.state.peers.up:
+            return refused(origin, "leave, stay and remove take exactly one member at a time")
+        return self._change(origin, request.action, found[0])
+
+    def _change(self, origin: Origin, action: int, member: RingMember) -> list[Effect]:
+        """Begin to ask for another state of a member."""
+        if action == m.Management.REMOVE and member.node_id in self.state.peers.up:
             text = (
                 f"cannot remove member {member.address}, because it is up: call leave() on it, so "
                 "that its data is copied first"
@@ -181,7 +207,9 @@ class Manager:
             return refused(origin, text)
         self._background.cancel(member.node_id)
         self._restarted_at = -math.inf
-        change = m.ChangeRequest(self.state.new_id(), member.node_id, _STATES[request.action])
+        change = m.ChangeRequest(self.state.new_id(), member.node_id, _STATES[action])
+        if action == m.Management.STAY:
+            self._stays_since[change.id] = self.state.ring.epoch
         self._waiting.send(origin, ANY_LEADER, change)
         return self.tick(self.state.clock.monotonic(), anyway=True)
 
@@ -209,6 +237,7 @@ class Manager:
         if (origin := Origin(LOCAL, ticket)) in self._waiting.open:
             self._detach(origin)
         self.drops.forget(origin)
+        self.change_of_n.forget(origin)
         self._regroup_calls.pop(origin, None)
         return []
 
@@ -218,7 +247,11 @@ class Manager:
             return []
         effects: list[Effect] = []
         for origin, waiting in list(self._waiting.open.items()):
-            effects += self._pursue(origin, waiting.request)
+            is_stay = waiting.request.state == m.STAYING
+            effects += (self._pursue_stay if is_stay else self._pursue)(origin, waiting.request)
+        ids = {waiting.request.id for waiting in self._waiting.open.values()}
+        self._granted &= ids
+        self._stays_since = {id: at for id, at in self._stays_since.items() if id in ids}
         for call in list(self._background.open.values()):
             effects += self._pursue_in_background(call.request)
         for origin in list(self._regroup_calls):
@@ -234,6 +267,7 @@ class Manager:
         """A member may be gone now, or this one may learn that it is still leaving."""
         state, ring, now = self.state, self.state.ring, self.state.clock.monotonic()
         self.hand_over.on_topology_changed(changed)
+        self.change_of_n.on_topology_changed()
         mine = ring.topology.member(state.node_id) if ring.topology is not None else None
         if mine is not None:
             self._last_epoch_as_member = ring.epoch
@@ -241,6 +275,7 @@ class Manager:
         if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
             stay = m.ChangeRequest(state.new_id(), state.node_id, MemberState.UP)
             self._background.send(state.node_id, ANY_LEADER, stay)
+            self._join_server.called_off.on_restart(state.node_id)  # it may lead afterwards
         if self._is_busy:
             self.due = now
 
@@ -252,15 +287,43 @@ class Manager:
             if self._has_left_writes_behind(request):
                 return refused(origin, _LEFT_WHILE_AWAY)
             return [done(origin, {})]
-        if self._cannot_serve(origin):
+        if cannot_serve(self.state, origin):
             self._detach(origin)
-            return (undecided if origin.peer == LOCAL else not_here)(origin, _NOT_HERE)
-        return [] if _is_granted(request, member) else self._ask_leader(request)
+            return give_up(origin)
+        if _is_granted(request, member):
+            self._granted.add(request.id)
+            return []
+        was_undone = request.id in self._granted and request.state == MemberState.LEAVING
+        if was_undone and not self._may_have_restarted_beside_earlier_leader:
+            request = request._replace(state=m.LEAVING_AGAIN)
+        return self._ask_leader(request)
+
+    @property
+    def _may_have_restarted_beside_earlier_leader(self) -> bool:
+        """Such a leader cannot say whether a restart has undone a leave, or an operator."""
+        state, leader = self.state, self.state.leader() or b""
+        return state.settings.leave_on_exit and state.features.lacks(leader, Feature.RELEASE_0_8)
+
+    def _pursue_stay(self, origin: Origin, request: m.ChangeRequest) -> list[Effect]:
+        """Answer the caller if the member stays, or cannot; or else ask the leader again."""
+        state, member = self.state, self._member(request)
+        if member is None or member.state is MemberState.LOST:
+            ending = refused(origin, _TOO_LATE_TO_STAY)
+        elif member.node_id in self._join_server.changes.attendance.presence().exiting:
+            ending = refused(origin, _HOST_STOPS.format(member.address))
+        elif cannot_serve(state, origin):
+            ending = give_up(origin)
+        elif member.state is MemberState.UP and state.ring.epoch > self._stays_since[request.id]:
+            ending = [done(origin, {})]
+        else:
+            return self._ask_leader(request)
+        self._waiting.cancel(origin)
+        return ending
 
     def _pursue_regrouping(self, origin: Origin, now: float) -> list[Effect]:
         until = self._regroup_calls.pop(origin)
-        if self._cannot_serve(origin):
-            return (undecided if origin.peer == LOCAL else not_here)(origin, _NOT_HERE)
+        if cannot_serve(self.state, origin):
+            return give_up(origin)
         if self._regrouping.is_done():
             return [done(origin, {})]
         if now < until:
@@ -294,14 +357,6 @@ class Manager:
             return self._join_server.on_change_request(Origin(leader, request.id), request)
         return [] if leader is None else [Send(leader, request)]
 
-    def _cannot_serve(self, origin: Origin) -> bool:
-        """Whether this node has left the ring, or reaches too few voters for a change. A client may
-        find a member that reaches more."""
-        state, topology = self.state, self.state.ring.topology
-        if topology is None or not state.ring.is_member(state.node_id):
-            return True
-        return origin.peer != LOCAL and not GroupService(topology, state.peers.up).can_decide()
-
     def _on_answer(self, call: Rpc[Any], message: RpcResult) -> list[Effect]:
         """The leader has answered. Only a final refusal matters: success shows in the topology."""
         if type(message) is not m.JoinAnswer or message.reason != m.JoinReason.REFUSED:
@@ -313,10 +368,11 @@ class Manager:
         return [Report("ring", "WARNING", text)]
 
     def _detach(self, origin: Origin) -> None:
-        """Go on without the caller."""
+        """Go on without the caller, if that asks for a departure which no record has shown yet."""
         request = self._waiting.open[origin].request
         self._waiting.cancel(origin)
-        self._background.send(request.node_id, ANY_LEADER, request)
+        if request.state != m.STAYING and request.id not in self._granted:
+            self._background.send(request.node_id, ANY_LEADER, request)
 
     def _plan(
         self, topology: RingRecord, leaving: Sequence[RingMember], newcomers: int, region: str

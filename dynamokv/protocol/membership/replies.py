@@ -14,11 +14,15 @@ from dynamokv import limits
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, answer
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet, same_name
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember
+from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.introductions import Introduction, newcomer
+
+NOT_HERE: Final = "this member has left the ring, or is cut off from it: call another member"
 
 AS_NEW: Final = "move the data directory aside and keep it, then start again as a new member"
 """The cure for a directory that cannot serve. It may have the only copy of some writes."""
@@ -132,6 +136,20 @@ def refused(origin: Origin, text: str, cause: m.Cause = m.NO_CAUSE) -> list[Effe
 def undecided(origin: Origin, text: str) -> list[Effect]:
     """The answer to a call whose change may still be made. The caller repeats it."""
     return [answer(origin, m.Failed.because(origin.id, m.FailedCode.INDETERMINATE, text))]
+
+
+def cannot_serve(state: NodeState, origin: Origin) -> bool:
+    """Whether this node has left the ring, or reaches too few voters for a change. A client may
+    find a member that reaches more."""
+    topology = state.ring.topology
+    if topology is None or not state.ring.is_member(state.node_id):
+        return True
+    return origin.peer != LOCAL and not GroupService(topology, state.peers.up).can_decide()
+
+
+def give_up(origin: Origin) -> list[Effect]:
+    """The answer to a call that has begun here, and that this node cannot serve any more."""
+    return (undecided if origin.peer == LOCAL else not_here)(origin, NOT_HERE)
 
 
 def unknown_member(origin: Origin, name: str) -> list[Effect]:

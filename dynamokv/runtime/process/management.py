@@ -1,4 +1,4 @@
-"""Management calls on the caller's side: leave, remove, recover, drop a region, regroup, and plan.
+"""Management calls on the caller's side: changes of a ring's members and copies, and plans.
 
 Handles call ``manage``, and so does a member that stops. It sends one request, and waits until the
 *voters*, the members that decide on membership, have accepted the change, and its data has moved.
@@ -15,6 +15,7 @@ Rules:
       as success.
     - ``ChangeRefused`` promises that nothing was changed. So the refusal of a retry is raised as
       ``ChangeTimeout``, because the attempt before it may still take effect.
+    - All attempts at a change of ``n`` name the same epoch, so that none undoes a later change.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from contextlib import closing
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from dynamokv import limits
-from dynamokv.errors import ANY_ADDRESS, ChangeRefused, ChangeTimeout
+from dynamokv.errors import ANY_ADDRESS, ChangeRefused, ChangeTimeout, Unavailable, UpgradeRequired
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.ring.record import RingRecord, named, undecidable
 from dynamokv.runtime.process.loop import Runtime
@@ -35,6 +36,8 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
+from dynamokv.wire.implied_fields import with_present_advice
+from dynamokv.wire.messages.features import NOT_UPGRADED, Feature, RaiseLevel
 from dynamokv.wire.status import Status, StatusOfChange, StatusOfMember
 
 T = TypeVar("T")
@@ -50,11 +53,15 @@ VIEW_MS: Final = 5000
 RETRY_SECONDS: Final = 0.5
 """Pause before a client retries a call."""
 
+LEVEL_SECONDS: Final = 0.05
+"""Time in which the voters usually agree on a new level of the ring."""
+
 REQUESTS_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.01
 """A member that has left polls this long, at this interval, until the requests that it still
 coordinates are finished."""
 
+_NEEDS_UPGRADE: Final = "a change of n needs dynamokv 0.8, but"
 
 _DEPARTURES: Final = (
     m.Management.LEAVE,
@@ -63,6 +70,13 @@ _DEPARTURES: Final = (
     m.Management.REMOVE,
     m.Management.DROP_REGION,
 )
+_CHANGES: Final = (
+    *_DEPARTURES,
+    m.Management.RECOVER,
+    m.Management.REGROUP,
+    m.Management.CHANGE_N,
+    m.Management.STAY,
+)
 
 
 class RingView(NamedTuple):
@@ -70,12 +84,13 @@ class RingView(NamedTuple):
 
     members: dict[str, StatusOfMember]
     changes: dict[str, StatusOfChange]
+    epoch: int = 0
 
     @classmethod
     def decode(cls, document: bytes) -> RingView:
         """The view in a status document."""
         status: Status = codec.decode(document)["status"]
-        return cls(status["members"], status["changes"])
+        return cls(status["members"], status["changes"], status["epoch"])
 
     def text(self, wanted: Sequence[str]) -> str:
         """The progress of the changes of these members, or of all if none is named, and what the
@@ -156,12 +171,14 @@ def change(
     *,
     newcomers: int = 0,
     accept_loss: bool = False,
+    n: int | None = None,
 ) -> Steps[dict[str, Any]]:
     """The steps of a management call. They return its result when the change is done.
 
     Args:
         names: members, by address or by the start of their ids; or the region to drop.
         timeout: in seconds; None waits until the change is done.
+        n: the number of copies to change to.
 
     Raises:
         ChangeRefused: nothing was changed.
@@ -170,23 +187,28 @@ def change(
     seconds = limits.DURATION_MS_MAX / 1000 if timeout is None else timeout
     until = caller.time() + seconds
     wanted, are_known = _members_meant(caller.state.ring.topology, action, names)
-    is_change = action in (*_DEPARTURES, m.Management.RECOVER, m.Management.REGROUP)
+    is_change = action in _CHANGES
     # If members are to go, their absence shows success, even when the reply is lost.
-    departs = is_change and are_known and bool(wanted)
+    departs = is_change and action is not m.Management.STAY and are_known and bool(wanted)
     may_have_begun = False
     sent = list(names) if action is m.Management.DROP_REGION else wanted
     if action is m.Management.PLAN and caller.state.ring.regional:
         # A member of any region may answer a client.
         action, sent = m.Management.PLAN_IN_REGION, [*wanted, caller.state.ring.region]
+    if action is m.Management.CHANGE_N:
+        if (since := (yield from _epoch_before_change(caller, n))) is None:
+            return {}
+        sent = [str(n), str(since)]
     while (left := until - caller.time()) > 0:
         budget_ms = max(1, round(left * 1000))
         request = m.ManageRequest(0, 0, budget_ms, action, sent, newcomers, accept_loss)
         reply = yield from _reply(caller, request, wanted, until)
         if type(reply) is m.StatusReply:
             result: dict[str, Any] = codec.decode(reply.document)
-            if (
-                departs and caller.state.node_id.hex() in wanted
-            ):  # this member has left, and will close
+            if level := result.get("needs_level"):
+                yield from _ask_for_level(caller, level, until)
+                continue
+            if departs and caller.state.node_id.hex() in wanted:  # it has left, and will close
                 yield from _finish_requests(caller)
             return result
         if reply is None:  # the time is up
@@ -196,12 +218,7 @@ def change(
         if departs and view.members and not view.members.keys() & {*wanted}:
             return {}  # they are gone, so only the reply was lost
         if reply.code == m.FailedCode.USAGE:  # refused; any other failure is retried
-            if may_have_begun:
-                raise ChangeTimeout(
-                    "the membership change was interrupted, and may still take effect: check "
-                    f"status(). It cannot be repeated now: {reply.detail}"
-                )
-            raise ChangeRefused(reply.detail)
+            raise _error_of(reply, may_have_begun=may_have_begun)
         may_have_begun = is_change
         if not view.members:
             raise ChangeTimeout(
@@ -212,8 +229,43 @@ def change(
     view = yield from _view(caller)
     raise ChangeTimeout(
         f"the membership change was not done within {seconds:g} s, and "
-        f"{_outlook(action, view, wanted)}: {view.text(wanted)}"
+        f"{_outlook(action, view, wanted, n)}: {view.text(wanted)}"
     )
+
+
+def _error_of(refusal: m.Failed, *, may_have_begun: bool) -> Exception:
+    if not may_have_begun:
+        return ChangeRefused(refusal.detail)
+    return ChangeTimeout(
+        "the membership change was interrupted, and may still take effect: check status(). It "
+        f"cannot be repeated now: {refusal.detail}"
+    )
+
+
+def _epoch_before_change(caller: Caller, n: int | None) -> Steps[int | None]:
+    """The ring's epoch, which an idle client has to ask for. None if the ring has this ``n`` beside
+    members of an earlier release, which would not understand the call."""
+    view, ring = (yield from _view(caller)), caller.state.ring
+    if not view.members:
+        raise Unavailable(1, 0, (), "no member answers, so n was not changed")
+    for member in view.members.values():
+        level = member.get("feature_level")
+        if level is not None and level < Feature.CHANGE_OF_N and member["state"] != "down":
+            if ring.topology is not None and ring.topology.n == n:
+                return None
+            raise UpgradeRequired(f"{_NEEDS_UPGRADE} {member['address']} {NOT_UPGRADED}")
+    return max(view.epoch, ring.epoch)
+
+
+def _ask_for_level(caller: Caller, level: int, until: float) -> Steps[None]:
+    """Ask once for this level of the ring, and give the voters a moment to agree on it."""
+    budget_ms = max(1, min(VIEW_MS, round((until - caller.time()) * 1000)))
+    reply = yield from _reply(caller, RaiseLevel(0, 0, budget_ms, level), [], until)
+    if type(reply) is m.Failed and reply.code == m.FailedCode.UNSUPPORTED:
+        raise UpgradeRequired(f"{_NEEDS_UPGRADE} {with_present_advice(reply)}")
+    if type(reply) is m.Failed and reply.code == m.FailedCode.UNAVAILABLE:
+        raise Unavailable(1, 0, (), reply.detail)
+    yield TicketWait(LEVEL_SECONDS)
 
 
 def _members_meant(
@@ -231,8 +283,10 @@ def _members_meant(
     return [name if it is None else it.node_id.hex() for name, it in pairs], None not in found
 
 
-def _outlook(action: m.Management, view: RingView, wanted: Sequence[str]) -> str:
+def _outlook(action: m.Management, view: RingView, wanted: Sequence[str], n: int | None) -> str:
     """What becomes of a change that no caller waits for."""
+    if action is m.Management.CHANGE_N:
+        return f"continues in the background if status() shows n={n}"
     if not view.members or action not in _DEPARTURES:
         return "has to be repeated unless status() shows it"
     if any(it["membership"] == "up" for node_id, it in view.members.items() if node_id in wanted):
@@ -241,7 +295,7 @@ def _outlook(action: m.Management, view: RingView, wanted: Sequence[str]) -> str
 
 
 def _reply(
-    caller: Caller, request: m.ManageRequest, wanted: Sequence[str], until: float
+    caller: Caller, request: m.Message, wanted: Sequence[str], until: float
 ) -> Steps[m.Message | None]:
     ticket = caller.send(request)
     try:

@@ -124,7 +124,7 @@ class SlowDown(NamedTuple):
 @message(45)
 class ChangeRequest(NamedTuple):
     """Mark a member as leaving, as lost, or as staying after all. Answered by ``TopologyReply`` or
-    ``JoinAnswer``. ``state`` is a ``ring.record.MemberState``, or ``LEAVING_IF_SPARE``."""
+    ``JoinAnswer``. ``state`` is a ``ring.record.MemberState``, or one of the numbers below."""
 
     id: int
     node_id: MemberId
@@ -133,6 +133,22 @@ class ChangeRequest(NamedTuple):
 
 LEAVING_IF_SPARE: Final = 100
 """Leaving, but only if ``n`` other members stay. Earlier releases refuse it as an unknown state."""
+
+STAYING: Final = 101
+"""``UP``, because an operator calls the leave off. Releases before 0.8 refuse it likewise."""
+
+LEAVING_AGAIN: Final = 102
+"""Leaving, unless an operator has called this leave off. Releases before 0.8 refuse it likewise."""
+
+
+@message(162)
+class WantN(NamedTuple):
+    """Asks the leader to change the ring's ``n``, unless that has changed after the epoch
+    ``since``. Answered like a ``ChangeRequest``. It needs ``Feature.CHANGE_OF_N``."""
+
+    id: int
+    n: int
+    since: int
 
 
 @message(156)
@@ -237,6 +253,11 @@ class Management(IntEnum):
     PLAN_IN_REGION = 11
     """``PLAN`` for newcomers in the region that is the last of ``members``."""
     REGROUP = 12
+    CHANGE_N = 13
+    """``members`` are the new ``n`` and the epoch at which the call began, in digits. If the result
+    has ``needs_level``, the caller raises the ring's level to that, and asks again."""
+    STAY = 14
+    """Calls off the leave of a member."""
 
 
 @message(21)

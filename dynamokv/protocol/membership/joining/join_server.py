@@ -60,6 +60,7 @@ from dynamokv import limits
 from dynamokv.errors import recover_advice
 from dynamokv.protocol.base.effects import Connect, Effect, Origin, Report, Send, answer
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted, voting_without
+from dynamokv.protocol.membership.called_off_leaves import CalledOffLeaves
 from dynamokv.protocol.membership.health.alerts import why_undecidable, with_cure
 from dynamokv.protocol.membership.joining import region_names
 from dynamokv.protocol.membership.joining.address_check import AddressChecks
@@ -84,6 +85,14 @@ ANOTHER_REPLACEMENT: Final = (
     "another member is being replaced: waiting until its partitions are copied"
 )
 
+_ASKED_STATES: Final[dict[int, MemberState]] = {
+    **{state.value: state for state in MemberState},
+    m.LEAVING_IF_SPARE: MemberState.LEAVING,
+    m.LEAVING_AGAIN: MemberState.LEAVING,
+    m.STAYING: MemberState.UP,
+}
+"""The state for which each kind of ``ChangeRequest`` asks."""
+
 
 class JoinServer:
     """One member's handling of these requests. In its methods, ``known`` is the asker's present
@@ -97,6 +106,7 @@ class JoinServer:
         self.state = state
         self.changes = changes
         self.checks = AddressChecks(state)
+        self.called_off = CalledOffLeaves(state.ring)
         self.moved: dict[NodeId, str] = {}
         self._moved_at: dict[NodeId, float] = {}
         self._renames = region_names.RenameVotes()
@@ -182,12 +192,14 @@ class JoinServer:
         if elsewhere := self._not_leading(origin, topology):
             return elsewhere
         if_spare = request.state == m.LEAVING_IF_SPARE
-        if not if_spare and request.state not in [state.value for state in MemberState]:
+        if (wanted := _ASKED_STATES.get(request.state)) is None:
             why = f"this release does not know the member state {request.state}"
             refusal = m.JoinAnswer(origin.id, m.JoinReason.REFUSED, f"{why}: upgrade all members")
             return self.changes.tell(origin, refusal)
         node_id = NodeId(request.node_id)
-        wanted = MemberState.LEAVING if if_spare else MemberState(request.state)
+        if self.called_off.refuses(origin, request):
+            why = f"the leave of {self.state.ring.address_of(node_id)} was called off by stay()"
+            return self.changes.tell(origin, m.JoinAnswer(origin.id, m.JoinReason.REFUSED, why))
         # The other members that may vote.
         able = set(voters_of(topology)) - {node_id}
         # Only a step may refuse: this may be the repeat of a request that is being voted on.
@@ -201,6 +213,9 @@ class JoinServer:
             steps.insert(0, voting_without(self.state.peers, topology, [node_id]))
 
         def is_done(record: RingRecord) -> bool:
+            # The voters may be choosing a leave, so only a later record shows that it stays.
+            if request.state == m.STAYING and record.epoch == topology.epoch:
+                return False
             member = record.member(node_id)
             return member is None or member.state is wanted
 

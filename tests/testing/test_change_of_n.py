@@ -1,0 +1,63 @@
+"""``change_n`` and ``stay`` on whole rings, by members and by clients."""
+
+import logging
+
+import pytest
+
+import dynamokv
+from dynamokv.testing import Ring
+
+pytestmark = pytest.mark.slow
+
+ROWS = {f"k{number}": number for number in range(30)}
+
+
+def owner_counts(handle):
+    return {len(owners) for owners in handle.ring()["owners"]}
+
+
+def level_of(member):
+    return member.session.process.state.ring.record.level
+
+
+def test_n_is_raised_and_lowered_by_members_and_clients(caplog):
+    caplog.set_level(logging.INFO, "dynamokv")
+    with Ring(5, partitions=8) as ring:
+        idle, member = ring.client(), ring[1]
+        member.batch_put(ROWS).raise_for_errors()
+        member.change_n(9)
+        assert (member.status()["n"], owner_counts(member)) == (9, {5})
+        idle.change_n(3)
+        ring.advance(1)
+        assert (member.status()["n"], owner_counts(member)) == (3, {3})
+        assert idle.batch_get(ROWS) == ROWS
+        epoch = member.status()["epoch"]
+        idle.change_n(3)
+        assert member.status()["epoch"] == epoch
+    assert "changed from 3 to 9" in caplog.text
+
+
+@pytest.mark.parametrize("n", [True, "6", 0, 10, 4.0, None])
+def test_a_bad_n_is_refused(n):
+    with Ring(1, partitions=8) as ring, pytest.raises(dynamokv.UsageError, match="1 to 9"):
+        ring[0].change_n(n)
+
+
+def test_a_raise_goes_on_after_its_timeout():
+    with Ring(4, partitions=8) as ring:
+        ring.crash(3)
+        with pytest.raises(dynamokv.ChangeTimeout, match="n=4"):
+            ring[0].change_n(4, timeout=15)
+        ring.heal()
+        ring.advance(30)
+        assert owner_counts(ring[0]) == {4}
+
+
+def test_the_way_back_stays_open_unless_n_changes():
+    with Ring(3, partitions=8, rollback_to="0.7.0") as ring:
+        before = level_of(ring[0])
+        for handle in (ring[0], ring.client()):
+            handle.change_n(3)
+            with pytest.raises(dynamokv.UpgradeRequired, match="rollback_to"):
+                handle.change_n(4)
+        assert level_of(ring[0]) == before < 18
