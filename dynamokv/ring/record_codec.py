@@ -51,6 +51,7 @@ FORMAT_WITH_TRANSACTIONS: Final = 6
 FORMAT_WITH_CHANGING_N: Final = 7
 """For levels above ``FORMAT_6_LEVEL_MAX``: a member of 0.7.0 takes ``n`` for a constant. It has
 ``regrouping_held`` after the level."""
+NEWEST_FORMAT: Final = FORMAT_WITH_CHANGING_N
 
 FORMAT_4_LEVEL_MAX: Final = 14
 FORMAT_5_LEVEL_MAX: Final = 15
@@ -133,8 +134,10 @@ def decode(fields: object) -> RingRecord:
     """
     row = check_row("ring record", fields, 1, _FIELDS_MAX)
     number = row[0]
-    if type(number) is not int or not FORMAT <= number <= FORMAT_WITH_CHANGING_N:
-        raise ValueError(f"this release reads ring records of format 1 to 7, not {shown(number)}")
+    if type(number) is not int or not FORMAT <= number <= NEWEST_FORMAT:
+        raise ValueError(
+            f"this release reads ring records of format 1 to {NEWEST_FORMAT}, not {shown(number)}"
+        )
     absent = [value for first, value in _ADDED if first > number]
     count = _FIELDS + len(_ADDED) - len(absent)
     row = [*check_row("ring record", row, count, count), *absent]

@@ -384,3 +384,9 @@ def test_a_level_at_which_n_can_change_has_the_seventh_format() -> None:
         for added, wrong in (([17, is_held], "level"), ([level, 1], "held"), ([level], "list")):
             with pytest.raises(ValueError, match=wrong):
                 decode([7, *fields, *added])
+
+
+def test_a_stored_record_of_a_later_release_does_not_count_as_damage() -> None:
+    """The member told its operator to move a sound data directory aside."""
+    with pytest.raises(ConversionError, match=r"format 8 .* keep the directory"):
+        read_stored([8, *encode(EXAMPLE)[1:]])

@@ -6,7 +6,7 @@ from dynamokv.ring.legacy.placement import place
 from dynamokv.ring.legacy.topology import Topology
 from dynamokv.ring.legacy.topology import decode as decode_topology
 from dynamokv.ring.record import RingMember, RingRecord
-from dynamokv.ring.record_codec import decode
+from dynamokv.ring.record_codec import NEWEST_FORMAT, decode
 
 
 def read_stored(fields: object) -> RingRecord:
@@ -14,10 +14,15 @@ def read_stored(fields: object) -> RingRecord:
 
     Raises:
         ValueError: the row is damaged.
-        ConversionError: it cannot be converted yet.
+        ConversionError: it cannot be converted yet, or is of a later release.
     """
     if isinstance(fields, list) and fields and type(fields[0]) is bytes:
         return convert(decode_topology(fields))
+    if isinstance(fields, list) and fields and type(fields[0]) is int and fields[0] > NEWEST_FORMAT:
+        raise ConversionError(
+            f"a later release of dynamokv has stored a ring record of format {fields[0]} in this "
+            "data directory: keep the directory, and start that release on it"
+        )
     return decode(fields)
 
 
