@@ -6,7 +6,13 @@ import pytest
 
 import dynamokv
 from tests.support.ports import free_addresses
-from tests.upgrade.test_previous_release import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, SMALL
+from tests.upgrade.test_previous_release import (
+    RELEASE_0_4,
+    RELEASE_0_5,
+    RELEASE_0_6,
+    RELEASE_0_7,
+    SMALL,
+)
 from tests.upgrade.test_under_load import Ring
 from tests.waiting import SECONDS
 
@@ -57,10 +63,10 @@ def test_counters_and_items_keep_the_way_back_until_the_upgrade_is_finished(
 @pytest.mark.parametrize(
     "old_source",
     [
-        pytest.param(RELEASE_0_6, marks=pytest.mark.program),
+        pytest.param(RELEASE_0_7, marks=pytest.mark.program),
         *[
             pytest.param(it, marks=pytest.mark.chaos)
-            for it in (RELEASE_0_5, RELEASE_0_4, "eddd5240", "194ed81", "82914c1")
+            for it in (RELEASE_0_6, RELEASE_0_5, RELEASE_0_4, "eddd5240", "194ed81", "82914c1")
         ],
     ],
     indirect=True,

@@ -108,12 +108,13 @@ def test_a_ring_is_upgraded_and_rolled_back_one_member_at_a_time(
 @pytest.mark.program
 @pytest.mark.parametrize("old_source", [RELEASE_0_7], indirect=True)
 def test_transactions_go_on_through_an_upgrade_and_back(old_release, tmp_path, capsys):
-    # ``rollback_to`` takes only releases before the package's own version.
-    way_back = {"rollback_to": "0.7.0"}
     with RingWithTransactions(old_release, tmp_path, 3, **SMALL) as ring:
         page = cache_in(ring.client)
         for number in range(3):
-            ring.restart_under_load(number, **way_back)
+            ring.restart_under_load(number, rollback_to="0.7.0")
+        assert ring.client.finish_upgrade(timeout=SECONDS) is False
+        ring.client.regroup(timeout=SECONDS)
+        assert ring.client.status()["rollback"]["kept_open"]
         addresses = [member.address for member in ring.members.values()]
         lengthen_a_context(ring.members[0])
         clear_and_refill(page)
