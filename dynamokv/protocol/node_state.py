@@ -64,7 +64,7 @@ class NodeState(ProcessState):
         custody: the rows and hints that may not be deleted, because the owners may lack them.
         calls: the background requests that await an answer.
         is_arriving: this member owns nothing yet, or is new and has still to get a partition that
-            has fewer than ``n`` owners in its region.
+            has fewer than ``safe_n`` owners in its region.
         topology_listeners: called after each change of the topology.
     """
 
@@ -127,7 +127,7 @@ class NodeState(ProcessState):
         self.is_arriving = not self.ring.owns_data or (
             self.is_arriving
             and any(
-                len(it) < topology.n and self.node_id not in it
+                len(it) < topology.safe_n and self.node_id not in it
                 for it in home_of(topology, self.node_id).owners
             )
         )

@@ -456,6 +456,13 @@ class RingRecord:
         return self.n * max(1, len(self.regions))
 
     @property
+    def owners_max(self) -> int:
+        """The most owners that a partition may have in a region."""
+        if self.level < CHANGE_OF_N_LEVEL:
+            return self.n
+        return limits.REPLICAS_MAX // max(1, len(self.regions))
+
+    @property
     def widest(self) -> int:
         """The most owners or next owners that a partition has in a region, and at least ``n``."""
         sets = {*self.owners, *(move.next_owners for move in self.moves if move)}
@@ -793,8 +800,7 @@ def _check_partition(record: RingRecord, partition: int, ids: frozenset[NodeId])
 def _check_owners(
     record: RingRecord, partition: int, owners: object, ids: frozenset[NodeId]
 ) -> None:
-    regions = max(1, len(record.regions))
-    n = record.n if record.level < CHANGE_OF_N_LEVEL else limits.REPLICAS_MAX // regions
+    n, regions = record.owners_max, max(1, len(record.regions))
     if type(owners) is not tuple or not 1 <= len(owners) <= n * regions:
         raise ValueError(
             f"partition {partition} must have 1 to {n * regions} owners, not {shown(owners)}"

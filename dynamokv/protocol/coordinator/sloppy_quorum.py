@@ -157,8 +157,11 @@ def first_reachable(
     # Nor is a member asked that has *withdrawn*, because its disk has stalled.
     unfit |= (withdrawn := state.peers.withdrawn - {state.node_id})
     able = [it for it in listed if it in state.peers.up and it not in unfit]
-    # During a move, more than N members take the writes. A region that owns nothing has no N.
-    n = min(state.ring.record.n, sum([it in listed for it in owners]))
+    # N is the number of owners, which the ring's ``n`` is only the target of. During a move, more
+    # members take the writes. A region that owns nothing has no N.
+    n = sum([it in listed for it in owners])
+    if level == Consistency.ANY:  # It lists the owners of all regions.
+        n = min(n, state.ring.record.n)
     count = n and max(n, sum([it in replicas for it in able])) + extra
     quorum = Quorum(able[:count], replicas_needed(level, n), (), state.ring.address_of)
     # The owners that are not asked count as failed: errors name them, and a put keeps hints.

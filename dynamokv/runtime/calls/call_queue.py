@@ -79,7 +79,7 @@ class _CallLane:
     """The calls that need the same number of answers from the same members.
 
     Attributes:
-        needed: that number.
+        level: their consistency level. The number follows from it and ``n``, which may change.
         is_local: some members are far away, and these calls need none of them.
         is_large: each weighs more than ``LARGE_BYTES``.
         turns: three heaps, by age: *new* turns, *late* ones, and the oldest, *deferred* ones.
@@ -87,10 +87,10 @@ class _CallLane:
         places, in_flight: how many of its places wait, and how many of its calls have started.
     """
 
-    __slots__ = ("in_flight", "is_large", "is_local", "needed", "places", "turns")
+    __slots__ = ("in_flight", "is_large", "is_local", "level", "places", "turns")
 
-    def __init__(self, needed: int, *, is_large: bool, is_local: bool) -> None:
-        self.needed, self.is_large, self.is_local = needed, is_large, is_local
+    def __init__(self, level: int, *, is_large: bool, is_local: bool) -> None:
+        self.level, self.is_large, self.is_local = level, is_large, is_local
         self.turns: tuple[list[_Turn], ...] = ([], [], [])
         self.places = self.in_flight = 0
 
@@ -215,7 +215,7 @@ class CallQueue:
             weight += len(names) * limits.BACKGROUND_ROW_BYTES  # the processing cost of its keys
         writes = is_write(request)
         lane = self._lane_for(request, names, writes=writes, is_large=weight > LARGE_BYTES)
-        ahead = self._writes_before(names, lane.needed, writes=writes)
+        ahead = self._writes_before(names, lane.level, writes=writes)
         under_way = len(self._calls) - len(self._waiting) - 1  # in flight, without this call
         if not (ahead or lane.places) and self._may_start(lane, request, weight, under_way, now):
             self._start(ticket, lane, request, weight, {}, now)
@@ -391,13 +391,12 @@ class CallQueue:
         need = kind, writes, level, is_sloppy, owners, is_large, holds_lock
         lane = self._lanes.get(need)
         if lane is None:
-            n = state.settings.n if state.ring.topology is None else state.ring.topology.n
             # ``distances`` has the members with long round trips, ``abroad`` those of other
             # regions. ``LOCAL_LEVELS`` are the consistency levels that need neither.
             is_local = level in LOCAL_LEVELS and bool(
                 state.round_trips.distances or state.ring.abroad
             )
-            lane = _CallLane(replicas_needed(level, n), is_large=is_large, is_local=is_local)
+            lane = _CallLane(level, is_large=is_large, is_local=is_local)
             self._lanes[need] = lane
         return lane
 
@@ -452,14 +451,19 @@ class CallQueue:
 
     # --- the order of the calls of one key --------------------------------------------------------
 
-    def _writes_before(self, names: Sequence[bytes], needed: int, *, writes: bool) -> list[_Place]:
+    def _writes_before(self, names: Sequence[bytes], level: int, *, writes: bool) -> list[_Place]:
         """The queued writes that this call may not overtake: the last one of each of its keys."""
         queued = self._writes
         found = []
         for name in names:
-            if name in queued and (writes or queued[name][-1].lane.needed <= needed):
+            if name in queued and (writes or self._needs_no_less(level, queued[name][-1].lane)):
                 found.append(queued[name][-1])
         return [*dict.fromkeys(found)] if len(found) > 1 else found
+
+    def _needs_no_less(self, level: int, lane: _CallLane) -> bool:
+        """Whether a call at this level needs at least as many answers as those of the lane."""
+        n = (self._state.ring.topology or self._state.settings).n
+        return replicas_needed(level, n) >= replicas_needed(lane.level, n)
 
     def _may_replace(self, last: _Place, lane: _CallLane, until: float) -> bool:
         """Whether a put without a context takes the place of this write of its key. A member of an

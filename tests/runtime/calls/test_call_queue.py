@@ -437,6 +437,19 @@ def test_a_put_does_not_replace_one_that_has_more_time() -> None:
     assert [*process.begun] == [*window, *puts]
 
 
+def test_a_read_stays_behind_a_write_of_its_level_when_n_is_lowered() -> None:
+    """The write was still taken to need more answers than the read."""
+    process = Process()
+    process.state.change_settings(n=6)
+    for _ in range(20):
+        process.call(put(1))
+    write = process.call(put_of(b"k"))
+    process.state.change_settings(n=3)
+    read = process.call(get())
+    process.end_all(DONE)
+    assert [ticket for ticket in process.begun if ticket >= write] == [write, read]
+
+
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.slow
 def test_no_call_overtakes_a_write_of_its_key_and_none_is_left(seed: int) -> None:

@@ -8,7 +8,9 @@ Rules:
     - Only members get the ring's secret (``context_key``) and the marks of unfinished ``clear()``
       calls. The same holds for addresses that may belong to a ring from which this member's
       directory was copied (``joining/remembered.py``).
-    - A client or worker gets the record in a format that its release reads.
+    - A client or worker gets the record in a format that its release reads. Releases before 0.8
+      refuse more owners than ``n``, so they get the higher number until a lowering has ended. That
+      is safe, because they too count a quorum among the owners.
 """
 
 from __future__ import annotations
@@ -72,7 +74,8 @@ class TopologyGossip:
             topology = without_regions(topology)
         # With the level, a client passes over the members that the ring refuses.
         needed = min(needed_level(topology)[0], level) if level >= Feature.RING_LEVELS else 0
-        return encode(replace(topology, context_key=b"", clears=(), level=int(needed)))
+        n = topology.n if needed >= Feature.CHANGE_OF_N else topology.widest
+        return encode(replace(topology, n=n, context_key=b"", clears=(), level=int(needed)))
 
     def on_known_epoch(self, peer: bytes, message: KnownEpoch) -> list[Effect]:
         """A member names the epoch that it knows."""

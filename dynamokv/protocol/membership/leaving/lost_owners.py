@@ -83,7 +83,8 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
     """These partitions belong to what is left of their owners, or else of their next owners, or
     else to any member. In a joint move, the next owners have acknowledged writes too, and stay
     beside the owners. They all compare their copies (``repair/recovery/survivors.py``), and moves
-    then add the missing ones."""
+    then add the missing ones, or drop those above ``n``: any of them may have the last copy of a
+    write."""
     left = [m.node_id for m in record.members if m.state != MemberState.LOST and record.may_own(m)]
     owners, moves = list(record.owners), list(record.moves)
     for partition in partitions:
@@ -91,8 +92,9 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
         next_owners = move.next_owners if move is not None else ()
         counted = next_owners if move is not None and move.phase is MovePhase.JOINT else ()
         # In the order of preference. The first group that has a member left gets the partition.
-        groups = ([*dict.fromkeys(owners[partition] + counted)], next_owners, left)
-        staying = next(filter(None, ([o for o in group if o in left] for group in groups)))
-        parts = record.by_region(staying).values()
-        owners[partition], moves[partition] = sum([it[: record.n] for it in parts], ()), None
+        groups = ([*dict.fromkeys(owners[partition] + counted)], next_owners)
+        holders = next(filter(None, ([o for o in group if o in left] for group in groups)), None)
+        most = record.owners_max if holders else record.n
+        parts = record.by_region(holders or left).values()
+        owners[partition], moves[partition] = sum([it[:most] for it in parts], ()), None
     return replace(record, owners=tuple(owners), moves=tuple(moves))
