@@ -292,7 +292,7 @@ class JoinError(DynamoKVError):
 
 class ClusterMismatch(JoinError):
     """Joining or connecting failed because the contacted member belongs to a different ring, or
-    because a ring-wide setting of this process, such as ``n``, differs from the ring's."""
+    because a ring-wide setting of this process, such as ``partitions``, differs from the ring's."""
 
 
 class AuthenticationError(JoinError):

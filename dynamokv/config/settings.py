@@ -73,7 +73,7 @@ from dynamokv.util.addresses import (
 from dynamokv.util.field_docs import with_field_docs
 from dynamokv.util.interrupts import raise_interrupt
 
-CLUSTER_WIDE = ("partitions", "n")
+CLUSTER_WIDE = ("partitions",)
 """Settings that are fixed at founding. A joining process with other values is refused."""
 
 SWITCH_SECONDS: Final = 0.001
@@ -322,8 +322,9 @@ class NodeConfig(CommonConfig):
     more for rings that may exceed 100 members."""
 
     n: int = 3
-    """Replication factor: the number of owners of each key in each region, fixed when the ring is
-    founded. At ``QUORUM``, 3 tolerate one failed member, and 5 tolerate two."""
+    """Replication factor: the number of owners of each key in each region. At ``QUORUM``, 3
+    tolerate one failed member, and 5 tolerate two. It only founds a ring: afterwards the ring's own
+    ``n`` applies, which ``change_n`` changes."""
 
     expect_members: int | None = None
     """Number of members to wait for before a new ring is founded.
@@ -779,8 +780,8 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
         each = f" in each region, and at most {copies} in all" if config.region else ""
         yield (
             ["consistency", "n"],
-            f"consistency={config.consistency} cannot be met: the ring keeps n={config.n} "
-            f"copies{each}",
+            f"consistency={config.consistency} cannot be met: a ring founded with n={config.n} "
+            f"keeps that many copies{each}. Lower it, or set n to that of the ring",
         )
     host = split_address(config.address)[0]
     is_open = not (config.insecure or config.has_keys)

@@ -23,13 +23,25 @@ from tests.waiting import until, until_async
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("setting", [{"cluster": "other"}, {"n": 5}, {"partitions": 8}])
+@pytest.mark.parametrize("setting", [{"cluster": "other"}, {"partitions": 8}])
 def test_a_restart_with_settings_of_another_ring_is_refused(
     tmp_path: Path, setting: dict[str, Any]
 ) -> None:
     dynamokv.join("127.0.0.1:0", data_dir=tmp_path).close()
     with pytest.raises(dynamokv.ClusterMismatch):
         dynamokv.join("127.0.0.1:0", data_dir=tmp_path, **setting).close()
+
+
+@pytest.mark.slow
+def test_the_n_of_the_ring_wins_over_the_setting(tmp_path, caplog):
+    with dynamokv.join("127.0.0.1:0", data_dir=tmp_path) as kv:
+        kv.put("k", 1)
+    with (
+        dynamokv.join("127.0.0.1:0", data_dir=tmp_path, n=5) as kv,
+        dynamokv.join("127.0.0.1:0", seeds=[kv.address], n=1) as other,
+    ):
+        assert (kv.status()["n"], other.status()["n"], other.get("k")) == (3, 3, 1)
+    assert (caplog.text.count("setting n=5"), caplog.text.count("setting n=1")) == (1, 1)
 
 
 @pytest.mark.slow

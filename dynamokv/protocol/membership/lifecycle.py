@@ -76,7 +76,12 @@ from dynamokv.protocol.membership.agreeing.recovery import Recovery
 from dynamokv.protocol.membership.agreeing.regrouping import Regrouping
 from dynamokv.protocol.membership.agreeing.topology_gossip import TopologyGossip
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
-from dynamokv.protocol.membership.health.event_log import full_name, member_changes, own_event
+from dynamokv.protocol.membership.health.event_log import (
+    full_name,
+    member_changes,
+    n_changes,
+    own_event,
+)
 from dynamokv.protocol.membership.health.loss_log import LossLog
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.membership.joining.address_change import AddressChange
@@ -588,7 +593,7 @@ class Lifecycle(Mechanism):
         state = self.state
         old = addresses_of(state.ring.topology)
         effects = self.losses.on_record(state.ring.topology, topology)
-        effects += member_changes(state.ring.topology, topology)
+        effects += member_changes(state.ring.topology, topology) + n_changes(state, topology)
         effects += self.transfers.leftovers.carry_over(topology)
         state.adopt(topology)
         self.ballots.adopt(topology.epoch)
@@ -645,7 +650,7 @@ class Lifecycle(Mechanism):
     def on_join_request(self, peer: bytes, message: m.AnyJoinRequest) -> list[Effect]:
         """Answer a process that asks for a place, or for a new address."""
         origin = Origin(peer, message.id)
-        if refusal := turn_away(self.profile.sketch(), origin, message):
+        if refusal := turn_away(self.profile.sketch(), self.state.ring.topology, origin, message):
             return refusal
         if self.seeker is not None:
             return self.seeker.on_join_request(self.state, origin, message)

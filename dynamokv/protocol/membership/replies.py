@@ -15,11 +15,12 @@ from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, answer
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet, same_name
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import MemberState, RingMember
+from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import Feature, level_named_by
 from dynamokv.wire.messages.introductions import Introduction, newcomer
 
 NOT_HERE: Final = "this member has left the ring, or is cut off from it: call another member"
@@ -40,11 +41,16 @@ def join_request(state: ProcessState, *, with_region: bool = False) -> m.AnyJoin
         settings.zone,
         settings.weight,
         settings.partitions,
-        settings.n,
+        _n_of(state),
         settings.durable,
         settings.replace,
     )
     return m.JoinInRegion(*request, settings.region) if with_region else request
+
+
+def _n_of(state: ProcessState) -> int:
+    """The ring's ``n``. The setting stands in for it until the process has a ring."""
+    return (state.ring.topology or state.settings).n
 
 
 def no(
@@ -88,15 +94,22 @@ def as_newcomer(state: ProcessState) -> Introduction:
     """How this process introduces itself, without its ring. ``run`` is a random number that tells
     it from any other process. ``queue_delay`` already has such a number, its ``life``."""
     settings, run = state.settings, state.load.queue_delay.life
-    layout = settings.cluster, settings.partitions, settings.n
+    layout = settings.cluster, settings.partitions, _n_of(state)
     return newcomer(*layout, state.node_id, settings.address, run)
 
 
-def turn_away(me: Introduction, origin: Origin, request: m.AnyJoinRequest) -> list[Effect]:
+def turn_away(
+    me: Introduction, ring: RingRecord | None, origin: Origin, request: m.AnyJoinRequest
+) -> list[Effect]:
     """Refuse a place if the asker has other settings than this process, ``me``, or claims its
     address; nothing otherwise. ``meet`` (``joining/verdicts.py``) says ``IGNORE`` for another
-    cluster name, and ``STOP`` for other ``partitions`` or ``n``, or for the address."""
-    layout = request.cluster, request.partitions, request.n
+    cluster name, and ``STOP`` for other ``partitions`` or ``n``, or for the address.
+
+    The ``n`` of this process's ``ring`` wins over the asker's, unless the asker may run a release
+    before 0.8, which could not restart with another one.
+    """
+    follows = ring and max(ring.level, level_named_by(request.id)) >= Feature.CHANGE_OF_N
+    layout = request.cluster, request.partitions, me.n if follows else request.n
     try:
         # The request has no ``run``, and any number other than this process's will do.
         asker = newcomer(*layout, member_of(request).node_id, request.address, me.run ^ 1)

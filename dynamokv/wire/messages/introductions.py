@@ -57,7 +57,7 @@ class Introduction(NamedTuple):
     """One process. Without a ring, only the fields up to ``run`` have a meaning.
 
     Attributes:
-        cluster, partitions, n: its settings, which are those of its ring.
+        cluster, partitions, n: those of its ring, or else its settings.
         member: its node id, which belongs to its data directory.
         run: a random number, which differs between two processes on copies of one directory.
         ring: the id of its ring; empty if it has none.

@@ -206,10 +206,8 @@ def test_localhost_is_one_spelling(tmp_path: Path) -> None:
             waiting.until(lambda: len(node.status()["members"]) == 2, "two members")
 
 
-@pytest.mark.parametrize(
-    ("option", "ours", "theirs"), [("partitions", 64, 128), ("n", 3, 2)], ids=["partitions", "n"]
-)
-def test_a_joiner_that_disagrees(option: str, ours: int, theirs: int) -> None:
+def test_a_joiner_that_disagrees() -> None:
+    option, ours, theirs = "partitions", 64, 128
     with dynamokv.join("127.0.0.1:0", **{option: ours}) as founder:  # type: ignore[arg-type]
         options: dict[str, Any] = {option: theirs}
         with pytest.raises(dynamokv.ClusterMismatch) as caught:

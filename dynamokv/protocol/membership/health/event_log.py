@@ -34,3 +34,17 @@ def member_changes(before: RingRecord | None, after: RingRecord) -> list[Effect]
         for member, address in these.items()
         if member not in others
     ]
+
+
+def n_changes(state: ProcessState, after: RingRecord) -> list[Effect]:
+    """A line if this topology brings another ``n``. The first of a run gets a warning if it
+    overrules the setting, because the operator may believe that the setting applies."""
+    before, setting = state.ring.topology, state.settings.n
+    if before is not None:
+        text = f"the ring's n has changed from {before.n} to {after.n}, whatever the setting n says"
+        return [Report("ring", "INFO", text)] if before.n != after.n else []
+    text = (
+        f"the ring has n={after.n}, which wins over this member's setting n={setting}: the setting "
+        f"only founds a ring. Set it to {after.n}; `python -m dynamokv change-n` changes the ring's"
+    )
+    return [Report("ring", "WARNING", text)] if setting != after.n else []

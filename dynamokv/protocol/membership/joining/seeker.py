@@ -53,6 +53,8 @@ Rules:
       silent, because the application has said how many members it expects.
     - A seed with another cluster name counts as silent, because its address may have been reused.
       This process is refused if all seeds are so, or if its site's ring has other settings.
+    - The setting ``n`` only founds a ring. Members before 0.8 refuse a request with another ``n``
+      than their ring's, so the seeker asks them again with theirs.
     - The first record is durable before it is announced.
     - A member whose stored topology is damaged asks only for the topology. It never founds a ring
       over its data, or takes it to another ring.
@@ -75,7 +77,7 @@ from dynamokv.protocol.membership.joining.founding import (
     founding_topology,
     this_member,
 )
-from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet
+from dynamokv.protocol.membership.joining.verdicts import FOLLOW, IGNORE, STOP, meet
 from dynamokv.protocol.membership.own_rows import topology_row
 from dynamokv.protocol.membership.replies import AS_NEW, as_newcomer, join_request, member_of, no
 from dynamokv.protocol.node_state import NodeState
@@ -162,6 +164,7 @@ class Seeker:
         self.lowest_level = FEATURE_LEVEL
         self._name_lists_members = False  # a DNS name among the seeds has led to a member
         self._with_region = bool(settings.region)  # its requests have the form that names a region
+        self._n = settings.n  # the one that it asks with
         self.also_ask(state, settings.former_ring)
 
     @property
@@ -285,7 +288,7 @@ class Seeker:
             return [Send(seed, state.features.topology_request)]
         request = join_request(state, with_region=self._with_region)
         # The id carries this process's feature level.
-        return [Send(seed, request._replace(id=ASKS_FEATURES + state.named_level))]
+        return [Send(seed, request._replace(id=ASKS_FEATURES + state.named_level, n=self._n))]
 
     def on_answer(self, state: NodeState, peer: bytes, message: m.JoinAnswer) -> list[Effect]:
         """Handle a refusal: ask again, ask the member that it names, or give up."""
@@ -325,8 +328,15 @@ class Seeker:
     def on_introduction(self, state: NodeState, peer: bytes, it: Introduction) -> list[Effect]:
         """A seed that has refused this process says who it is. The refusal is final if the table of
         ``verdicts.py`` says ``STOP``, as for this site's ring with other settings."""
-        is_final = peer in self.refusing and meet(as_newcomer(state), it) is STOP
-        return [e.JoinFailed(m.JoinReason.MISMATCH, self.said[peer])] if is_final else []
+        if peer not in self.refusing:
+            return []
+        me = as_newcomer(state)._replace(n=it.n) if it.ring else as_newcomer(state)
+        verdict = meet(me, it)
+        if verdict is FOLLOW and it.n != self._n:
+            self._n = it.n
+            self._heard(peer, "a ring exists")
+            self._told_of_ring(state, peer)
+        return [e.JoinFailed(m.JoinReason.MISMATCH, self.said[peer])] if verdict is STOP else []
 
     def _told_of_ring(self, state: NodeState, peer: bytes) -> None:
         self._told_at = state.clock.monotonic()

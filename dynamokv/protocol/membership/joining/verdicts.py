@@ -175,8 +175,9 @@ def _is_original(it: Introduction, me: Introduction) -> bool:
 
 def _may_follow(me: Introduction, it: Introduction) -> bool:
     """Whether a process that is outranked gives way without an operator."""
-    # ``suits``: the rival's ring has the same layout, and is on disk if this one is.
-    serves, suits = it.reach == Reach.SERVING, _fit(me, it) and it.is_durable >= me.is_durable
+    # The rival's ``n`` does not matter, because a newcomer takes that of its ring.
+    suits = me.partitions == it.partitions and it.is_durable >= me.is_durable
+    serves = it.reach == Reach.SERVING
     if me.ring != it.ring and me.stake == Stake.NOTHING:
         return suits and (serves or it.stake > me.stake)
     return suits and serves and me.rejoins and (me.ring == it.ring or _is_mistake(me, it))

@@ -68,7 +68,7 @@ RIVALS = {
     "no seeds": (MISTAKE, ME._replace(stake=Stake.INDEPENDENCE), STOP),
     "an older ring that starts": (ME._replace(**STARTING), MISTAKE._replace(size=9), STOP),
     "no leave to rejoin": (ME, MISTAKE._replace(rejoins=False), STOP),
-    "another layout": (ME, MISTAKE._replace(n=5), STOP),
+    "another layout": (ME, MISTAKE._replace(partitions=2 * ME.partitions), STOP),
     "a ring in memory": (ME, MISTAKE._replace(is_durable=True), STOP),
     "a forgotten disk": (RIVAL, ME._replace(**STARTING), STOP),
     "an older ring that starts hours later": (ME._replace(size=6, **STARTING), RIVAL, STOP),
