@@ -545,6 +545,16 @@ class SharesVolume(Protocol):
         """The size of the data. Near that bound, it is without any garbage."""
 
 
+@runtime_checkable
+class HasLastingData(Protocol):
+    """An optional extension of ``Bounded``: tell the data that lasts from what eviction and purges
+    can remove. Without it, all that is used counts when the ring asks whether a partition fits."""
+
+    @property
+    def lasting_bytes(self) -> float:
+        """About the size of the data without garbage and cache entries. It is cheap."""
+
+
 class FileSystem(Protocol):
     """The file operations that an engine needs, so that a test can make each of them fail."""
 

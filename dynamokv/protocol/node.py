@@ -61,6 +61,7 @@ from dynamokv.protocol.repair.anti_entropy.tree_builder import TreeBuilder
 from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
 from dynamokv.protocol.repair.range_transfer.backpressure import adapt_rate, on_slow_down
 from dynamokv.protocol.repair.range_transfer.handoff import OwnershipHandoff
+from dynamokv.protocol.repair.range_transfer.room_guard import RoomGuard
 from dynamokv.protocol.repair.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.repair.range_transfer.streams import StreamReceiver
 from dynamokv.protocol.repair.recovery.catching_up import CatchingUp
@@ -133,7 +134,10 @@ class MemberNode:
         self.older_clients = OlderClients(state)
         self.scans = Scans(state, self.older_clients)
         self.anti_entropy = anti_entropy = AntiEntropyScheduler(
-            state, life.transfers.on_equal, life.transfers.on_step, self._is_streamed
+            state, life.transfers.on_equal, life.transfers.on_step, self._is_held_back
+        )
+        self.room_guard = RoomGuard(
+            state, life.transfers, life.changes.rooms, anti_entropy.wake, life.awaits_share
         )
         self.hint_delivery = hint_delivery = HintDelivery(state)
         reach.on_return += [anti_entropy.on_return, hint_delivery.on_return]
@@ -146,6 +150,7 @@ class MemberNode:
             on_ended=anti_entropy.on_stream_ended,
             on_caught_up=anti_entropy.wake,
             may_write=lambda: life.identity.is_durable,
+            lacks_room=self.room_guard.holds_back,
         )
         self.handoff = OwnershipHandoff(state, life.transfers.wake)
         self.catching_up = CatchingUp(state, collector.resync.is_open)
@@ -182,6 +187,8 @@ class MemberNode:
             *ring,
             *repair,
             *moves,
+            self.life.changes.rooms,
+            self.room_guard,
             *recovery,
             *calls,
             *caches,
@@ -346,8 +353,8 @@ class MemberNode:
     def _coordinate(self, origin: Origin, request: m.Message) -> list[Effect]:
         return self.router.coordinate(origin, request)
 
-    def _is_streamed(self, partition: int) -> bool:
-        return self.streams.holds_back(partition)
+    def _is_held_back(self, partition: int) -> bool:
+        return self.streams.holds_back(partition) or self.room_guard.holds_back(partition)
 
     def _why_no_feeds(self) -> str:
         if self.state.health.closing:

@@ -14,6 +14,7 @@ from typing import Final
 from dynamokv.errors import StorageError
 from dynamokv.limits import ROW_SLACK_BYTES
 from dynamokv.ports import Bound, Row, Stat
+from dynamokv.storage.lasting import SAMPLE_ROWS, has_changed, lasting_share
 from dynamokv.storage.sorted_keys import SortedKeys
 
 ROW_BYTES: Final = 160
@@ -72,6 +73,10 @@ class MemoryEngine:
         keys = chain.from_iterable(self._keys.slices(start, end, reverse=reverse))
         return ((key, self.rows.get(key)) for key in keys)
 
+    def sample(self) -> list[Row]:
+        """Some rows from all over the store."""
+        return [(key, self.rows.get(key)) for key in self._keys.spread(SAMPLE_ROWS)]
+
     def drop(self, start: bytes, end: bytes) -> None:
         """Delete all rows with start <= key < end."""
         self.apply([(key, None) for key, _ in self.scan(start, end)], sync=True)
@@ -109,6 +114,7 @@ class BoundedMemoryEngine(MemoryEngine):
         is_essential: whether the row of this key is written however full the memory is.
         bound: how errors describe ``bytes_max``, if it does not come from the setting.
         shrinks_again: whether a row grows only for a moment, and so counts like a tombstone.
+        is_evictable: whether a row is a cache entry.
     """
 
     def __init__(
@@ -117,13 +123,15 @@ class BoundedMemoryEngine(MemoryEngine):
         is_essential: Callable[[bytes], bool],
         bound: Bound | None = None,
         shrinks_again: Callable[[bytes, bytes], bool] = lambda *_: False,
+        is_evictable: Callable[[Row], bool] = lambda _: False,
     ) -> None:
         super().__init__()
         self.limit_bytes = bytes_max
         self.bound = bound or Bound.of("memory", "memory_bytes_max", bytes_max)
         self._on_full: Callable[[Bound | None], None] = lambda _: None
         self._is_essential, self._shrinks_again = is_essential, shrinks_again
-        self._is_full = False
+        self._is_full, self._is_evictable = False, is_evictable
+        self._sampled_bytes, self._lasting_share = 0, 1.0  # as of the last sample
 
     @property
     def memory_bytes(self) -> int:
@@ -134,6 +142,15 @@ class BoundedMemoryEngine(MemoryEngine):
     def used_share(self) -> float:
         """As for ``ports.Bounded``."""
         return self.memory_bytes / self.limit_bytes
+
+    @property
+    def lasting_bytes(self) -> float:
+        """As for ``ports.HasLastingData``."""
+        size_bytes = self.memory_bytes
+        if has_changed(self._sampled_bytes, size_bytes, self.limit_bytes):
+            self._sampled_bytes = size_bytes
+            self._lasting_share = lasting_share(self.sample(), self._is_evictable, ROW_BYTES)
+        return size_bytes * self._lasting_share
 
     def measure(self) -> None:
         """No effect: ``used_share`` is exact."""

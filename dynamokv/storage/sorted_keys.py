@@ -54,6 +54,14 @@ class SortedKeys:
             del separators[max(at - 1, 0)], leaves[at]
             self._root = separators, leaves
 
+    def spread(self, count: int) -> list[bytes]:
+        """About this many keys from all over the set, or all if it has fewer."""
+        leaves = self._root[1]
+        chosen = leaves[:: max(1, len(leaves) // count)]
+        step = max(1, sum(map(len, chosen)) // count)
+        # Each leaf begins at another place, so that a short one is not always in the sample.
+        return [key for at, leaf in enumerate(chosen) for key in leaf[at * 61 % step :: step]]
+
     def slices(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[list[bytes]]:
         """The keys with start <= key < end, in order or in reverse, a leaf at a time."""
         while start < end:

@@ -221,6 +221,7 @@ TAGS = [
     (155, "RangeFetched", "id sort_keys cursor doubtful"),
     (156, "WantRegrouping", ""),
     (157, "RegroupingRound", "began"),
+    (158, "StoreRoom", "used_bytes limit_bytes held stopped large large_bytes"),
     (162, "WantN", "id n since"),
 ]
 

@@ -454,6 +454,11 @@ class Lifecycle(Mechanism):
         self.phase, self.profile.has_served = Phase.SERVING, True
         return [report, *self.reach.begin(), e.Ready()]
 
+    def awaits_share(self) -> bool:
+        """Whether this is its first start, and that waits for its partitions."""
+        is_new = self.stored_topology is None
+        return is_new and self.phase is Phase.JOINING and self.state.settings.wait
+
     def _is_newcomer(self) -> bool:
         """Whether it has not had its first share yet, also in an earlier run."""
         topology = self.state.ring.topology

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from dynamokv.config import NodeConfig
 from dynamokv.config.engines import LSM, MEMORY, ROCKSDB, name_of
-from dynamokv.ports import Row, StorageEngine
-from dynamokv.protocol.extensions.eviction.candidates import candidate_of
+from dynamokv.ports import StorageEngine
+from dynamokv.protocol.extensions.eviction.candidates import is_evictable
 from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.engines.ownership import EngineClaim, check_mark
 from dynamokv.runtime.startup.access import close_to_others
@@ -74,14 +74,18 @@ def _memory_engine(config: NodeConfig) -> MemoryEngine:
     if (bound := store_bound(config)) is None:
         return MemoryEngine()
     return BoundedMemoryEngine(
-        bound, _is_bookkeeping, container_bound(config, "memory"), is_hold_without_growth
+        bound,
+        _is_bookkeeping,
+        container_bound(config, "memory"),
+        is_hold_without_growth,
+        is_evictable,
     )
 
 
 def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSMEngine:
     bound, budget = store_bound(config), memory_budget(config)
     options = LSMOptions(memtable_bytes=budget.memtable_bytes, cache_bytes=budget.cache_bytes)
-    room = Room(is_evictable=_is_evictable, start_key=row_keys.IDENTITY_ROW)
+    room = Room(is_evictable=is_evictable, start_key=row_keys.IDENTITY_ROW)
     if in_memory or bound is not None or 0 < volume_bytes_at(directory) <= SMALL_DISK_BYTES:
         from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it
 
@@ -97,12 +101,6 @@ def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSME
             lock=PathLock,
         )
     return LSMEngine(directory, options, lock=PathLock, room=room)
-
-
-def _is_evictable(row: Row) -> bool:
-    key, record = row
-    found = candidate_of(key, record) if record and key < row_keys.END_OF_DATA else None
-    return found is not None and found.is_marked
 
 
 def _is_bookkeeping(key: bytes) -> bool:

@@ -368,6 +368,11 @@ class LSMEngine:
         """As for ``ports.SharesVolume``."""
         return self.space.data_bytes
 
+    @property
+    def lasting_bytes(self) -> float:
+        """As for ``ports.HasLastingData``."""
+        return self.space.lasting_bytes
+
     def measure(self) -> None:
         """As for ``ports.Bounded``."""
         self.space.measure(always_estimates=True)

@@ -32,6 +32,7 @@ import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import islice
 from math import inf, log2
 from pathlib import Path
 from typing import Final
@@ -40,6 +41,7 @@ from dynamokv.errors import StorageError
 from dynamokv.limits import KiB, MiB
 from dynamokv.ports import Bound, CacheBound, Row
 from dynamokv.storage.files import RealFiles
+from dynamokv.storage.lasting import SAMPLE_ROWS, has_changed, lasting_share
 from dynamokv.storage.lsm import garbage
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs
 from dynamokv.storage.lsm.file_names import DAMAGED
@@ -82,6 +84,10 @@ TRAFFIC_SECONDS: Final = 20.0
 
 TRAFFIC_ESTIMATE_SECONDS: Final = 5.0
 """Shortest time between two estimates beside traffic."""
+
+ROOMY_SHARE: Final = 1 / 8
+ROOMY_SAMPLE_SECONDS: Final = 60.0
+"""Beside traffic, a store below this share of its limit samples what lasts only this often."""
 
 ESTIMATED_BYTES_PER_SECOND: Final = 256 * MiB
 ESTIMATE_SECONDS_MAX: Final = 60.0
@@ -206,6 +212,10 @@ class Space:
         self._estimated: object = None
         self._estimated_at, self._estimated_bytes = -inf, 0
         self._purged_bytes = inf
+        # As of the last sample of what lasts: the shares of data in the files, and of lasting data
+        # in the data.
+        self._sampled_at, self._sampled_bytes = -inf, 0
+        self._data_share = self._lasting_share = 1.0
 
     @property
     def files_bytes(self) -> float:
@@ -221,6 +231,12 @@ class Space:
     def data_bytes(self) -> float:
         """``used_bytes`` without the garbage that counts as data. Evictions would add to that."""
         return self._data_offset + self._log.written_bytes
+
+    @property
+    def lasting_bytes(self) -> float:
+        """As for ``ports.HasLastingData``. Near the limit, ``used_bytes`` has no garbage anyway."""
+        data_bytes = inf if self.is_near else self.files_bytes * self._data_share
+        return min(self.used_bytes, data_bytes) * self._lasting_share
 
     @property
     def scarce_bytes(self) -> int:
@@ -285,6 +301,7 @@ class Space:
             self._checked_at, self._checked_bytes = now, written_bytes
             self.measure()
             self._follow_garbage(now, is_quiet=is_quiet)
+            self._sample_lasting(now, is_quiet=is_quiet)
         if self.purge_share and self._log.failure is None:
             self.on_garbage()
 
@@ -372,6 +389,28 @@ class Space:
         if found >= least:
             self._purged_bytes = written
             self._want_purge(files - found, files, is_quick=self._room.is_enforced and not is_quiet)
+
+    def _sample_lasting(self, now: float, *, is_quiet: bool) -> None:
+        """Estimate the shares for ``lasting_bytes``, if the store has changed enough."""
+        files, limit, view = self._storage_bytes(), self.limit_bytes, self._store.view
+        interval = ROOMY_SAMPLE_SECONDS if files < limit * ROOMY_SHARE else TRAFFIC_ESTIMATE_SECONDS
+        is_due = is_quiet or now - self._sampled_at >= interval
+        if not is_due or not has_changed(self._sampled_bytes, files, limit):
+            return
+        self._sampled_at, self._sampled_bytes = now, files
+        is_evictable, lasting = (
+            self._room.is_evictable,
+            float(self._store.manifest.writer.size_bytes),
+        )
+        for memtable in view.memtables():
+            rows = memtable.rows.copy()  # another thread writes to it
+            sample = islice(rows.items(), 0, None, max(1, len(rows) // SAMPLE_ROWS))
+            size_bytes = memtable.size_bytes - len(rows) * ROW_OVERHEAD_BYTES
+            lasting += size_bytes * lasting_share(sample, is_evictable)
+        with suppress(StorageError, OSError):  # reads and scrubs report the damage
+            lasting += _table_bytes(view) * garbage.share_that_stays(view, is_evictable)
+            data = max(self._data_bytes(), 1)
+            self._data_share, self._lasting_share = min(1, data / files), min(1, lasting / data)
 
     def _bytes_worth_purging(self, view: View) -> float:
         """The garbage that counts beside traffic. That of the log is what its memtable has lost."""

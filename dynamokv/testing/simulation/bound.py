@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from dynamokv.ports import Bound, CacheBound
+from dynamokv.protocol.extensions.eviction.candidates import is_evictable
+from dynamokv.storage.lasting import has_changed, lasting_share
 from dynamokv.storage.lsm.space import DISK
 from dynamokv.storage.memory import ROW_BYTES, MemoryEngine
 from dynamokv.storage.volume import Crowding
@@ -18,11 +20,21 @@ class SimulatedBound:
         self.limit_bytes = limit_bytes
         self.bound = Bound.of("memory", "memory_bytes_max", limit_bytes)
         self._disk = disk
+        self._sampled_bytes, self._lasting_share = 0.0, 1.0  # as of the last sample
         self._on_full: Callable[[Bound | None], None] = lambda _: None
 
     @property
     def used_share(self) -> float:
         return (self._disk.size_bytes + len(self._disk.rows) * ROW_BYTES) / self.limit_bytes
+
+    @property
+    def lasting_bytes(self) -> float:
+        """As for ``ports.HasLastingData``."""
+        used_bytes = self.used_share * self.limit_bytes
+        if has_changed(self._sampled_bytes, used_bytes, self.limit_bytes):
+            self._sampled_bytes = used_bytes
+            self._lasting_share = lasting_share(self._disk.sample(), is_evictable, ROW_BYTES)
+        return used_bytes * self._lasting_share
 
     def measure(self) -> None:
         """Tell the listener whether the store is full. Call it after each commit, too."""

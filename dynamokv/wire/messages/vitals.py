@@ -32,3 +32,16 @@ class CacheRoom(NamedTuple):
     (``protocol/extensions/eviction/budget.py``). It needs ``Feature.CACHE_ROOM``."""
 
     partition_bytes: int
+
+
+@message(158)
+class StoreRoom(NamedTuple):
+    """How much the sender stores, and may store: the fields of a ``MemberRoom``, with the sizes
+    of the ``large`` partitions in ``large_bytes``. It needs ``Feature.ROOM``."""
+
+    used_bytes: int
+    limit_bytes: int
+    held: list[int]
+    stopped: list[int]
+    large: list[int]
+    large_bytes: list[int]

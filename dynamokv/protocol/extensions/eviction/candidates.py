@@ -16,11 +16,12 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.ports import Row
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.stored import evictable
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.counters import is_counter_row
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_row, is_lock_row
+from dynamokv.wire.stored.keys import END_OF_DATA, ROW_PREFIX_BYTES, is_atomic_row, is_lock_row
 from dynamokv.wire.stored.registers import latest
 from dynamokv.wire.stored.set_values import SET_HEADER
 
@@ -56,6 +57,13 @@ class Candidate(NamedTuple):
 
     def has_expired(self, wall_ms: int) -> bool:
         return 0 < self.expires_ms <= wall_ms
+
+
+def is_evictable(row: Row) -> bool:
+    """Whether any row of a store is a cache entry."""
+    key, record = row
+    found = candidate_of(key, record) if record and key < END_OF_DATA else None
+    return found is not None and found.is_marked
 
 
 def candidate_of(key: bytes, record: bytes) -> Candidate | None:

@@ -73,6 +73,7 @@ from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Origin, answer
 from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
+from dynamokv.protocol.membership.agreeing.rooms import Rooms
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.leaving import lost_owners
 from dynamokv.protocol.membership.leaving.attendance import Attendance
@@ -172,6 +173,7 @@ class Changes:
         departures, removals: which members in memory have ended, and which others are away too
             long.
         hint_reports: which leaving members still hold hints.
+        rooms: how much each member stores, and may store.
     """
 
     def __init__(self, state: NodeState, ballots: Ballots, reach: Reachability) -> None:
@@ -181,6 +183,7 @@ class Changes:
         self.departures = Departures(state.ring, state.peers, state.clock)
         self.hint_reports = HintReports(state, self.wake)
         self.removals = Removals(state, reach, self.hint_reports)
+        self.rooms = Rooms(state, self.wake)
         self.wanted: dict[bytes, Wanted] = {}
         self.when_idle: list[Callable[[RingRecord], RingRecord | None]] = []
         self.due = math.inf

@@ -144,7 +144,8 @@ class AntiEntropyScheduler(Mechanism):
             the partition need not be compared with others.
         on_step: called after each step of an exchange, with its peer and partition, whether it is
             stalled, and whether it is over.
-        is_held_back: whether a partition has to wait, because a bulk copy (*stream*) is filling it.
+        is_held_back: whether a partition has to wait, because a bulk copy (*stream*) is filling it,
+            or its copy has no room.
 
     Attributes:
         calls: sends the requests of the sessions, and passes each answer or timeout to
@@ -503,6 +504,10 @@ class AntiEntropyScheduler(Mechanism):
 
     def _on_outcome(self, call: Rpc[ExchangeSession], answer: RpcResult) -> list[Effect]:
         session, now = call.subject, self.state.clock.monotonic()
+        if self.is_held_back(session.partition):
+            self._drop(session)
+            self._schedule(session.peer, session.partition)
+            return []
         if type(call.request) is CompareRoot and type(answer) not in (Refused, NoAnswer):
             self.state.counters["trees_compared"] += 1
         effects = session.on_outcome(call.request, answer, now)

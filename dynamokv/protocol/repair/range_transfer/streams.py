@@ -142,6 +142,7 @@ class StreamReceiver(Mechanism):
         on_caught_up: called when partitions have left ``catch_up.behind``.
         may_write: whether this run's start is recorded on the disk. Before that, a restart would
             trust the Merkle trees of the last clean shutdown, which lack any streamed rows.
+        lacks_room: whether a partition has to wait for room, given the bytes on their way.
         copies: its ``moving`` has the partitions that move to this node, each with its phase, and
             with the owners whose copies it is known to equal.
 
@@ -158,12 +159,13 @@ class StreamReceiver(Mechanism):
         on_ended: Callable[[int, NodeId | None], None],
         on_caught_up: Callable[[], None],
         may_write: Callable[[], bool],
+        lacks_room: Callable[[int, int], bool],
     ) -> None:
         self.state = state
         self.by_partition: dict[int, PartitionStream] = {}
         self.catch_up = CatchUp(state, copies, on_caught_up)
         self.due = math.inf
-        self._on_ended, self._may_write = on_ended, may_write
+        self._on_ended, self._may_write, self._lacks_room = on_ended, may_write, lacks_room
         self._copies = copies
         # Which owners can stream which partitions, and how many blocks may be requested at a time.
         self._offers = Offers(state)
@@ -318,6 +320,10 @@ class StreamReceiver(Mechanism):
     def _ask(self, stream: PartitionStream, source: NodeId, now: float) -> list[Effect]:
         """Request the next block of a stream, whose size follows the background rate."""
         state, rate = self.state, self.state.load.background_rate
+        pieces = self._pieces + (self._table.pieces if self._table is not None else [])
+        if self._lacks_room(stream.partition, sum(len(piece.block.data) for piece in pieces)):
+            self._fetch_at = now + RETRY_SECONDS
+            return []
         # Background tasks share a rate limit that protects requests, and take turns under it.
         if not rate.turn(now, "streams"):
             self._fetch_at = now + rate.pause(now)

@@ -1,0 +1,127 @@
+"""Room reports: members tell each other how much they store, and how much they may.
+
+The leader begins only the moves that fit by these reports (``ring/room.py``). Every member keeps
+them, so that a new leader can go on at once, and any member can refuse a change or explain a wait.
+``RoomGuard`` measures this member's own room, and passes it to ``tell`` about once a second.
+
+Rules:
+    - A report is sent when it has changed noticeably, and to a member that has come up. So an idle
+      ring sends none, unless a store is so full that a lost report would matter.
+    - The leader is told first, and a few members at a time, which bounds the load in a large ring.
+    - The report of a member that is down is kept, because it will return with that data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from math import inf
+from typing import Final
+
+from dynamokv.limits import KiB
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import RingRecord
+from dynamokv.ring.room import MemberRoom, lacking
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.vitals import StoreRoom
+
+CHANGE_SHARE: Final = 1 / 32
+CHANGE_BYTES: Final = 16 * KiB
+"""A change is noticeable from this share of the used or of the free bytes on, and from this size.
+So reports get more exact as a store fills."""
+
+REPEAT_SHARE: Final = 1 / 8
+REPEAT_SECONDS: Final = 30.0
+"""A store that has used this share of its limit repeats its report at this interval. With less,
+even a copy on each of nine members fits."""
+
+FANOUT: Final = 8
+"""Members that are told at a time."""
+
+CURE: Final = (
+    "delete keys, give more room (memory_bytes_max, data_bytes_max, or the disk), or add members"
+)
+
+
+class Rooms(Mechanism):
+    """The reports that one member has told and heard.
+
+    Args:
+        on_change: called when ``known`` has changed.
+
+    Attributes:
+        known: the last report of each member, this one included. It is replaced, never changed.
+    """
+
+    def __init__(self, state: NodeState, on_change: Callable[[], None]) -> None:
+        self.known: Mapping[NodeId, MemberRoom] = {}
+        self.handlers = {StoreRoom: self._on_report}
+        self._state, self._on_change = state, on_change
+        self._told_at: dict[NodeId, float] = {}
+
+    def why_not(self, after: RingRecord) -> str:
+        """Why the members cannot hold the partitions as this record places them; empty if they
+        can."""
+        texts = [
+            f"{self._state.ring.address_of(node_id)} lacks about {size:,} bytes"
+            for node_id, size in lacking(after, self.known).items()
+        ]
+        return f"the data would not fit: {', '.join(sorted(texts))}; {CURE}" if texts else ""
+
+    def awaited(self, members: Iterable[NodeId]) -> str:
+        """Says that moves wait for room at these members; empty without any."""
+        names = ", ".join(sorted(map(self._state.ring.address_of, members)))
+        return f"waits for room at {names}: {CURE}" if names else ""
+
+    def tell(self, room: MemberRoom, now: float) -> list[Effect]:
+        """Take this member's present room, and tell those who do not know it."""
+        state, me = self._state, self._state.node_id
+        if me not in self.known or _differs(self.known[me], room):
+            self._told_at.clear()
+            self._note(me, room)
+        room, leader = self.known[me], state.leader()
+        seconds = REPEAT_SECONDS if room.used >= room.limit * REPEAT_SHARE else inf
+        turns = sorted(
+            (peer != leader, self._told_at.get(peer, -inf), peer)
+            for peer in state.member_ids_up() - {me}
+            # Moves hang until the leader knows of stopped copies.
+            if now - self._told_at.get(peer, -inf) >= seconds or (room.stopped and peer == leader)
+            if state.features.supports(peer, Feature.ROOM)
+        )
+        if not (peers := [peer for *_, peer in turns[:FANOUT]]):
+            return []
+        self._told_at.update(dict.fromkeys(peers, now))
+        held, stopped, large = sorted(room.held), sorted(room.stopped), room.large
+        message = StoreRoom(room.used, room.limit, held, stopped, [*large], [*large.values()])
+        return [Send(peer, message) for peer in peers]
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        self._told_at.pop(peer, None)
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        is_member = self._state.ring.is_member
+        if not all(map(is_member, self.known)):
+            self.known = {it: room for it, room in self.known.items() if is_member(it)}
+            self._told_at = {it: at for it, at in self._told_at.items() if is_member(it)}
+
+    def _on_report(self, peer: bytes, it: StoreRoom) -> list[Effect]:
+        # The sender may be a newcomer of which this member has yet to learn.
+        large = dict(zip(it.large, it.large_bytes, strict=False))
+        held, stopped = frozenset(it.held), frozenset(it.stopped)
+        self._note(NodeId(peer), MemberRoom(it.used_bytes, it.limit_bytes, held, stopped, large))
+        return []
+
+    def _note(self, node_id: NodeId, room: MemberRoom) -> None:
+        if self.known.get(node_id) != room:
+            self.known = {**self.known, node_id: room}
+            self._on_change()
+
+
+def _differs(told: MemberRoom, room: MemberRoom) -> bool:
+    """Whether the others should learn of this room."""
+    if room._replace(used=told.used, limit=told.limit) != told:
+        return True
+    pairs = (told.used, room.used), (told.free, room.free)
+    return any(abs(new - old) > max(abs(old) * CHANGE_SHARE, CHANGE_BYTES) for old, new in pairs)

@@ -1,0 +1,159 @@
+"""Admission control at the receiver of a move: it stops copying before its store is full.
+
+The leader plans by the average size of a partition (``ring/room.py``), and a leader of an earlier
+release does not plan for room at all. So each member also guards its own *reserve*, the last part
+of its limit, which is kept for puts. Streams and anti-entropy ask ``holds_back`` before they fetch.
+``upkeep`` measures the member's ``MemberRoom``, which the other members are told.
+
+Rules:
+    - Only the first phase of a copy is held back. A joint one lacks only the latest writes, and
+      requests wait for it. Nor is the way back of a member that has stepped aside, which has kept
+      its rows.
+    - While it deletes partitions that have moved away, the member only waits. Otherwise it reports
+      its unfinished copies as *stopped*. The leader then aborts their moves, which frees the rows.
+    - A stopped copy that had got rows counts as twice as large from then on. So a partition that
+      cannot fit is tried only a few times. That is forgotten when its owners have shrunk.
+    - A new member whose start waits for its share is refused if it has to stop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from math import inf
+from typing import Final, Protocol
+
+from dynamokv.ports import HasLastingData
+from dynamokv.protocol.base.effects import Effect, JoinFailed, Report
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.ring.record_plan import stepped_aside
+from dynamokv.ring.room import MemberRoom, partition_bytes, reserve_of
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import JoinReason
+
+STOP_SECONDS: Final = 2.0
+"""Copies are held back for this long before they count as stopped. A store takes a second to
+notice what was deleted."""
+
+SHRUNK_SHARE: Final = 7 / 8
+"""The owners of a large partition have shrunk if they store less than this share of before."""
+
+
+class RoomReports(Protocol):
+    """The members' reports (``agreeing/rooms.py``)."""
+
+    known: Mapping[NodeId, MemberRoom]
+
+    def tell(self, room: MemberRoom, now: float) -> list[Effect]:
+        """Take this member's present room."""
+
+
+class RoomGuard(Mechanism):
+    """The guard of one member. It does nothing if the store has no limit.
+
+    Args:
+        on_room: called when copies that were held back may go on.
+        awaits_share: whether this member is new, and its start waits for its partitions.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        copies: PartitionCopies,
+        reports: RoomReports,
+        on_room: Callable[[], None],
+        awaits_share: Callable[[], bool],
+    ) -> None:
+        self._state, self._copies, self._reports = state, copies, reports
+        self._on_room, self._awaits_share = on_room, awaits_share
+        store = self._store = state.store.bounded
+        self._lasting = store if isinstance(store, HasLastingData) else None
+        self._owned = self._held = self._stopped = frozenset[int]()
+        self._has_held_back = False
+        self._short_since = inf
+        # By partition: its assumed size, and what its owners stored when that was assumed.
+        self._large: dict[int, tuple[int, int]] = {}
+
+    def holds_back(self, partition: int, coming_bytes: int = 0) -> bool:
+        """Whether nothing more may be copied of this partition now. ``coming_bytes``: of rows that
+        were fetched, and are not in the store yet."""
+        is_held_back = self._is_unfinished(partition) and self._is_short(coming_bytes)
+        self._has_held_back |= is_held_back
+        return is_held_back
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        state, me = self._state, self._state.node_id
+        if self._store is None or (record := state.ring.topology) is None:
+            return
+        owned = [p for p, owners in enumerate(record.owners) if me in owners]
+        way_back = self._copies.moving if me in stepped_aside(record) else ()
+        self._owned = frozenset([*owned, *way_back])
+        self._held |= self._owned
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Measure the room, and stop or resume the copies."""
+        state, store, copies = self._state, self._store, self._copies
+        if store is None or store.limit_bytes == inf or not state.ring.is_member(state.node_id):
+            return []
+        copied = [p for p, copy in copies.moving.items() if copy.done or copy.joint]
+        leftovers = self._held.intersection(copies.leftovers.partitions)
+        self._held = self._owned.union(copied, leftovers)
+        is_short = self._is_short(0)
+        if self._has_held_back and not is_short:
+            self._has_held_back = False
+            self._on_room()
+        is_stuck = is_short and leftovers.isdisjoint(copies.leftovers.deletable())
+        self._short_since = min(self._short_since, now) if is_stuck else inf
+        stops = now - self._short_since >= STOP_SECONDS
+        effects = self._stop(frozenset(filter(self._is_unfinished, copies.moving if stops else ())))
+        self._large = {
+            partition: (size, stored)
+            for partition, (size, stored) in self._large.items()
+            if partition not in self._held and self._stored_by(partition) >= stored * SHRUNK_SHARE
+        }
+        large = {partition: size for partition, (size, _) in self._large.items()}
+        room = MemberRoom(
+            int(self._used_bytes()), int(store.limit_bytes), self._held, self._stopped, large
+        )
+        return effects + self._reports.tell(room, now)
+
+    def _stop(self, partitions: frozenset[int]) -> list[Effect]:
+        """These copies are stopped now, and no others."""
+        new, self._stopped = partitions - self._stopped, partitions
+        if not new:
+            return []
+        assert self._store is not None
+        average = round(partition_bytes(self._reports.known))
+        for partition in filter(self._state.trees.rows, sorted(new)):
+            size, _ = self._large.get(partition, (average, 0))
+            self._large[partition] = 2 * size, self._stored_by(partition)
+        text = self._store.bound.text()
+        if self._awaits_share():
+            text = f"this member's share of the data does not fit: {text}"
+            return [JoinFailed(JoinReason.REFUSED, text)]
+        text = f"stops copying {len(new)} partitions, and keeps its last room for puts: {text}"
+        return [Report("ring", "WARNING", f"this member {text}")]
+
+    def _is_unfinished(self, partition: int) -> bool:
+        copy = self._copies.moving.get(partition)
+        return copy is not None and not (copy.joint or copy.done or partition in self._owned)
+
+    def _is_short(self, coming_bytes: int) -> bool:
+        """Whether the store reaches its reserve with these bytes."""
+        if self._store is None:
+            return False
+        limit_bytes = self._store.limit_bytes
+        coming_bytes += self._state.reader.queued_bytes
+        return self._used_bytes() + coming_bytes >= limit_bytes - reserve_of(limit_bytes)
+
+    def _used_bytes(self) -> float:
+        assert self._store is not None
+        if self._lasting is not None:
+            return self._lasting.lasting_bytes
+        return self._store.used_share * self._store.limit_bytes
+
+    def _stored_by(self, partition: int) -> int:
+        """The most bytes that one of the partition's owners stores."""
+        known, owners = self._reports.known, self._state.ring.owners[partition]
+        return max([known[it].used for it in owners if it in known], default=0)

@@ -1,0 +1,181 @@
+"""Admission control for moves: a member takes only the partitions that it has room for.
+
+Each member tells the others its ``MemberRoom`` (``agreeing/rooms.py``). This module is the pure
+arithmetic over these reports. ``lacking`` judges the result of a change, for plans and refusals. A
+``RoomLedger`` judges the next moves, for the leader. A member's limit is divided like this::
+
+    0                                        95 %       97.5 %      limit
+    | its data, and the moves that may begin | margin   | reserve   |
+
+Rules:
+    - A move begins only if it fits below the margin, beside all moves that are under way. A
+      partition that moves away frees its room only once it is deleted.
+    - No store knows the size of each partition. All count as the average, and the margin absorbs
+      the error. A member that runs out of it stops copying, so the reserve is left for puts.
+    - A partition whose copy was stopped counts as larger from then on. Otherwise it would be
+      copied and deleted for ever.
+    - Cache entries take no room, because eviction removes them.
+    - A member that has told nothing has room: its store has no limit, or it is of an earlier
+      release, or has only just joined.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from math import ceil
+from typing import Final
+
+from dynamokv.limits import MiB
+from dynamokv.ring.record import RingRecord
+from dynamokv.ring.regions import Owners
+from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
+
+RESERVE_SHARE: Final = 1 / 40
+RESERVE_BYTES_MAX: Final = 4096 * MiB
+"""The part of a member's limit that no copy takes. The margin is as large. More would keep a ring
+from changes that fit; less would be used up by the rows that are on their way when a copy stops."""
+
+
+class MemberRoom(NamedTuple):
+    """What one member says about its store.
+
+    Attributes:
+        used: the bytes of its data, without cache entries.
+        limit: the bytes at which it refuses puts, by its settings or its disk.
+        held: the partitions that make up ``used``: those that it owns, has copied, or has yet to
+            delete.
+        stopped: the partitions that it has stopped copying, because it has reached its reserve.
+        large: the sizes that it assumes for partitions whose copies it had to stop.
+    """
+
+    used: int
+    limit: int
+    held: frozenset[int]
+    stopped: frozenset[int] = frozenset()
+    large: Mapping[int, int] = {}
+
+    @property
+    def free(self) -> float:
+        """The bytes for which moves may begin; negative within the margin."""
+        return self.limit - 2 * reserve_of(self.limit) - self.used
+
+
+def reserve_of(limit: float) -> float:
+    """The bytes of this limit that are kept for puts."""
+    return min(limit * RESERVE_SHARE, RESERVE_BYTES_MAX)
+
+
+def partition_bytes(rooms: Mapping[NodeId, MemberRoom]) -> float:
+    """The average size of a partition's copy; 0 if no member has told one."""
+    holding = [room for room in rooms.values() if room.held]
+    return sum(it.used for it in holding) / (sum(len(it.held) for it in holding) or 1)
+
+
+def lacking(after: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> dict[NodeId, int]:
+    """The members that cannot hold their partitions of this record once its moves have ended, each
+    with the bytes that it lacks. A member that does not grow lacks nothing, however full it is."""
+    average, found = partition_bytes(rooms), {}
+    for node_id, partitions in _partitions_of(_final_owners(after), rooms).items():
+        room = rooms[node_id]
+        gained = sum(_size(room, it, average) for it in partitions - room.held)
+        growth = gained - average * len(room.held - partitions)
+        if growth > max(room.free, 0):
+            found[node_id] = ceil(growth - room.free)
+    return found
+
+
+def lacking_for_all(record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> dict[NodeId, int]:
+    """The members that could not hold a copy of all data, each with the bytes that it lacks."""
+    average = partition_bytes(rooms)
+    growths = {it: average * (record.partitions - len(room.held)) for it, room in rooms.items()}
+    return {
+        node_id: ceil(growth - rooms[node_id].free)
+        for node_id, growth in growths.items()
+        if growth > max(rooms[node_id].free, 0)
+    }
+
+
+class RoomLedger:
+    """The room that members have left beside the moves of a record, from which further moves are
+    booked."""
+
+    def __init__(self, record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> None:
+        self._rooms, self._average = rooms, partition_bytes(rooms)
+        pairs = zip(record.owners, _final_owners(record), strict=True)
+        coming = _partitions_of([now + then for now, then in pairs], rooms)
+        # By member: the partitions whose room is taken, and the bytes that are left.
+        self._booked = {it: coming[it] | room.held for it, room in rooms.items()}
+        self._free = {
+            it: room.free - sum(_size(room, p, self._average) for p in coming[it] - room.held)
+            for it, room in rooms.items()
+        }
+
+    @property
+    def crowded(self) -> frozenset[NodeId]:
+        """The members that have no room for another partition of the average size."""
+        return frozenset([it for it, free in self._free.items() if free < self._average])
+
+    def lacks(self, partition: int, owners: Iterable[NodeId]) -> set[NodeId]:
+        """Those of these next owners that have no room for the partition."""
+        return {it for it, size in self._sizes(partition, owners) if size > self._free[it]}
+
+    def book(self, partition: int, owners: Owners) -> bool:
+        """Take the room for a move to these next owners, if all of them have it."""
+        if self.lacks(partition, owners):
+            return False
+        for node_id, size in self._sizes(partition, owners):
+            self._free[node_id] -= size
+            self._booked[node_id].add(partition)
+        return True
+
+    def _sizes(self, partition: int, owners: Iterable[NodeId]) -> list[tuple[NodeId, float]]:
+        """The owners that need room for the partition, each with its bytes."""
+        return [
+            (it, _size(self._rooms[it], partition, self._average))
+            for it in owners
+            if it in self._booked and partition not in self._booked[it]
+        ]
+
+
+def halted_at(
+    record: RingRecord, moves: Mapping[int, Owners], rooms: Mapping[NodeId, MemberRoom]
+) -> set[NodeId]:
+    """The members at which these moves would come to a halt, if each step begins all that fit and
+    the next one has the room that it frees. Empty if all moves get through."""
+    average, left = partition_bytes(rooms), dict(moves)
+    free = {node_id: room.free for node_id, room in rooms.items()}
+    while left:
+        freed, before = list[NodeId](), len(left)
+        for partition, following in list(left.items()):
+            owners = record.owners[partition]
+            takers = [it for it in following if it in free and it not in owners]
+            if all(free[it] >= average for it in takers):
+                del left[partition]
+                free.update({it: free[it] - average for it in takers})
+                freed += [it for it in owners if it in free and it not in following]
+        if len(left) == before:
+            takers = [it for p, then in left.items() for it in then if it not in record.owners[p]]
+            return {it for it in takers if free.get(it, average) < average}
+        for node_id in freed:
+            free[node_id] += average
+    return set()
+
+
+def _size(room: MemberRoom, partition: int, average: float) -> float:
+    return max(average, room.large.get(partition, 0))
+
+
+def _final_owners(record: RingRecord) -> list[Owners]:
+    pairs = zip(record.owners, record.moves, strict=True)
+    return [owners if move is None else move.next_owners for owners, move in pairs]
+
+
+def _partitions_of(owners: Iterable[Owners], members: Iterable[NodeId]) -> dict[NodeId, set[int]]:
+    """The partitions of each of these members, given the owners of each partition."""
+    found = defaultdict[NodeId, set[int]](set)
+    for partition, nodes in enumerate(owners):
+        for node_id in nodes:
+            found[node_id].add(partition)
+    return {node_id: found[node_id] for node_id in members}
