@@ -38,6 +38,7 @@ Rules:
       owners are up to serve it. It settles when all new ones are complete, and with them a write
       quorum of the next owners. So each acknowledged write keeps its number of copies. Lost owners
       do not count.
+    - A move to fewer owners ends if one of them is lost, and is planned again.
     - A joint partition returns to copying while a new owner is unreachable, because requests wait
       for it. It keeps its copy.
     - A move to a newcomer that owns nothing ends if that is silent for a while. But a member that
@@ -414,7 +415,7 @@ class Changes:
                 for part in topology.by_region(move.next_owners).values()
             ]
             moving = Moving(new, set(move.next_owners) - lost, quorums)
-            if not new <= possible:
+            if not new <= possible or lost_owners.shrinks_to_lost(after, partition):
                 phase = NextPhase.ABORTED
             elif move.phase is MovePhase.COPYING:
                 phase = self._after_copying(moving, partition, move.began)

@@ -42,6 +42,19 @@ def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
     return found
 
 
+def shrinks_to_lost(record: RingRecord, partition: int) -> bool:
+    """Whether a partition is moving to fewer owners in some region, of which one is lost. That must
+    not go on: the present owners can spare this member, but the fewer ones may not."""
+    move, owners = record.moves[partition], record.owners[partition]
+    if move is None or (len(move.next_owners) >= len(owners) and not record.regions):
+        return False
+    lost, present = lost_members(record), record.by_region(owners)
+    return any(
+        len(part) < len(present.get(region, ())) and not lost.isdisjoint(part)
+        for region, part in record.by_region(move.next_owners).items()
+    )
+
+
 def removed(record: RingRecord, node_id: NodeId, contact: str = ANY_ADDRESS) -> RingRecord:
     """The next record, in which this member is lost.
 

@@ -206,3 +206,17 @@ def test_a_member_whose_disk_refuses_its_identity_rests() -> None:
     cluster.run_until(lambda: len(steps) > 10 * STEPS_MAX or cluster.now_ns > 4e9)
     assert not process.ready
     assert steps.count("n1") < STEPS_MAX
+
+
+@pytest.mark.parametrize("is_joint", [False, True])
+@pytest.mark.parametrize("kept", [(5,), (0, 4, 5)])
+def test_a_lowering_does_not_end_at_owners_that_were_lost_meanwhile(kept, is_joint):
+    """The move settled, and the partition had no quorum left, or no copy at all."""
+    record = replace(settled_record(6, n=6, partitions=1), level=18).with_n(len(kept))
+    record = record.begun({0: ids(*kept)})
+    record = record.joint([0]) if is_joint else record
+    for node_id in ids(4, 5):
+        record = record.marked(node_id, MemberState.LOST)
+    after = proposed(record, set(ids(0, 1, 2, 3)))
+    assert after.owners == record.owners
+    assert set(after.moves[0].next_owners) < set(ids(0, 1, 2, 3))
