@@ -346,7 +346,7 @@ class NodeConfig(CommonConfig):
 
     remove_after: float | None = None
     """Seconds after which the ring removes a member that stays away, if no write that a quorum has
-    acknowledged can be lost, and ``n`` members remain.
+    acknowledged can be lost, and three members remain, or ``n`` if that is less.
 
     If that member returns, it sets its old data aside and joins as a new one. Give all members the
     same value, longer than a reboot takes. Default: never."""

@@ -79,6 +79,12 @@ def write_copies(state: NodeState) -> int:
     return min((len(up.intersection(owners)) for owners in set(state.ring.owners)), default=0)
 
 
+def copies_meant(record: RingRecord) -> int:
+    """How many owners a write should reach: in each region all that it has, and at least
+    ``safe_n``."""
+    return max(record.safe_n, record.replicas) * max(1, len(record.regions))
+
+
 def copies_text(copies: int, n: int) -> str:
     """What it means that writes reach this many of ``n`` owners."""
     fewer = f"some keys are down to {copies} of {n} copies"
@@ -87,13 +93,14 @@ def copies_text(copies: int, n: int) -> str:
 
 def lacks_copies(state: NodeState) -> bool:
     """Whether partitions have fewer owners than this site is meant to have. That is one for each
-    seed or member, up to ``n``. Hosts that come and go behind one name are meant to be ``n``."""
+    seed or member, up to ``safe_n``: further copies are extra. Hosts that come and go behind one
+    name are meant to be that many."""
     record, settings = state.ring.topology, state.settings
-    if record is None or record.replicas == record.n:
+    if record is None or record.replicas >= record.safe_n:
         return False
     # Hosts leave when they exit, and find each other by one name.
     is_elastic = settings.leave_on_exit and len(settings.seeds) == 1
-    expected = settings.expect_members or (record.n if is_elastic else 1)
+    expected = settings.expect_members or (record.safe_n if is_elastic else 1)
     # ``replicas`` is the fewest owners that a partition has in a region now.
     return record.replicas < max(expected, len(settings.seeds), len(voters_of(record)))
 

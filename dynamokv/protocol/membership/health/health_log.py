@@ -69,7 +69,9 @@ class HealthLog(Mechanism):
         ]
         if alerts.lacks_copies(state):
             names.append("the ring is degraded")
-        copies = alerts.copies_text(alerts.write_copies(state), record.copies) if names else ""
+        copies = ""
+        if names:
+            copies = alerts.copies_text(alerts.write_copies(state), alerts.copies_meant(record))
         size_limit = state.health.memory_full
         faults = dict.fromkeys(names, copies) | {
             **dict(region_fault(record, region, state.contact) for region in regions),

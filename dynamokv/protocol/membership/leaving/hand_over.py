@@ -36,8 +36,8 @@ Rules:
       that makes it an owner again may be under way.
     - The call goes on while copies advance or partitions move, also beyond the grace period. What
       has moved is in the record, so a kill undoes none of it.
-    - A leader of an earlier release plans no hand-over. It is asked for a leave that keeps ``n``
-      members, and no member steps aside.
+    - A leader of an earlier release plans no hand-over. It is asked for a leave that keeps
+      enough members, and no member steps aside.
 
 A partition shrinks only when time is short, because one with a single owner survives no crash. A
 leaving member gives up its vote at once. Beside just two others, it waits until its partitions have
@@ -196,7 +196,7 @@ class HandOver:
         heirs = self._changes.attendance.presence().heirs(home_of(record, me))
         # A member of a region that owns no data (``is_idle``) needs no heir.
         if has_listened and (heirs or state.ring.is_idle) and not _is_leaving(record, me):
-            # ``LEAVING_IF_SPARE`` is granted only if ``n`` other members stay.
+            # ``LEAVING_IF_SPARE`` is granted only if ``safe_n`` other members stay.
             wanted = LEAVING_IF_SPARE if self._is_mixed else MemberState.LEAVING
             effects += self._ask_leader(ChangeRequest(0, me, wanted))
         return effects
@@ -236,7 +236,7 @@ class HandOver:
         if not (heirs or presence.awaited or state.ring.is_idle):
             refusal = NO_HEIR_IN_REGION if state.ring.abroad else NO_HEIR
             return "" if stop.for_good and self._expects_heir(stop) else refusal
-        # Beside an earlier release, it cannot step aside, and leaves only if ``n`` others stay.
+        # Beside an earlier release, it cannot step aside, and leaves only if it is spare.
         if not self._is_mixed or _is_leaving(record, state.node_id):
             return ""
         if stop.for_good:

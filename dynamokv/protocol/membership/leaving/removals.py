@@ -22,11 +22,15 @@ Rules:
       would keep a dead member in the ring.
     - A link to its address is no return if another process has answered there last.
     - The failure detector has declared the member down. So no other member reaches it either.
-    - ``n`` members that can be reached stay in the ring. That does not protect a member that
-      neither owns nor votes, and a ring that has shrunk does not count it while it is away.
+    - ``safe_n`` members (``n``, up to three) that can be reached stay in the ring. That does not
+      protect a member that neither owns nor votes, and a ring with fewer than ``n`` copies does not
+      count it while it is away.
     - A write at ``QUORUM`` is on a write quorum of *holders*: at least one owner, and members whose
       hints count as copies. So fewer holders than that may be missing, in the whole ring and in
       each partition, unless none of them is an owner.
+    - That quorum is of the owners that partitions had when the member went away, because its writes
+      are from before. A later, larger one would count copies that those writes never had. A later,
+      smaller one would keep the last of several dead members for ever.
     - A holder is missing if it is away, in doubt, has a full disk, or is lost and not replaced yet.
       So is one that has just returned, because it may not have reported a doubt yet.
     - One that was given up stays missing for the members that were away with it. No move has
@@ -80,6 +84,7 @@ class Removals:
         # how many more had been given up before this process started.
         self._away_with: dict[NodeId, set[NodeId]] = {}
         self._given_up_earlier: dict[NodeId, int] = {}
+        self._quorum_then: dict[NodeId, int] = {}  # the write quorum when each went away
         self._logged: dict[NodeId, str] = {}  # why each overdue member stays, as last logged
         self._displaced = state.peers.displaced
 
@@ -98,6 +103,7 @@ class Removals:
             self._away_since.pop(peer, None)
             self._away_with.pop(peer, None)
             self._given_up_earlier.pop(peer, None)
+            self._quorum_then.pop(peer, None)
             for others in self._away_with.values():
                 others.discard(peer)
         self._returned_at[peer] = self.state.clock.monotonic()
@@ -157,8 +163,14 @@ class Removals:
             return near if peer in owners else near & owners
 
         self._away_with = {it: self._away_with.get(it, set()) | company(it) for it in away}
+        self._quorum_then = {it: self._quorum_of(record, it) for it in away}
         earlier = self._given_up_earlier
         self._given_up_earlier = {peer: earlier[peer] for peer in away if peer in earlier}
+
+    def _quorum_of(self, record: RingRecord, peer: NodeId) -> int:
+        """The fewest holders of a write that this absent member has acknowledged."""
+        owners = min(max(record.safe_n, record.replicas), record.n)
+        return self._quorum_then.get(peer) or replicas_needed(Consistency.QUORUM, owners)
 
     def _given_up(self, peer: NodeId, besides: Collection[NodeId] = ()) -> int:
         """How many holders that were away with this member have been given up."""
@@ -249,7 +261,8 @@ class Removals:
         # Every write quorum has an owner. So a write is at risk only if an owner is missing, or may
         # be among those that were away with this member.
         has_owner = given_up or self._away_with.get(peer) or missing & _owners(record)
-        if peer not in missing or not has_owner or _is_survived(record, missing, given_up):
+        spare = self._quorum_of(record, peer) - 1 - given_up
+        if peer not in missing or not has_owner or _is_survived(record, missing, spare):
             return ""
         if others := sorted(m.address for m in record.members if m.node_id in missing - {peer}):
             return (
@@ -282,7 +295,7 @@ class Removals:
         """Whether this node reaches most of the members that may own data."""
         ids = addresses_of(record)
         members = {it.node_id for it in record.members if record.may_own(it) and it.node_id in ids}
-        if record.replicas < record.n:  # the ring has shrunk to fewer than n copies
+        if record.replicas < record.n:  # all are meant to own, so the others are newcomers
             members &= self.state.peers.up | _needed(record)
         return 2 * len(members & self.state.peers.up) > len(members)
 
@@ -321,23 +334,23 @@ def _needed(record: RingRecord) -> set[NodeId]:
     return _owners(record).union(record.voters)
 
 
-def _is_survived(record: RingRecord, missing: set[NodeId], given_up: int) -> bool:
-    """Whether every write that a quorum has acknowledged is on another member than these, and than
-    a number of former members."""
-    holders = replicas_needed(Consistency.QUORUM, record.n)
-    most = max(map(len, record.by_region(missing).values()), default=0) + given_up
-    return most < holders and not without_quorum(record, missing)
+def _is_survived(record: RingRecord, missing: set[NodeId], spare: int) -> bool:
+    """Whether every write that a quorum has acknowledged is on another member than these, if it can
+    do without ``spare`` of its holders in a region."""
+    most = max(map(len, record.by_region(missing).values()), default=0)
+    return most <= spare and not without_quorum(record, missing)
 
 
 def too_few_without(peers: Peers, record: RingRecord, node_id: NodeId) -> str:
-    """Why the ring cannot spare this member; empty if ``n`` others stay, and can be reached."""
+    """Why the ring cannot spare this member; empty if ``safe_n`` others stay, and are up."""
     region = record.region_of.get(node_id, "")
     staying = {m.node_id for m in record.members if (m.state, m.region) == (MemberState.UP, region)}
     others = staying.intersection(voters_of(record), peers.up) - {node_id}
-    if len(others) >= record.n or (record.regions and region not in record.regions):
+    if len(others) >= record.safe_n or (record.regions and region not in record.regions):
         return ""
     whole = f"the region {region!r}" if len(record.regions) > 1 else "the ring"
+    needed = f"n={record.n}" if record.n == record.safe_n else f"at least {record.safe_n}"
     return (
-        f"{whole} needs n={record.n} members, and only {len(others)} others are up and stay: add "
-        "a member"
+        f"{whole} needs {needed} members, and only {len(others)} others are up and stay: add a "
+        "member"
     )
