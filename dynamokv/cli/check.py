@@ -1,22 +1,63 @@
 """The verdict of ``status`` in words, and what ``--check`` adds: whether a host can be spared now.
 
-The check fails for what waiting or a repair can change. A ring that can never spare a host, such as
-one of a single member, passes and is told so.
-
-The failure detector needs seconds to list a member as down. So a member that the command has asked
-in vain counts as out of order, whatever the ring says of it.
+Rules:
+    - The check fails for what waiting or a repair can change. A ring that can never spare a host,
+      such as one of a single member, passes and is told so. So does one that only adds extra
+      copies, which may take hours.
+    - The verdict is about the whole ring, whichever member is asked. So each member's own status
+      counts too (``with_reports``): members of earlier releases do not tell all others of a fault.
+    - The failure detector needs seconds to list a member as down. So a member that the command has
+      asked in vain counts as out of order, whatever the ring says of it.
+    - An alert may show only how the line begins. So its first words agree with the exit status.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Final, cast
 
 import dynamokv
 from dynamokv.cli import connection
+from dynamokv.runtime.reports.copies import copies_now, differs_from_n, safe_n
 from dynamokv.runtime.reports.regions import region_notices
-from dynamokv.runtime.reports.status import health, member_faults, why_degraded
+from dynamokv.runtime.reports.status import health, member_faults, why_degraded, with_degraded
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.status import Status
+from dynamokv.wire.status import Status, StatusOfMember
+
+_OWN_FIELDS: Final = ("in_doubt", "full", "clock_ahead", "fault", "joining")
+"""The fields about a member that it knows best itself."""
+
+
+def with_reports(status: Status, reports: Mapping[str, Status]) -> Status:
+    """One member's status, with the faults that the others show in their own, given by id."""
+    members = {node_id: member.copy() for node_id, member in status["members"].items()}
+    seeds = max((it.get("seeds", []) for it in (status, *reports.values())), key=len)
+    status = {**status, "members": members, "seeds": seeds}
+    # A region that waits for its members owns nothing, and has a notice of its own.
+    waiting = {name for name, it in status.get("regions", {}).items() if it["stage"] == "waiting"}
+    reports = {it: own for it, own in reports.items() if members[it].get("region") not in waiting}
+    for node_id, own in reports.items():
+        entry = own["members"].get(node_id, members[node_id])
+        faults = {name: value for name in _OWN_FIELDS if (value := entry.get(name))}
+        members[node_id].update(cast("StatusOfMember", faults))
+    # A fault of the ring is in most reports, so the first one speaks for all.
+    for node_id, own in reports.items():
+        # One that is joining is not healthy yet, which is no fault.
+        if status["healthy"] and not (member_faults(status) or members[node_id].get("joining")):
+            members[node_id]["fault"] = _complaint(own, members)
+    return with_degraded(status)
+
+
+def _complaint(own: Status, members: Mapping[str, StatusOfMember]) -> str:
+    """What a member's status says against the ring of these members. One that seems slow to a
+    single other member is no fault: on busy hosts, some pair always has that."""
+    if not own["healthy"]:
+        return (
+            f"is not well ({own.get('not_ready_because') or own.get('split') or 'see its status'})"
+        )
+    seen = {id: it for id, it in own["members"].items() if id in members and it["state"] != "slow"}
+    faults = member_faults({**own, "members": seen})
+    return faults and f"reports that {faults}"
 
 
 def health_with(status: Status, silent: Sequence[str]) -> str:
@@ -27,9 +68,8 @@ def health_with(status: Status, silent: Sequence[str]) -> str:
 def verdict(status: Status, silent: Sequence[str] = ()) -> list[str]:
     """Whether the ring is well, and why not. The members at ``silent`` did not answer."""
     members = status["members"].values()
-    up = sum(member["state"] == "up" for member in members)
     word = health_with(status, silent)
-    lines = [f"ring {status['cluster']!r} is {word}: {up} of {len(members)} members are up"]
+    lines = [f"ring {status['cluster']!r} is {word}: {_count_up(status)}"]
     if silent:
         lines.append(f"{', '.join(silent)} did not answer, though not listed as down")
     if not status["healthy"]:
@@ -39,8 +79,8 @@ def verdict(status: Status, silent: Sequence[str] = ()) -> list[str]:
         refusals = ("full", "disk_full", "clock_ahead")
         refuses = any(it.get(name) for it in (status, *members) for name in refusals)
         lines.append(f"{'reads' if refuses else 'requests'} succeed, but {degraded}")
-    elif 0 < (copies := status.get("write_copies", 0)) < status.get("n", 0):
-        lines.append(f"copies of each key: {copies} (up to {status['n']} with more members)")
+    elif differs_from_n(status):
+        lines.append(f"copies of each key: {copies_now(status)} ({_goal(status)})")
     notices = [status.get("majority_lost"), status.get("seeds_gone"), status.get("alone")]
     if count := status.get("ownerless_partitions"):
         notices.insert(0, f"{count} of {status['partitions']} partitions have no reachable owner")
@@ -48,6 +88,15 @@ def verdict(status: Status, silent: Sequence[str] = ()) -> list[str]:
         if notice and not any(notice in line for line in lines):
             lines.append(notice)
     return lines
+
+
+def _goal(status: Status) -> str:
+    """Why keys have another number of copies than ``n``."""
+    regions = [it for it in status.get("regions", {}).values() if it["stage"] == "serving"]
+    members = min((it["members"] for it in regions), default=len(status["members"]))
+    if members < status["n"]:
+        return f"up to {status['n']} with more members"
+    return f"on the way to n={status['n']}"
 
 
 def check(
@@ -58,31 +107,52 @@ def check(
     silent: Sequence[str] = (),
 ) -> tuple[bool, list[str]]:
     """Whether the check passes, and what it says. ``changes`` describe the data that moves."""
-    lines, obstacles = verdict(status, silent), list(changes)
-    seeds: Sequence[str] = ()
-    if isinstance(store.config, dynamokv.NodeConfig):
-        seeds = store.config.seeds
-    elif (directory := connection.directory_in(ring)) is not None:
-        seeds = store.config.nodes
+    (heading, *details), obstacles = verdict(status, silent), list(changes)
+    directory = connection.directory_in(ring)
+    if directory is not None and not isinstance(store.config, dynamokv.NodeConfig):
         if directory.exists():
             obstacles.append(
                 "the member of this host does not run: start the application, and see its log"
             )
         else:
-            lines.append(f"this host has no member in {directory}")
-    if len(status["members"]) < min(status["n"], len(seeds)):
+            details.append(f"this host has no member in {directory}")
+    if len(status["members"]) < min(safe_n(status), _seed_count(status, store, ring)):
         obstacles.append("not all seeds have joined it: start them, and see their logs")
     elif not changes and (_awaits_share(status) or _has_changing_region(status)):
         obstacles.append("a member is still to get its share of the data")
-    if obstacles or silent or not status["healthy"] or member_faults(status):
-        return False, [*lines, *obstacles, "no host can be spared now"]
-    return True, [*lines, _what_a_stop_costs(status)]
+    name, is_well = f"ring {status['cluster']!r}", health_with(status, silent) == "well"
+    if not (obstacles or silent or not status["healthy"] or member_faults(status)):
+        heading = heading if is_well else f"{name} passes the check: {_count_up(status)}"
+        return True, [heading, *details, _what_a_stop_costs(status)]
+    if is_well:
+        heading, details = (
+            f"{name} fails the check: {obstacles.pop(0)}",
+            [_count_up(status), *details],
+        )
+    return False, [heading, *details, *obstacles, "no host can be spared now"]
+
+
+def _count_up(status: Status) -> str:
+    states = [member["state"] for member in status["members"].values()]
+    return f"{states.count('up')} of {len(states)} members are up"
+
+
+def _seed_count(status: Status, store: connection.Store, ring: Sequence[str]) -> int:
+    """The seeds of the members, or the addresses that the command was given, if they are more."""
+    if isinstance(store.config, dynamokv.NodeConfig):
+        given = store.config.seeds
+    elif list(ring) in ([], [connection.FROM_SETTINGS]):
+        given = ()  # A member's settings add its own address, which a seed may spell otherwise.
+    else:
+        given = store.config.nodes
+    return max(len(given), len(status.get("seeds", ())))
 
 
 def _awaits_share(status: Status) -> bool:
     """A member is admitted by one ring record, and its moves begin with a later one."""
-    is_short = status["replicas"] < min(status["n"], len(status["members"]))
-    return bool(is_short and status.get("lacks_copies"))
+    is_short = status["replicas"] < min(safe_n(status), len(status["members"]))
+    is_joining = any(member.get("joining") for member in status["members"].values())
+    return is_joining or bool(is_short and status.get("lacks_copies"))
 
 
 def _has_changing_region(status: Status) -> bool:

@@ -20,12 +20,13 @@ import dynamokv
 from dynamokv.api.internals import Internals
 from dynamokv.api.reports import ask_status
 from dynamokv.cli import connection
-from dynamokv.cli.check import check, health_with, verdict
+from dynamokv.cli.check import check, health_with, verdict, with_reports
 from dynamokv.cli.http import serving
 from dynamokv.cli.status_summary import MetricsById, address_of, summary
 from dynamokv.cli.text import duration, milliseconds, printable, show, size, table
 from dynamokv.config import client_of
 from dynamokv.contrib.ring_metrics import RingMetrics
+from dynamokv.runtime.reports.copies import copies_now
 from dynamokv.runtime.reports.rollback import rollback_text
 from dynamokv.wire.status import Status, StatusOfChange, StatusOfMember, StatusOfRegion
 
@@ -93,16 +94,19 @@ def show_status(arguments: argparse.Namespace) -> int:
         status = status_of(client, arguments.addresses, arguments.timeout)
         status = _with_refusals(client, status)
         if arguments.check:
-            passes, said = check(status, client, arguments.addresses, _changes(status))
+            moves = [] if status.get("adds_extra_copies") else _changes(status)
+            passes, said = check(status, client, arguments.addresses, moves)
             # The other members are asked only if all are up, so that a dead one delays nothing.
             if passes:
-                hints, silent = _hints(client, status, arguments.timeout)
+                with _reaching_all(client, status, arguments.timeout) as ring:
+                    status, metrics, silent = _ask_members(ring, status, arguments.timeout)
+                hints = _hints(ring, status, metrics)
                 passes, said = check(status, client, arguments.addresses, hints, silent)
             text = connection.with_ring("; ".join(said), arguments, arguments.addresses)
             show(arguments, text, {"status": status, "passes": passes, "verdict": text})
             return 0 if passes else 1
         with _reaching_all(client, status, arguments.timeout) as ring:
-            metrics, silent = _ask_members(ring, status, arguments.timeout)
+            status, metrics, silent = _ask_members(ring, status, arguments.timeout)
             rates = {} if arguments.json else _request_rates(ring, status, metrics)
         rows = _member_rows(status, metrics, client.ring()["owned"], rates)
     lines = _heading(status, silent) if arguments.all else verdict(status, silent)
@@ -165,21 +169,17 @@ def _changes(status: Status) -> list[str]:
     return ["the ring is regrouping", *lines] if status.get("regrouping") else lines
 
 
-def _hints(store: connection.Store, status: Status, timeout: float) -> tuple[list[str], list[str]]:
-    """The members with undelivered hints, which may be the only copies of sloppy writes, and the
-    addresses of those that did not answer."""
-    with _reaching_all(store, status, timeout) as ring:
-        metrics, silent = _ask_members(ring, status, timeout)
+def _hints(ring: connection.Store, status: Status, metrics: MetricsById) -> list[str]:
+    """The members with undelivered hints, which may be the only copies of sloppy writes."""
     if (asked := len(metrics)) < (members := len(status["members"])):
         notice = f"only {asked} of {members} members were checked for hints"
         print(printable(f"{notice}: {_how_to_reach_all(ring, status)}"), file=sys.stderr)
     counts = {node_id: figures["hinted_keys"] for node_id, figures in metrics.items()}
-    hints = [
+    return [
         f"{address_of(status, it)} still has {count:,} hints to deliver"
         for it, count in counts.items()
         if count
     ]
-    return hints, silent
 
 
 def _heading(status: Status, silent: Sequence[str]) -> list[str]:
@@ -189,7 +189,7 @@ def _heading(status: Status, silent: Sequence[str]) -> list[str]:
     where = " in each region" if len(status.get("regions", ())) > 1 else ""
     return [
         f"ring {status['cluster']!r}, id {status['cluster_id'][:8]}, epoch {status['epoch']}: "
-        f"{len(status['members'])} members, {status['replicas']} copies of each key{where}, "
+        f"{len(status['members'])} members, {copies_now(status)} copies of each key{where}, "
         f"{status['partitions']} partitions",
         f"as seen by {address_of(status, status['node_id'])} ({status['state']}, {word})",
         *verdict(status, silent)[1:],
@@ -227,11 +227,15 @@ def status_of(client: connection.Store, given: list[str], timeout: float) -> Sta
                 f"is running: ask {answered} instead"
             )
         time.sleep(_PAUSE_SECONDS)
-        if status.get("regions"):  # ``client.status()`` would keep to the client's own region
-            internals = Internals(client)
-            status = internals.run(ask_status(internals.scope))
-        else:
-            status = client.status()
+        status = _next_status(client, status)
+
+
+def _next_status(client: connection.Store, last: Status) -> Status:
+    """The status of the member whose turn it is."""
+    if not last.get("regions"):
+        return client.status()
+    internals = Internals(client)  # ``client.status()`` would keep to the client's own region
+    return internals.run(ask_status(internals.scope))
 
 
 def _with_refusals(client: connection.Store, status: Status) -> Status:
@@ -289,8 +293,9 @@ def _unanswered(store: connection.Store, status: Status, metrics: MetricsById) -
 
 def _ask_members(
     ring: connection.Store, status: Status, timeout: float
-) -> tuple[MetricsById, list[str]]:
-    """The metrics of the members, and the addresses of those that did not answer in ``timeout``.
+) -> tuple[Status, MetricsById, list[str]]:
+    """The status with what the other members say of themselves, their metrics, and the addresses
+    of those that did not answer in ``timeout``.
 
     The ring already reports members that are down or changing, so these are not waited for. An
     attached process cannot ask other members, so their silence means nothing.
@@ -298,17 +303,28 @@ def _ask_members(
     deadline = time.monotonic() + timeout
     metrics = metrics_of_members(ring, status)
     if isinstance(ring, dynamokv.Node):
-        return metrics, []
+        return status, metrics, []
+    changing = () if status.get("adds_extra_copies") else status["changes"]
     expected = [
         node_id
         for node_id, member in status["members"].items()
-        if member["state"] != "down" and node_id not in status["changes"]
+        if member["state"] != "down" and node_id not in changing and not member.get("joining")
     ]
     while (silent := [it for it in expected if it not in metrics]) and time.monotonic() < deadline:
         time.sleep(_PAUSE_SECONDS)
         answer = ring.metrics()
         metrics[answer["node_id"]] = answer
-    return metrics, [address_of(status, it) for it in silent]
+    unheard = (metrics.keys() & status["members"].keys()) - {status["node_id"]}
+    reports: dict[str, Status] = {}
+    deadline = time.monotonic() + timeout
+    while unheard and time.monotonic() < deadline:
+        if (own := _next_status(ring, status))["node_id"] in unheard:
+            unheard.remove(own["node_id"])
+            reports[own["node_id"]] = own
+        else:
+            time.sleep(_PAUSE_SECONDS)
+    silent += sorted(unheard.intersection(expected))
+    return with_reports(status, reports), metrics, [address_of(status, it) for it in silent]
 
 
 def _request_rates(ring: connection.Store, status: Status, before: MetricsById) -> dict[str, float]:
@@ -362,6 +378,8 @@ def _known(
         state = f"{state}, joining"
     elif member.get("in_doubt"):
         state = f"{state}, in doubt"
+    elif member.get("fault"):
+        state = f"{state}, faulty"
     version = "-" if metrics is None else metrics.get("version", FIRST_VERSION)
     return node_id[:8], member["address"], state, version
 

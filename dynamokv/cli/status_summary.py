@@ -1,5 +1,5 @@
-"""The lines of ``status`` that sum up the ring: hints, repair, siblings and disks, and then sets
-of owners, caches and read leases if there are any.
+"""The lines of ``status`` that sum up the ring: hints, repair, siblings, disks and copies, and then
+sets of owners, caches and read leases if there are any.
 
 The sums cover the members that have answered, each since its start. A counter that a member's
 release lacks counts as 0.
@@ -11,6 +11,7 @@ from collections import Counter
 from typing import Any
 
 from dynamokv.cli.text import duration, size, table
+from dynamokv.runtime.reports.copies import copies_now, differs_from_n
 from dynamokv.wire.status import Status
 
 MetricsById = dict[str, dict[str, Any]]
@@ -33,6 +34,9 @@ def summary(status: Status, metrics: MetricsById) -> list[str]:
         ("siblings", f"{refused:,} puts refused for too many; `buckets` counts keys with siblings"),
         ("disks", _disks(status, metrics)),
     ]
+    if "n" in status:
+        now = f"; keys have {copies_now(status)} now" if differs_from_n(status) else ""
+        rows.append(("copies", f"n={status['n']}{now}"))
     if (sets := status.get("owner_sets", 0)) > 1:  # earlier releases do not report it
         rows.append(("owners", f"{sets:,} sets of owners"))
     if evicted := events["evicted"]:

@@ -135,7 +135,7 @@ def families(status: Status, metrics: Mapping[str, Any]) -> Iterator[Metric]:
     yield _ready(status["healthy"])
     yield GaugeMetricFamily(
         f"{PREFIX}degraded",
-        "1 while a member is down, slow or lost, or is full, or the ring lacks copies.",
+        "1 while a member is down, slow, lost, full or faulty, or the ring lacks copies.",
         int(bool(why_degraded(status))),
     )
     yield GaugeMetricFamily(

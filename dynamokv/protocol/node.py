@@ -51,6 +51,7 @@ from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
 from dynamokv.protocol.membership.failure_detector.disk_watch import DiskWatch
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.health import readiness
+from dynamokv.protocol.membership.health.fault_reports import FaultReports
 from dynamokv.protocol.membership.health.health_log import HealthLog
 from dynamokv.protocol.membership.leaving import shutdown
 from dynamokv.protocol.membership.lifecycle import Lifecycle
@@ -128,7 +129,7 @@ class MemberNode:
         high_water, greet = HighWaterTable(state.reader), collector.gossip.greet
         self.life = life = Lifecycle(state, stored_topology, votes, high_water, reach, greet)
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)
-        self.health_log = HealthLog(life)
+        self.health_log, self.fault_reports = HealthLog(life), FaultReports(life)
         self.ring_level = RingLevel(state, life.changes, self._on_peer_down, self._on_peer_up)
         self.builder = TreeBuilder(state)
         self.older_clients = OlderClients(state)
@@ -176,7 +177,7 @@ class MemberNode:
         partitions move, is settled before repair builds on it. A recovery that has ended is
         announced to the peers in the same tick."""
         detectors = self.reach, self.reach.vitals, self.disk_watch
-        ring = self.gate, *detectors, self.builder, self.life, self.health_log
+        ring = self.gate, *detectors, self.builder, self.life, self.health_log, self.fault_reports
         repair = self.state.calls, self.anti_entropy, self.hint_delivery, self.collector
         moves = self.stream_source, self.streams, self.streams.catch_up, self.handoff
         recovery = self.catching_up, self.stale_disk

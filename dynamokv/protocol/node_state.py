@@ -65,6 +65,7 @@ class NodeState(ProcessState):
         calls: the background requests that await an answer.
         is_arriving: this member owns nothing yet, or is new and has still to get a partition that
             has fewer than ``safe_n`` owners in its region.
+        is_new: the same with ``n`` owners: it is ready, but may have extra copies to get.
         topology_listeners: called after each change of the topology.
     """
 
@@ -87,7 +88,7 @@ class NodeState(ProcessState):
         if self.named_level < Feature.SLOPPY_LEVELS:
             self.features.strict.add(node_id)  # as its peers do, to which it names an earlier level
         ring, counters = self.ring, self.counters
-        self.reader, self.hybrid, self.is_arriving = reader, hybrid, False
+        self.reader, self.hybrid, self.is_arriving, self.is_new = reader, hybrid, False, False
         self.read_budget = ReadBudget(
             clock, self.load.background_rate, self.deadlines, reader.working_set
         )
@@ -124,13 +125,13 @@ class NodeState(ProcessState):
     def adopt(self, topology: RingRecord) -> None:
         """Use a new topology, and tell all parts that depend on it."""
         changed = self.set_topology(topology)
-        self.is_arriving = not self.ring.owns_data or (
-            self.is_arriving
-            and any(
-                len(it) < topology.safe_n and self.node_id not in it
-                for it in home_of(topology, self.node_id).owners
-            )
-        )
+        if not self.ring.owns_data:
+            self.is_arriving = self.is_new = True
+        elif self.is_new:
+            owner_sets = home_of(topology, self.node_id).owners
+            fewest = min([len(it) for it in owner_sets if self.node_id not in it] or [topology.n])
+            self.is_arriving &= fewest < topology.safe_n
+            self.is_new = fewest < topology.n
         held = filter(self.ring.holds, range(topology.partitions)) if self.node_id else ()
         self.trees.adopt(topology, held)
         self.saved_trees.load(self.dots.actor, topology.partitions)

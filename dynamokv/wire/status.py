@@ -34,6 +34,7 @@ class StatusOfMember(TypedDict):
     refused: str
     clock_ahead: float
     full: bool
+    fault: str
 
 
 class StatusOfRegion(TypedDict):
@@ -88,6 +89,7 @@ class Status(StatusOfEviction):
     durability: str
     encrypted: bool
     server: str
+    seeds: list[str]
 
     # Its health.
     healthy: bool
@@ -109,6 +111,8 @@ class Status(StatusOfEviction):
     partitions: int
     n: int
     replicas: int
+    replicas_max: int
+    adds_extra_copies: bool
     owner_sets: int
     regrouping: bool
     clear_marks: int

@@ -3,18 +3,21 @@
 import re
 import shlex
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 
 import pytest
 
 import dynamokv
 from dynamokv.cli import main
-from dynamokv.cli.check import check
+from dynamokv.cli.check import check, with_reports
+from dynamokv.cli.status_summary import summary
 from dynamokv.contrib.prometheus import exposition
 from dynamokv.contrib.wsgi import join_in_background
 from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.runtime.reports.copies import adds_extra_copies
 from dynamokv.testing.ring import Ring
-from tests.support.handles import session_of
+from tests.support.handles import runtime_of, session_of
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
@@ -51,7 +54,7 @@ def test_it_waits_for_a_member_that_is_admitted_but_owns_nothing_yet():
         status = ring["n1"].status() | {"replicas": 2, "lacks_copies": True}
         passes, lines = check(status, ring["n1"], [], [])
     assert not passes
-    assert "its share" in lines[-2]
+    assert "its share" in lines[0]
 
 
 def test_beside_a_dead_host_none_can_be_spared():
@@ -77,7 +80,102 @@ def test_it_fails_on_a_host_whose_member_does_not_run(tmp_path, capsys):
         assert main(words) == 0, "an operator's machine has no such directory"
         (tmp_path / "ring").mkdir()
         assert main(words) == 1
-    assert "member of this host does not run" in capsys.readouterr().out
+    said = capsys.readouterr().out.splitlines()[-1]
+    assert said.startswith("ring 'dynamokv' fails the check: the member of this host does not run")
+
+
+@pytest.mark.parametrize("form", ["{}", "dynamokv://{}"], ids=["addresses", "a client's URL"])
+def test_it_fails_while_a_given_seed_has_not_joined(form, capsys):
+    """It passed unless the URL also named a data directory."""
+    with dynamokv.join(partitions=8) as kv:
+        assert main(["status", "--check", form.format(kv.address)]) == 0
+        assert main(["status", "--check", form.format(f"{kv.address},{free_addresses(1)[0]}")]) == 1
+    assert "not all seeds" in capsys.readouterr().out
+
+
+@pytest.fixture(scope="module")
+def three():
+    """A member of a sound ring of three, and the status of each other one by its id."""
+    with Ring(3) as ring:
+        ring.advance(3)
+        yield ring[0], {it.node_id: it.status() for it in ring.nodes[1:]}
+
+
+def seeing(status, node_id, **fields):
+    members = status["members"]
+    return {"members": members | {node_id: members[node_id] | fields}}
+
+
+@pytest.mark.parametrize(
+    ("change", "text"),
+    [
+        (lambda own, _: seeing(own, own["node_id"], in_doubt=True), "n2:1 is in doubt"),
+        (lambda own, _: seeing(own, own["node_id"], full=True), "n2:1 refuses puts"),
+        (lambda *_: {"healthy": False, "not_ready_because": "rot"}, "n2:1 is not well (rot)"),
+        (lambda own, other: seeing(own, other, state="down"), "n2:1 reports that n3:1 is down"),
+        (lambda own, other: seeing(own, other, state="slow"), ""),
+    ],
+    ids=["doubt", "full", "damage", "broken link", "slow"],
+)
+def test_what_another_member_says_in_its_own_status_counts(change, text, three):
+    """A member of an earlier release tells its faults to few others, or to none."""
+    kv, reports = three
+    (node_id, own), (other, _) = reports.items()
+    status = with_reports(kv.status(), reports | {node_id: own | change(own, other)})
+    passes, lines = check(status, kv, [], [])
+    assert (passes, status["degraded"]) == (not text, bool(text))
+    assert text in "; ".join(lines)
+
+
+@pytest.mark.slow
+def test_the_command_asks_each_member_for_its_own_status(monkeypatch, capsys):
+    with (
+        dynamokv.join(partitions=8) as kv,
+        dynamokv.join(seeds=[kv.address], partitions=8) as other,
+    ):
+        words = ["status", "--check", kv.address]
+        until(lambda: main(words) == 0, "the ring is whole")
+        monkeypatch.setattr(runtime_of(other).core.fault_reports, "upkeep", lambda _: [])
+        monkeypatch.setattr(runtime_of(other).background, "_failing", {"a job"})
+        assert main(words) == 1
+        assert f"{other.address} has a background job that fails" in capsys.readouterr().out
+
+
+def test_the_seeds_of_the_members_count_too(three):
+    kv, _ = three
+    status = kv.status()
+    status |= {"members": {kv.node_id: status["members"][kv.node_id]}, "seeds": []}
+    assert check(status, kv, [], [])[0]
+    assert not check(status | {"seeds": ["a:1", "b:1"]}, kv, [], [])[0]
+
+
+def test_a_check_that_passes_does_not_begin_with_bad_news():
+    with Ring(2) as ring:
+        ring.advance(3)
+        passes, lines = check(ring[0].status() | {"lacks_copies": True}, ring[0], [], [])
+    assert (passes, lines[0]) == (True, "ring 'dynamokv' passes the check: 2 of 2 members are up")
+    assert "2 of 3 copies" in lines[1]
+
+
+@pytest.mark.slow
+def test_a_raise_of_n_passes_but_a_member_that_joins_meanwhile_does_not():
+    with Ring(5, partitions=8) as ring:
+        ring.advance(3)
+        kv, state = ring[0], ring[0].session.process.state
+        reports = {it.node_id: it.status() for it in ring.nodes[1:]}
+        record = replace(state.ring.record, n=5)
+        everyone = tuple(record.region_of)
+        swapped = (*record.owners[1][1:], min({*everyone} - {*record.owners[1]}))
+        assert not adds_extra_copies(state.ring.record)
+        assert not adds_extra_copies(record.begun({0: everyone, 1: swapped}))
+        state.adopt(record.begun(dict.fromkeys(range(8), everyone)))
+        status = kv.status()
+        passes, lines = check(with_reports(status, reports), kv, [], [])
+        assert (passes, status["adds_extra_copies"], status["degraded"]) == (True, True, False)
+        assert lines[1] == "copies of each key: 3 (on the way to n=5)"
+        assert "n=5; keys have 3 to 5 now" in "".join(summary(status | {"replicas_max": 5}, {}))
+        reports[ring[4].node_id]["members"][ring[4].node_id]["joining"] = True
+        assert not check(with_reports(status, reports), kv, [], [])[0]
 
 
 def test_an_unset_url_is_named(capsys):

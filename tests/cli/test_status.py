@@ -344,7 +344,7 @@ class OneMemberSilent(OneMemberDown):
     def status(self) -> dict[str, Any]:
         status = super().status() | {"hints": {}, "changes": {}, "n": 2}
         status["members"][OTHER]["state"] = "up"
-        return status
+        return status | {"node_id": OTHER if self.asked == self.answers else ONE}
 
     def metrics(self) -> dict[str, Any]:
         self.asked += 1

@@ -219,6 +219,7 @@ MESSAGES: tuple[Message, ...] = (
     m.RegroupingRound(7),
     m.WantN(1, 6, 7),
     vitals.StoreRoom(900, 1000, [0, 3], [5], [5, 6], [200, 400]),
+    vitals.OwnFault("is in doubt", True),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -21,6 +21,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.node import MemberNode
 from dynamokv.runtime.calls.observer import CallObserver
 from dynamokv.runtime.cold_reads.read_pool import ReadPool
+from dynamokv.runtime.commits.commit_queue import lacks_space
 from dynamokv.runtime.commits.committer import Committer
 from dynamokv.runtime.process.key_files import ProcessKeys
 from dynamokv.runtime.process.loop import BeforeClose, Hooks, Runtime, log
@@ -90,6 +91,7 @@ class MemberRuntime(Runtime):
         committer.change_listener = core.state.trees
         committer.watched = core.state.store.watched  # keys whose writes it reports to watches
         core.state.peers.link_has_failed = transport.has_failed
+        core.fault_reports.runtime_fault = self._own_fault
         # After it has left the ring, the core returns this process's calls as ``Forward`` effects.
         core.forwards = True
         self.executor.handle(e.Forward, self._forward)
@@ -125,6 +127,12 @@ class MemberRuntime(Runtime):
     def lost_directory(self) -> str:
         """Why the data directory is not this member's any more; empty while it is."""
         return "" if self.committer.guard is None else self.committer.guard.loss
+
+    def _own_fault(self) -> str:
+        """What the other members are told. They hear of a lack of space in other ways."""
+        if (error := self.lost_directory or self.committer.last_error) and not lacks_space(error):
+            return "has a disk error"
+        return "" if self.background.healthy else "has a background job that fails"
 
     # --- joining, and losing its place ------------------------------------------------------------
 

@@ -44,9 +44,3 @@ def _lag(core: MemberNode, region: RegionHealth) -> float:
 def region_notices(status: Status) -> list[str]:
     """What needs an operator, for each region. Members of earlier releases report no regions."""
     return [it["notice"] for it in status.get("regions", {}).values() if it["notice"]]
-
-
-def copies_wanted(status: Status) -> int:
-    """How many owners a write should reach: ``n`` in each region that serves."""
-    serving = sum(it["stage"] == "serving" for it in status.get("regions", {}).values())
-    return status.get("n", 0) * max(1, serving)

@@ -29,8 +29,9 @@ from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.ring.service import GroupService
 from dynamokv.runtime.commits.commit_queue import EngineFailure, lacks_space
+from dynamokv.runtime.reports.copies import adds_extra_copies, copies_wanted, replicas_max
 from dynamokv.runtime.reports.local_reads import local_reads, read_leases
-from dynamokv.runtime.reports.regions import copies_wanted, regions
+from dynamokv.runtime.reports.regions import regions
 from dynamokv.runtime.reports.rollback import rollback
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.types import NodeId
@@ -50,17 +51,21 @@ def members(core: MemberNode) -> dict[str, StatusOfMember]:
         return {}
     moving = newcomers(topology)
     joining = set() if core.life.regrouping.is_running else _joining(topology, moving)
+    # Where n exceeds the members, only a newcomer itself can tell its share from a raise of n.
+    if core.state.is_new and core.state.ring.owns_data and adds_extra_copies(topology):
+        joining.add(core.state.node_id)
     return {it.node_id.hex(): _member(core, it, moving, joining) for it in topology.members}
 
 
 def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
     """The new members that still copy their share. The record does not mark them, but it has the
-    members in join order. When a member leaves, old members take partitions too: then only a member
-    that owns nothing yet is known to be new."""
+    members in join order. When a member leaves, or ``n`` is raised, old members take partitions
+    too: then only a member that owns nothing yet is known to be new."""
     if not filling:
         return set()
     empty = set(filling).difference(*topology.owners)
-    if any(member.state is not MemberState.UP for member in topology.members):
+    has_leavers = any(member.state is not MemberState.UP for member in topology.members)
+    if has_leavers or adds_extra_copies(topology):
         return empty
     newest_first = (member.node_id for member in reversed(topology.members[1:]))
     return empty.union(takewhile(filling.__contains__, newest_first))
@@ -99,6 +104,7 @@ def _member(
         "refused": state.features.refused.get(node_id, ""),
         "clock_ahead": (vitals.own_lead_ms if is_self else vitals.ahead_ms.get(node_id, 0)) / 1000,
         "full": is_full,
+        "fault": core.fault_reports.fault_of(node_id),
     }
 
 
@@ -202,10 +208,12 @@ def _document(
     storage: Mapping[str, Stat],
 ) -> Status:
     state, topology, (full, disk_error) = core.state, core.state.ring.topology, faults
+    under_way = changes(core.life)
     return {
         "node_id": state.node_id.hex(),
         "version": VERSION,
         "address": state.settings.address,
+        "seeds": list(state.settings.seeds),
         "cluster": state.settings.cluster,
         "cluster_id": topology.cluster_id.hex() if topology else "",
         "state": phase,
@@ -234,6 +242,8 @@ def _document(
         "partitions": topology.partitions if topology else state.settings.partitions,
         "n": topology.n if topology else state.settings.n,
         "replicas": topology.replicas if topology else 0,
+        "replicas_max": replicas_max(topology) if topology else 0,
+        "adds_extra_copies": bool(topology and under_way and adds_extra_copies(topology)),
         "owner_sets": topology.owner_sets if topology else 0,
         "regrouping": core.life.regrouping.is_running,
         "write_copies": alerts.write_copies(state),
@@ -251,7 +261,7 @@ def _document(
         "read_leases": read_leases(core),
         "filling": filling(core.life),
         "cannot_give": core.state.trees.unreadable.text(),
-        "changes": changes(core.life),
+        "changes": under_way,
         "away": core.life.changes.removals.status(),
         "storage": dict(storage),
         "degraded": False,
@@ -320,6 +330,8 @@ def _fault(member: StatusOfMember, full: str) -> str:
         return f"has a clock that is {member['clock_ahead']:.1f} s ahead"
     if member.get("disk_full"):
         return "has a full disk"
+    if member.get("fault"):
+        return member["fault"]
     if full and member["self"]:
         return f"refuses puts, because its {full} is full"
     return "refuses puts, because it is full" if member.get("full") else ""

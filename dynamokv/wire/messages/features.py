@@ -35,7 +35,7 @@ class Feature(IntEnum):
     CUSTODY = KEY_KINDS = HOT_KEYS = 15
     RELEASE_0_7 = WHOLE_BATCHES = TRANSACTIONS = 16
     REGROUPING = 17
-    RELEASE_0_8 = CHANGE_OF_N = ROOM = 18
+    RELEASE_0_8 = OWN_FAULTS = CHANGE_OF_N = ROOM = 18
 
 
 FEATURE_LEVEL: Final = max(Feature).value

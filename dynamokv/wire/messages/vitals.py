@@ -45,3 +45,12 @@ class StoreRoom(NamedTuple):
     stopped: list[int]
     large: list[int]
     large_bytes: list[int]
+
+
+@message(165)
+class OwnFault(NamedTuple):
+    """What is wrong with the sender, as words that follow its address; empty once nothing is
+    (``protocol/membership/health/fault_reports.py``). It needs ``Feature.OWN_FAULTS``."""
+
+    text: str
+    in_doubt: bool

@@ -1,0 +1,121 @@
+"""Fault reports: a member tells all others of a fault that only it can see.
+
+Probes show who is down or slow, and whose disk refuses writes. They do not show a member that
+answers, but is in doubt or has damaged rows. Its witnesses hear of a doubt (``stale_disk.py``), but
+a member of another team or region is none, and would call the ring well. With these reports, the
+``status()`` of every member names the fault.
+
+Rules:
+    - A member without a fault sends nothing, so a sound ring pays nothing.
+    - A report is soft state. Its sender repeats it, and it expires. So a lost message delays the
+      news of a fault, or of its end, by seconds only.
+    - A member that does not serve reports nothing. It may be an outdated copy of one that does.
+    - Joining is no fault: the ring record shows it to all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.membership.lifecycle import Lifecycle
+from dynamokv.protocol.membership.phase import Phase
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.probes import ProbedState
+from dynamokv.wire.messages.vitals import OwnFault
+
+REPEAT_SECONDS: Final = 2.0
+"""Time between two reports of the same fault."""
+
+EXPIRY_SECONDS: Final = 5 * REPEAT_SECONDS
+"""A report that is not repeated holds for this long."""
+
+UNREACHED_SECONDS: Final = 5.0
+"""By then, gossip suspects a member that is really down."""
+
+_NO_FAULT: Final = OwnFault(text="", in_doubt=False)
+
+
+class FaultReports(Mechanism):
+    """What one member has reported, and what it has heard.
+
+    Attributes:
+        runtime_fault: returns a fault that the core cannot see, worded as in ``fault_of``.
+    """
+
+    def __init__(self, life: Lifecycle) -> None:
+        self.handlers = {OwnFault: self._on_report}
+        self.runtime_fault: Callable[[], str] = str
+        self._life, self._state = life, life.state
+        self._heard: dict[NodeId, tuple[OwnFault, float]] = {}  # each with its expiry
+        self._told, self._told_at = _NO_FAULT, -inf
+
+    def fault_of(self, member: NodeId) -> str:
+        """What is wrong with a member, as words that follow its address; empty if nothing is."""
+        if member == self._state.node_id:
+            return self._own_fault()
+        return self._heard[member][0].text if member in self._heard else ""
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Forget old reports, and send this member's if it is new, or due again."""
+        state = self._state
+        for member in [it for it, (_, expiry) in self._heard.items() if expiry <= now]:
+            self._forget(member)
+        if self._life.phase is not Phase.SERVING or state.health.refusal:
+            return []
+        report = OwnFault(self._own_fault(), bool(state.health.doubt.partitions))
+        if report == self._told and (not report.text or now - self._told_at < REPEAT_SECONDS):
+            return []
+        self._told, self._told_at = report, now
+        peers = sorted(state.member_ids_up() - {state.node_id})
+        return [Send(it, report) for it in peers if state.features.supports(it, Feature.OWN_FAULTS)]
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        """It may restart, and then knows nothing of its last report."""
+        self._forget(peer)
+
+    def _on_report(self, peer: bytes, report: OwnFault) -> list[Effect]:
+        state, member = self._state, NodeId(peer)
+        self._forget(member)
+        if report.text and state.ring.is_member(member):
+            self._heard[member] = report, state.clock.monotonic() + EXPIRY_SECONDS
+            if report.in_doubt:
+                state.peers.in_doubt.add(member)
+        return []
+
+    def _forget(self, member: NodeId) -> None:
+        # A doubt of which this member knows as a witness is left to ``stale_disk.py``.
+        if member in self._heard and self._heard.pop(member)[0].in_doubt:
+            self._state.peers.in_doubt.discard(member)
+
+    def _own_fault(self) -> str:
+        state = self._state
+        if state.health.doubt.partitions:
+            return "is in doubt"
+        if state.trees.unreadable or state.reader.quarantined():
+            return "has damaged rows"
+        if self._life.meetings.split:
+            return "has met another ring, or a copy of itself"
+        return self.runtime_fault() or self._wrong_clock() or self._broken_link()
+
+    def _wrong_clock(self) -> str:
+        """A clock that is behind makes this member refuse the writes of most others. One against
+        one, the other is blamed: ``vitals`` shows a clock that is ahead."""
+        leads = self._life.reach.vitals.ahead_ms.values()
+        refused = [it for it in leads if it]
+        if len(refused) < 2 or 2 * len(refused) <= len(leads):
+            return ""
+        return f"has a clock that is {min(refused) / 1000:.0f} s behind"
+
+    def _broken_link(self) -> str:
+        state, reach = self._state, self._life.reach
+        before = state.clock.monotonic() - UNREACHED_SECONDS
+        for peer, since in reach.missing_since.items():
+            is_alive = reach.gossiped_state(peer) in (ProbedState.ALIVE, ProbedState.SLOW)
+            if is_alive and since <= before and peer not in state.peers.up:
+                return f"cannot reach {state.ring.address_of(peer)}, though other members do"
+        return ""

@@ -1,0 +1,55 @@
+"""The copies that keys have, against the ring's ``n``, for ``status()`` and its readers.
+
+``n`` is a target. Keys have fewer copies while it exceeds the members or is being raised, and more
+while it is being lowered. Only copies below ``safe_n`` (``n``, up to three) are *missing*. Those
+beyond are *extra*, and a ring without them is well.
+"""
+
+from __future__ import annotations
+
+from dynamokv import limits
+from dynamokv.ring.record import MemberState, RingRecord
+from dynamokv.wire.status import Status
+
+
+def replicas_max(record: RingRecord) -> int:
+    """The most copies that a partition has in one region."""
+    return max(len(it) for owners in set(record.owners) for it in record.by_region(owners).values())
+
+
+def adds_extra_copies(record: RingRecord) -> bool:
+    """Whether the ring lacks only extra copies, and all its moves add such. Any one owner may stop
+    meanwhile."""
+    pairs = zip(record.owners, record.moves, strict=True)
+    moves = {(owners, move.next_owners) for owners, move in pairs if move is not None}
+    return (
+        record.safe_n <= record.replicas < record.n
+        and all(member.state is MemberState.UP for member in record.members)
+        and all(
+            len(following) > len(owners) >= record.safe_n * len(record.by_region(following))
+            for owners, following in moves
+        )
+    )
+
+
+def safe_n(status: Status) -> int:
+    """``RingRecord.safe_n``, from the status of any release."""
+    return min(status.get("n", 0), limits.SAFE_COPIES)
+
+
+def copies_wanted(status: Status) -> int:
+    """How many owners a write should reach: in each region that serves, all that it has, and at
+    least ``safe_n``."""
+    serving = sum(it["stage"] == "serving" for it in status.get("regions", {}).values())
+    return max(safe_n(status), status.get("replicas", 0)) * max(1, serving)
+
+
+def copies_now(status: Status) -> str:
+    """The copies of a key in one region, such as ``3`` or ``3 to 6``."""
+    fewest, most = status["replicas"], status.get("replicas_max", 0)
+    return f"{fewest} to {most}" if most > fewest else str(fewest)
+
+
+def differs_from_n(status: Status) -> bool:
+    """Whether some key has another number of copies than ``n``."""
+    return "n" in status and copies_now(status) != str(status["n"])
