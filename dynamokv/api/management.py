@@ -20,6 +20,7 @@ from dynamokv.api.generics import StatusT
 from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.config.parsing import member, region
+from dynamokv.config.parsing import name as zone_name
 from dynamokv.errors import UsageError, repr_of
 from dynamokv.runtime.reports import owners
 from dynamokv.runtime.reports.local_reads import with_own_reads
@@ -150,24 +151,42 @@ class AsyncManagement(AsyncStore):
         """
         await self._manage(Management.CHANGE_N, [], timeout, n=n)
 
-    async def plan(self, leaving: Sequence[str] = (), joining: int = 0) -> dict[str, Any]:
-        """Compute how much data a membership change would move, without making the change.
+    async def plan(
+        self,
+        leaving: Sequence[str] = (),
+        joining: int = 0,
+        *,
+        n: int | None = None,
+        zone: str | None = None,
+    ) -> dict[str, Any]:
+        """Compute how much data a change would move, and whether it fits, without making it.
 
         Args:
             leaving: addresses or id prefixes of the members that would leave.
             joining: the number of new members that would join the region of this process.
+            n: the number of copies that the ring would change to.
+            zone: the zone of the new members; "" for none. By default, it is the zone of this
+                process, or else of a member that it connects to.
 
         Returns:
             A dict: ``copies`` maps each member's address to the number of partition replicas that
-                it would receive, ``moving`` is their sum, and ``of`` counts all replicas. If
-                regrouping would move more afterwards, ``regrouping`` is a dict with the same keys
-                for that, and with the number of ``owner_sets`` at its end.
+                it would receive, ``moving`` is their sum, ``dropped`` counts the replicas that
+                would be deleted, and ``of`` all present ones. ``bytes`` estimates the size of what
+                moves; it is None if no store has a limit. ``fits`` is False if ``lacking_bytes``
+                names members without enough room. ``assumes`` has the ``n``, the ``region``,
+                ``zone`` and ``weight`` of new members, and in ``up`` the members that count as up
+                although they are down. If regrouping would move more afterwards, ``regrouping``
+                has ``copies``, ``moving`` and ``of`` for that, and the ``owner_sets`` at its end.
+                A member before 0.8 answers only with these three and ``regrouping``.
 
         Raises:
             ChangeRefused: ``leaving`` names an unknown member, or all members of the ring or of a
-                region.
+                region. Or the regions would have too many copies.
+            UpgradeRequired: a client passes ``n`` or ``zone``, and a member runs an earlier
+                release, or has the setting ``rollback_to``.
         """
-        return await self._manage(Management.PLAN, leaving, PLAN_SECONDS, newcomers=joining)
+        options = {"newcomers": joining, "n": n, "zone": _checked_zone(zone)}
+        return await self._manage(Management.PLAN, leaving, PLAN_SECONDS, **options)
 
     async def _manage(
         self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
@@ -323,24 +342,42 @@ class BlockingManagement(BlockingStore):
         """
         self._manage(Management.CHANGE_N, [], timeout, n=n)
 
-    def plan(self, leaving: Sequence[str] = (), joining: int = 0) -> dict[str, Any]:
-        """Compute how much data a membership change would move, without making the change.
+    def plan(
+        self,
+        leaving: Sequence[str] = (),
+        joining: int = 0,
+        *,
+        n: int | None = None,
+        zone: str | None = None,
+    ) -> dict[str, Any]:
+        """Compute how much data a change would move, and whether it fits, without making it.
 
         Args:
             leaving: addresses or id prefixes of the members that would leave.
             joining: the number of new members that would join the region of this process.
+            n: the number of copies that the ring would change to.
+            zone: the zone of the new members; "" for none. By default, it is the zone of this
+                process, or else of a member that it connects to.
 
         Returns:
             A dict: ``copies`` maps each member's address to the number of partition replicas that
-                it would receive, ``moving`` is their sum, and ``of`` counts all replicas. If
-                regrouping would move more afterwards, ``regrouping`` is a dict with the same keys
-                for that, and with the number of ``owner_sets`` at its end.
+                it would receive, ``moving`` is their sum, ``dropped`` counts the replicas that
+                would be deleted, and ``of`` all present ones. ``bytes`` estimates the size of what
+                moves; it is None if no store has a limit. ``fits`` is False if ``lacking_bytes``
+                names members without enough room. ``assumes`` has the ``n``, the ``region``,
+                ``zone`` and ``weight`` of new members, and in ``up`` the members that count as up
+                although they are down. If regrouping would move more afterwards, ``regrouping``
+                has ``copies``, ``moving`` and ``of`` for that, and the ``owner_sets`` at its end.
+                A member before 0.8 answers only with these three and ``regrouping``.
 
         Raises:
             ChangeRefused: ``leaving`` names an unknown member, or all members of the ring or of a
-                region.
+                region. Or the regions would have too many copies.
+            UpgradeRequired: a client passes ``n`` or ``zone``, and a member runs an earlier
+                release, or has the setting ``rollback_to``.
         """
-        return self._manage(Management.PLAN, leaving, PLAN_SECONDS, newcomers=joining)
+        options = {"newcomers": joining, "n": n, "zone": _checked_zone(zone)}
+        return self._manage(Management.PLAN, leaving, PLAN_SECONDS, **options)
 
     def _manage(
         self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
@@ -400,8 +437,8 @@ class AsyncMemberRole(AsyncManagement, MemberRole):
 
         Raises:
             ChangeRefused: this is the last member of the ring or its region, or the last that can
-                vote on membership changes. Or it was cut off while it left, or had hints on a full
-                disk: keep its directory.
+                vote on membership changes. Or the others have no room, or ``stay`` was called. Or
+                it was cut off while it left, or had hints on a full disk: keep its directory.
             ChangeTimeout: the timeout passed. The removal continues while this member runs.
         """
         await self._manage(Management.LEAVE, [self.node_id], timeout)
@@ -433,8 +470,8 @@ class BlockingMemberRole(BlockingManagement, MemberRole):
 
         Raises:
             ChangeRefused: this is the last member of the ring or its region, or the last that can
-                vote on membership changes. Or it was cut off while it left, or had hints on a full
-                disk: keep its directory.
+                vote on membership changes. Or the others have no room, or ``stay`` was called. Or
+                it was cut off while it left, or had hints on a full disk: keep its directory.
             ChangeTimeout: the timeout passed. The removal continues while this member runs.
         """
         self._manage(Management.LEAVE, [self.node_id], timeout)
@@ -467,7 +504,8 @@ class AsyncClientRole(AsyncManagement):
 
         Raises:
             ChangeRefused: there is no such member, or it is the last member of the ring or its
-                region, or the last that can vote on membership changes.
+                region, or the last that can vote on membership changes. Or the others have no room,
+                or ``stay`` was called.
             ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         await self._manage(Management.LEAVE, [member], timeout)
@@ -521,7 +559,8 @@ class BlockingClientRole(BlockingManagement):
 
         Raises:
             ChangeRefused: there is no such member, or it is the last member of the ring or its
-                region, or the last that can vote on membership changes.
+                region, or the last that can vote on membership changes. Or the others have no room,
+                or ``stay`` was called.
             ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         self._manage(Management.LEAVE, [member], timeout)
@@ -569,6 +608,7 @@ def checked(
     newcomers: int = 0,
     accept_loss: bool = False,
     n: int | None = None,
+    **_checked_elsewhere: object,
 ) -> tuple[list[str], float | None]:
     """The normalized names, and the timeout. Raises ``UsageError`` for an invalid argument."""
     if isinstance(names, str):
@@ -602,3 +642,11 @@ def _checked_region(name: object) -> str:
     except ValueError as error:
         raise_interrupt(error)
         raise UsageError(f"the name of a region {error}") from None
+
+
+def _checked_zone(zone: object) -> str | None:
+    try:
+        return None if zone is None else "" if zone == "" else zone_name(zone)
+    except ValueError as error:
+        raise_interrupt(error)
+        raise UsageError(f"zone {error}") from None

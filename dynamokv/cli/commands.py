@@ -101,7 +101,7 @@ COMMANDS: Final = (
     Command("page", status.page_arguments, status.serve_page,
             "serve a live status page of a ring on localhost, until Ctrl-C", add_json=False),
     Command("plan", members.plan_arguments, members.plan,
-            "dry run: show how many copies of partitions would move if members left or joined"),
+            "dry run: show what would move if members left or joined, or n changed"),
     Command("drain", drain.add_arguments, drain.run,
             "let this host's member hand over before the host stops, as in preStop or ExecStop"),
     Command("leave", members.leave_arguments, members.leave,

@@ -20,7 +20,7 @@ from dynamokv import limits
 from dynamokv.api.internals import Internals
 from dynamokv.cli import connection
 from dynamokv.cli.status import change_text, pace_text
-from dynamokv.cli.text import ProgressBar, show, table
+from dynamokv.cli.text import ProgressBar, show, size, table
 from dynamokv.protocol.membership.leaving.lost_owners import recover_command
 from dynamokv.runtime.reports.regions import region_notices
 from dynamokv.wire.status import Status, StatusOfChange
@@ -55,18 +55,51 @@ def plan_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="N",
         help="number of new members that would join, in the region of --region",
     )
+    parser.add_argument(
+        "--zone",
+        metavar="NAME",
+        help="zone of the new members; '' for none (default: from the settings, or else that of "
+        "the member at ADDRESS)",
+    )
+    parser.add_argument(
+        "--n", type=int, metavar="N", help="number of copies that the ring would change to"
+    )
 
 
 def plan(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.address]) as client:
-        moves = client.plan(arguments.leaving, arguments.joining)
+        moves = client.plan(
+            arguments.leaving, arguments.joining, n=arguments.n, zone=arguments.zone
+        )
     lines = [f"{moves['moving']} of {moves['of']} copies would move", *_receivers(moves)]
+    if "assumes" in moves:  # a member of an earlier release does not say
+        lines += [*_sizes(moves), _assumptions(moves["assumes"], joining=arguments.joining > 0)]
     if later := moves.get("regrouping"):
         count, sets = later["moving"], later["owner_sets"]
         lines.append(f"regrouping would move {count} more, and leave {sets} sets of owners")
         lines += _receivers(later)
     show(arguments, "\n".join(lines), moves)
     return 0
+
+
+def _sizes(moves: dict[str, Any]) -> Iterator[str]:
+    if moves["dropped"]:
+        yield f"{moves['dropped']} copies would be deleted"
+    if moves["bytes"]:
+        yield f"about {size(moves['bytes'])} would move{', which fits' if moves['fits'] else ''}"
+    for name, count in sorted(moves["lacking_bytes"].items()):
+        yield f"it does not fit: {name} lacks about {size(count)}"
+
+
+def _assumptions(assumes: dict[str, Any], *, joining: bool) -> str:
+    parts = [f"n={assumes['n']}", "all members up"]
+    if assumes["up"]:
+        parts[-1] += f" (down now: {', '.join(assumes['up'])})"
+    if joining:
+        zone = f"in the zone {assumes['zone']!r}" if assumes["zone"] else "without a zone"
+        region = f" in the region {assumes['region']!r}" if assumes["region"] else ""
+        parts.append(f"newcomers of weight {assumes['weight']}{region}, {zone}, with enough room")
+    return f"this assumes {'; '.join(parts)}"
 
 
 def _receivers(moves: dict[str, Any]) -> list[str]:

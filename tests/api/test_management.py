@@ -84,7 +84,7 @@ def test_a_plan_changes_nothing(ring: list[dynamokv.Node]) -> None:
     plan = a.plan(joining=1)
     assert plan["copies"] == {"newcomer 1": plan["moving"]}
     assert (plan["moving"], plan["of"]) == (12, 48)
-    assert a.plan([c.address]) == {"copies": {}, "moving": 0, "of": 48}
+    assert a.plan([c.address]).items() >= {"moving": 0, "dropped": 16, "of": 48}.items()
     assert a.status()["epoch"] == epoch
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import signal
 import threading
 from collections.abc import Iterator
@@ -69,7 +70,15 @@ def test_members_leave_and_are_removed(capsys: pytest.CaptureFixture[str]) -> No
         assert main(["plan", a.address, "--leaving", b.address, "--joining", "2"]) == 0
         lines = capsys.readouterr().out.splitlines()
         assert lines[0].endswith("of 32 copies would move")
-        assert [line.split()[:2] for line in lines[2:]] == [["newcomer", "1"], ["newcomer", "2"]]
+        assert [line.split()[:2] for line in lines[2:4]] == [["newcomer", "1"], ["newcomer", "2"]]
+        assert "weight 1, without a zone" in lines[-1]
+        assert main(["plan", a.address, "--joining", "1", "--zone", "z", "--n", "4"]) == 0
+        assert re.search("n=4.*zone 'z'", capsys.readouterr().out)
+        assert main(["change-n", a.address, "2"]) == 1
+        assert "--accept-risk" in capsys.readouterr().err
+        assert main(["change-n", a.address, "2", "--accept-risk"]) == 0
+        assert main(["change-n", a.address, "2"]) == main(["stay", b.address]) == 0
+        assert a.status()["n"] == 2
         assert main(["remove", a.address, b.address]) == 1
         assert "is up: call leave" in capsys.readouterr().err
         assert main(["leave", b.address]) == 0

@@ -1,5 +1,6 @@
-"""``change_n`` and ``stay`` on whole rings, by members and by clients."""
+"""``change_n`` and its plans on whole rings, by members and by clients."""
 
+import asyncio
 import logging
 
 import pytest
@@ -60,4 +61,37 @@ def test_the_way_back_stays_open_unless_n_changes():
             handle.change_n(3)
             with pytest.raises(dynamokv.UpgradeRequired, match="rollback_to"):
                 handle.change_n(4)
+            assert handle.plan()["moving"] == 0
+        with pytest.raises(dynamokv.UpgradeRequired, match="rollback_to"):
+            handle.plan(n=4)
+        assert ring[0].plan(n=2)["dropped"] == 8
         assert level_of(ring[0]) == before < 18
+
+
+def test_a_raise_is_called_off_by_changing_n_back():
+    async def scenario(ring):
+        ring.crash(3)
+        client = ring.client().asynchronous
+        raising = asyncio.ensure_future(client.change_n(4))
+        with pytest.raises(dynamokv.ChangeTimeout):
+            await ring[0].asynchronous.change_n(4, timeout=3)
+        ring[1].change_n(3)
+        with pytest.raises(dynamokv.ChangeRefused, match="called off"):
+            await raising
+
+    with Ring(4, partitions=8) as ring:
+        asyncio.run(scenario(ring))
+        ring.heal()
+        ring.advance(5)
+        assert (ring[0].status()["n"], owner_counts(ring[0])) == (3, {3})
+
+
+def test_a_plan_is_what_the_change_then_moves():
+    with Ring(4, zones=["a", "a", "b", "b"], partitions=16) as ring:
+        assert ring[0].plan(n=4)["moving"] == ring.client().plan(n=2)["dropped"] == 16
+        for handle in (ring[2], ring.client([3]), ring.client([0], zone="b")):
+            assert handle.plan(joining=1)["assumes"]["zone"] == "b"
+        assert ring[0].plan(joining=1, zone="c")["moving"] == 16
+        plan = ring[0].plan(joining=1)
+        newcomer = ring.add(zone="a")
+        assert plan["copies"]["newcomer 1"] == newcomer.ring()["owned"][newcomer.node_id]

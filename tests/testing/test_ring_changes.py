@@ -81,8 +81,8 @@ def test_a_plan_changes_nothing(ring: Ring) -> None:
     before = ring[0].status()["epoch"]
     for participant in (ring[0], ring.client()):
         plan = participant.plan(joining=1)
-        assert plan == {"copies": {"newcomer 1": 24}, "moving": 24, "of": 96}
-        assert participant.plan([ring[2].address]) == {"copies": {}, "moving": 0, "of": 96}
+        assert (plan["copies"], plan["moving"], plan["of"]) == ({"newcomer 1": 24}, 24, 96)
+        assert participant.plan([ring[2].address])["copies"] == {}
     assert ring[0].status()["epoch"] == before
 
 
@@ -90,6 +90,8 @@ NONSENSE: list[tuple[Callable[[Any], object], type[Exception], str]] = [
     (lambda kv: kv.remove("no address"), dynamokv.UsageError, "member must be"),
     (lambda kv: kv.remove("n1:1", timeout=0), dynamokv.UsageError, "timeout must be"),
     (lambda kv: kv.plan("n1:1"), dynamokv.UsageError, "members must be a list"),
+    (lambda kv: kv.plan(n="6"), dynamokv.UsageError, "n must be a number"),
+    (lambda kv: kv.plan(zone=1), dynamokv.UsageError, "zone must be"),
     (lambda kv: kv.plan(joining=-1), dynamokv.UsageError, "joining must be a number"),
     (lambda kv: kv.recover(["n1:1"], accept_loss=1), dynamokv.UsageError, "accept_loss must be"),
     (

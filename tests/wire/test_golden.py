@@ -301,6 +301,7 @@ def test_every_message_has_one_tag() -> None:
                 "REGROUP": 12,
                 "CHANGE_N": 13,
                 "STAY": 14,
+                "PLAN_WITH_OPTIONS": 15,
             },
         ),
         (

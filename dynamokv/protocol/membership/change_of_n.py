@@ -12,6 +12,7 @@ Rules:
       Otherwise a repeated or delayed request would undo a later change.
     - The ring needs ``Feature.CHANGE_OF_N``, which closes the way back to earlier releases. So the
       caller is told to raise the level only if ``n`` has to change, and nothing else is in the way.
+    - A raise for which the members have no room is refused at once.
     - A call ends when no partition has more than ``n`` owners in a region, and none fewer while
       that region has more members. It waits for members that are down.
     - Only a waiting call is repeated. A change that is in the record needs no caller.
@@ -24,9 +25,10 @@ from collections import Counter
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Report, Send
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send
 from dynamokv.protocol.base.rpc import ANY_LEADER, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
+from dynamokv.protocol.membership.plans import why_no_room, with_level
 from dynamokv.protocol.membership.replies import cannot_serve, done, give_up, refused
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingRecord
@@ -50,19 +52,27 @@ class ChangeOfN:
         self._until: dict[Origin, float] = {}  # when the caller of each call stops waiting
         self._seen: RingRecord | None = None
         self._outdated_epoch = 0  # of the last record that was seen before ``n`` changed
-        self._reports: list[Effect] = []
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         """Begin a call. It is answered at once, or by a later ``tick``."""
         state, numbers = self._state, request.members
         if len(numbers) != 2 or not all(it.isdecimal() and len(it) < 20 for it in numbers):
             return refused(origin, "a change of n takes a number of copies, and an epoch")
-        now = state.clock.monotonic()
-        self._waiting.send(origin, ANY_LEADER, WantN(state.new_id(), *map(int, numbers)))
+        now, want = state.clock.monotonic(), WantN(state.new_id(), *map(int, numbers))
+        if why := self._why_no_room(want.n):
+            return refused(origin, f"cannot raise n to {want.n}, because {why}")
+        self._waiting.send(origin, ANY_LEADER, want)
         # A client does not say when it stops waiting.
         self._until[origin] = math.inf if origin.peer == LOCAL else now + request.budget_ms / 1000
         self.due = now
         return self.tick(now)
+
+    def _why_no_room(self, n: int) -> str:
+        """Why the members could never hold the copies that this ``n`` adds; empty if they could."""
+        record = self._state.ring.record
+        if not record.n < n <= limits.REPLICAS_MAX // max(1, len(record.regions)):
+            return ""
+        return why_no_room(self._changes.rooms, with_level(record).with_n(n))
 
     def forget(self, origin: Origin) -> None:
         self._until.pop(origin, None)
@@ -73,16 +83,14 @@ class ChangeOfN:
         self._seen = record
         if before is not None and record is not None and before.n != record.n:
             self._outdated_epoch = before.epoch
-            text = f"the ring's n has changed from {before.n} to {record.n}: its copies follow"
-            self._reports.append(Report("ring", "INFO", text))
-        if self._reports or self._until:
+        if self._until:
             self.due = self._state.clock.monotonic()
 
     def tick(self, now: float) -> list[Effect]:
         """End the calls that are done, and repeat the requests of the others."""
         if now < self.due:
             return []
-        effects, self._reports = self._reports, []
+        effects: list[Effect] = []
         for origin, call in [*self._waiting.open.items()]:
             if (ending := self._ending(origin, call.request)) or now > self._until[origin]:
                 self.forget(origin)
@@ -102,7 +110,7 @@ class ChangeOfN:
                     return [done(origin, {})]
             else:
                 try:
-                    self._changed(record.needing(max(record.level, _LEVEL)), want)
+                    self._changed(with_level(record), want)
                 except ValueError as error:
                     return refused(origin, str(error))
                 if record.level < _LEVEL:

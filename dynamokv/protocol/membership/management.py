@@ -5,9 +5,9 @@ Any member takes a call, in ``Manager.begin``. For a leave or a removal, it send
 ``ChangeRequest``, to have the member marked as ``LEAVING`` or as ``LOST``. Moves then take that
 member's partitions away, and a last record drops it. Other calls are passed on: the stop of this
 member's own host to ``HandOver``, the loss of members to ``Recovery``, the end of a region to
-``RegionDrops``, the wish for fewer sets of owners to ``Regrouping``, and that for another number of
-copies to ``ChangeOfN``. An ``Origin`` names a caller; its peer is ``LOCAL`` if that is in this
-process.
+``RegionDrops``, the wish for fewer sets of owners to ``Regrouping``, that for another number of
+copies to ``ChangeOfN``, and a dry run to ``plans.py``. An ``Origin`` names a caller; its peer is
+``LOCAL`` if that is in this process.
 
 An ``RpcCaller`` keeps one ``open`` request for each subject, and matches its answers. The effect of
 its ``send`` to ``ANY_LEADER`` is dropped here, because ``_ask_leader`` sends the request to whoever
@@ -17,6 +17,8 @@ come, or as ``not_here``, which sends a client to another member.
 Rules:
     - A call for a departure ends when the topology does not name the member any more. Its
       partitions have other owners by then.
+    - A leave for which the others have no room is refused at once. A hand-over is not: its host
+      stops anyway, and each partition that has moved by then keeps its number of copies.
     - The ring also ends the leave of a member that is cut off, or has a full disk. If that member
       has writes left, its own call fails, because success tells the caller to delete its directory.
     - The request is repeated to whichever member decides, until the topology shows it. So it
@@ -32,14 +34,12 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections import Counter
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Report, Send
 from dynamokv.protocol.base.rpc import ANY_LEADER, Rpc, RpcCaller, RpcResult
+from dynamokv.protocol.membership import plans
 from dynamokv.protocol.membership.agreeing.recovery import Recovery
 from dynamokv.protocol.membership.agreeing.regrouping import Regrouping
 from dynamokv.protocol.membership.change_of_n import ChangeOfN
@@ -57,17 +57,10 @@ from dynamokv.protocol.membership.replies import (
 )
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
-from dynamokv.ring.record import MemberState, RingMember, RingRecord, named
-from dynamokv.ring.record_plan import due_regions, plan_moves
+from dynamokv.ring.record import MemberState, RingMember, named
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
-
-PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
-"""Plans that follow each other until nothing more would move."""
-
-ROUNDS_MAX: Final = 64
-"""The rounds of regrouping that a plan looks ahead."""
 
 LEARN_SECONDS: Final = 3.0
 """Within this time after a start, a member learns of the records that it has missed."""
@@ -130,6 +123,7 @@ class Manager:
         self._restarted_at = -math.inf
         self._last_epoch_as_member = 0
         self._join_server = join_server
+        self._rooms = join_server.changes.rooms
         self._recovery = recovery
         self._regrouping = regrouping
         # The callers that wait for the end of regrouping, and until when.
@@ -139,6 +133,7 @@ class Manager:
         # By request: the epoch at which each ``stay`` began; the leaves that a record has shown.
         self._stays_since: dict[int, int] = {}
         self._granted: set[int] = set()
+        self._last_leaving: dict[NodeId, int] = {}  # by member, the last epoch as ``LEAVING``
         # Requests that no caller waits for, by the member that they are about.
         self._background: RpcCaller[bytes] = RpcCaller(state.calls, self._on_answer)
 
@@ -170,46 +165,61 @@ class Manager:
             return self._regroup(origin, request)
         if request.action == m.Management.CHANGE_N:
             return self.change_of_n.begin(origin, request)
-        found: list[RingMember] = []
-        region = self.state.ring.region
-        if request.action == m.Management.PLAN_IN_REGION and request.members:
-            # This action carries the newcomers' region as the last of its names.
-            region = request.members[-1]
-            request = request._replace(action=m.Management.PLAN, members=request.members[:-1])
-        for name in request.members:
-            # A client may repeat its call, at another member.
-            member = named(topology, name, lost=request.action != m.Management.PLAN)
-            if member is None:
-                return unknown_member(origin, name)
-            found.append(member)
-        if request.action == m.Management.PLAN:
-            try:
-                return [done(origin, self._plan(topology, found, request.newcomers, region))]
-            except ValueError as error:
-                return refused(origin, str(error))
+        if request.action in plans.ACTIONS:
+            return self._plan(origin, request)
         if request.action not in _STATES:
             return refused(
                 origin,
                 f"this release does not know the management action {request.action}: upgrade all "
                 "members",
             )
-        if len(found) != 1:
+        if len(request.members) != 1:
             return refused(origin, "leave, stay and remove take exactly one member at a time")
-        return self._change(origin, request.action, found[0])
+        # A client may repeat its call, at another member.
+        if (member := named(topology, request.members[0], lost=True)) is None:
+            return unknown_member(origin, request.members[0])
+        return self._change(origin, request, member)
 
-    def _change(self, origin: Origin, action: int, member: RingMember) -> list[Effect]:
+    def _plan(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
+        try:
+            names, options = plans.options_of(request)
+            leaving: list[RingMember] = []
+            for name in names:
+                if (member := named(self.state.ring.record, name)) is None:
+                    return unknown_member(origin, name)
+                leaving.append(member)
+            plan = plans.plan_of(self.state, self._rooms, leaving, request.newcomers, options)
+        except ValueError as error:
+            return refused(origin, str(error))
+        return [done(origin, plan)]
+
+    def _why_no_room_without(self, member: RingMember) -> str:
+        """Why the others could never take this member's data; empty if they could."""
+        try:
+            after = self.state.ring.record.marked(member.node_id, MemberState.LEAVING)
+        except ValueError:
+            return ""  # the leader decides about that
+        return plans.why_no_room(self._rooms, after)
+
+    def _change(self, origin: Origin, request: m.ManageRequest, member: RingMember) -> list[Effect]:
         """Begin to ask for another state of a member."""
+        action, since = request.action, request.newcomers
         if action == m.Management.REMOVE and member.node_id in self.state.peers.up:
             text = (
                 f"cannot remove member {member.address}, because it is up: call leave() on it, so "
                 "that its data is copied first"
             )
             return refused(origin, text)
+        is_new_leave = action == m.Management.LEAVE and member.state is MemberState.UP
+        if is_new_leave and (why := self._why_no_room_without(member)):
+            return refused(origin, f"member {member.address} cannot leave, because {why}")
         self._background.cancel(member.node_id)
         self._restarted_at = -math.inf
         change = m.ChangeRequest(self.state.new_id(), member.node_id, _STATES[action])
         if action == m.Management.STAY:
             self._stays_since[change.id] = self.state.ring.epoch
+        elif is_new_leave and 0 < since <= self._last_leaving.get(member.node_id, 0):
+            self._granted.add(change.id)  # a client repeats a leave that was undone meanwhile
         self._waiting.send(origin, ANY_LEADER, change)
         return self.tick(self.state.clock.monotonic(), anyway=True)
 
@@ -271,6 +281,13 @@ class Manager:
         mine = ring.topology.member(state.node_id) if ring.topology is not None else None
         if mine is not None:
             self._last_epoch_as_member = ring.epoch
+        members = ring.topology.members if ring.topology is not None else ()
+        self._last_leaving = {
+            it.node_id: ring.epoch
+            if it.state is MemberState.LEAVING
+            else self._last_leaving.get(it.node_id, 0)
+            for it in members
+        }
         is_leaving = mine is not None and mine.state is MemberState.LEAVING
         if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
             stay = m.ChangeRequest(state.new_id(), state.node_id, MemberState.UP)
@@ -373,48 +390,3 @@ class Manager:
         self._waiting.cancel(origin)
         if request.state != m.STAYING and request.id not in self._granted:
             self._background.send(request.node_id, ANY_LEADER, request)
-
-    def _plan(
-        self, topology: RingRecord, leaving: Sequence[RingMember], newcomers: int, region: str
-    ) -> dict[str, Any]:
-        """How many copies would move to each member if these left, and this many came to a
-        region, which may be new; and how many regrouping would move then."""
-        after = topology
-        for member in leaving:
-            after = after.marked(member.node_id, MemberState.LEAVING)
-        names = {member.node_id: member.address for member in topology.members}
-        for number in range(newcomers):
-            node_id = NodeId(self.state.rng.randbytes(16))
-            names[node_id] = f"newcomer {number + 1}"
-            # A made-up member, whose address cannot be a real one.
-            after = after.with_member(RingMember(node_id, f"\0{number}", "", 1, region=region))
-        for name in due_regions(after, names.keys()):
-            after = after.with_region(name)
-        changed = _after_plans(after, PLANS_MAX, regroup=False)
-        result = _copies_moved(topology, changed, names)
-        regrouped = _after_plans(changed, ROUNDS_MAX, regroup=True)
-        if regrouped is not changed:
-            later = _copies_moved(changed, regrouped, names)
-            result["regrouping"] = {**later, "owner_sets": regrouped.owner_sets}
-        return result
-
-
-def _after_plans(record: RingRecord, plans_max: int, *, regroup: bool) -> RingRecord:
-    """The record once the planner has no more moves. A partition may move more than once, by one
-    owner each time."""
-    for _ in range(plans_max):
-        moves = plan_moves(record, record.region_of.keys(), regroup=regroup)
-        if not moves:
-            break
-        owners = tuple([moves.get(partition, it) for partition, it in enumerate(record.owners)])
-        record = replace(record, owners=owners, moves=(None,) * record.partitions)
-    return record
-
-
-def _copies_moved(
-    before: RingRecord, after: RingRecord, names: Mapping[NodeId, str]
-) -> dict[str, Any]:
-    """The copies that each member gets, their sum, and the number of all copies."""
-    pairs = zip(before.owners, after.owners, strict=True)
-    copies = Counter(names[it] for old, new in pairs for it in set(new) - set(old))
-    return {"copies": dict(copies), "moving": copies.total(), "of": sum(map(len, before.owners))}

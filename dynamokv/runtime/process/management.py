@@ -15,7 +15,8 @@ Rules:
       as success.
     - ``ChangeRefused`` promises that nothing was changed. So the refusal of a retry is raised as
       ``ChangeTimeout``, because the attempt before it may still take effect.
-    - All attempts at a change of ``n`` name the same epoch, so that none undoes a later change.
+    - All attempts at a leave or a change of ``n`` name the epoch at which the call began, so that
+      none undoes a later change.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar
 from dynamokv import limits
 from dynamokv.errors import ANY_ADDRESS, ChangeRefused, ChangeTimeout, Unavailable, UpgradeRequired
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.membership.plans import PlanOptions
 from dynamokv.ring.record import RingRecord, named, undecidable
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.util import real_time
@@ -120,6 +122,14 @@ class RingView(NamedTuple):
                 lines.append(f"{name}: {progress['partitions']} partitions are left to move{ahead}")
         return "; ".join(lines) or "waiting for the other members"
 
+    def earlier_member(self) -> str:
+        """The address of a running member that names a release before 0.8; empty if none does."""
+        for member in self.members.values():
+            level = member.get("feature_level")
+            if level is not None and level < Feature.RELEASE_0_8 and member["state"] != "down":
+                return member["address"]
+        return ""
+
     def _out_of_order(self) -> list[str]:
         """The members that cannot take partitions, each with the reason."""
         faults = {"in_doubt": "is in doubt", "full": "is full", "disk_full": "has a full disk"}
@@ -172,19 +182,23 @@ def change(
     newcomers: int = 0,
     accept_loss: bool = False,
     n: int | None = None,
+    zone: str | None = None,
 ) -> Steps[dict[str, Any]]:
     """The steps of a management call. They return its result when the change is done.
 
     Args:
         names: members, by address or by the start of their ids; or the region to drop.
         timeout: in seconds; None waits until the change is done.
-        n: the number of copies to change to.
+        n: the number of copies to change to, or to plan for.
+        zone: that of a plan's newcomers.
 
     Raises:
         ChangeRefused: nothing was changed.
         ChangeTimeout: the change may continue in the background; the message says so.
     """
     seconds = limits.DURATION_MS_MAX / 1000 if timeout is None else timeout
+    if action is m.Management.LEAVE and not caller.state.ring.is_member(caller.state.node_id):
+        newcomers = (yield from _view(caller)).epoch  # this action has no other use for the field
     until = caller.time() + seconds
     wanted, are_known = _members_meant(caller.state.ring.topology, action, names)
     is_change = action in _CHANGES
@@ -192,9 +206,9 @@ def change(
     departs = is_change and action is not m.Management.STAY and are_known and bool(wanted)
     may_have_begun = False
     sent = list(names) if action is m.Management.DROP_REGION else wanted
-    if action is m.Management.PLAN and caller.state.ring.regional:
-        # A member of any region may answer a client.
-        action, sent = m.Management.PLAN_IN_REGION, [*wanted, caller.state.ring.region]
+    if action is m.Management.PLAN:
+        action, options = yield from _plan_with(caller, zone, n)
+        sent = [*wanted, *options]
     if action is m.Management.CHANGE_N:
         if (since := (yield from _epoch_before_change(caller, n))) is None:
             return {}
@@ -226,8 +240,13 @@ def change(
                 "check status() when the ring is reachable again"
             )
         yield TicketWait(RETRY_SECONDS)
-    view = yield from _view(caller)
-    raise ChangeTimeout(
+    raise _timeout(action, (yield from _view(caller)), wanted, n, seconds)
+
+
+def _timeout(
+    action: m.Management, view: RingView, wanted: Sequence[str], n: int | None, seconds: float
+) -> ChangeTimeout:
+    return ChangeTimeout(
         f"the membership change was not done within {seconds:g} s, and "
         f"{_outlook(action, view, wanted, n)}: {view.text(wanted)}"
     )
@@ -248,13 +267,37 @@ def _epoch_before_change(caller: Caller, n: int | None) -> Steps[int | None]:
     view, ring = (yield from _view(caller)), caller.state.ring
     if not view.members:
         raise Unavailable(1, 0, (), "no member answers, so n was not changed")
-    for member in view.members.values():
-        level = member.get("feature_level")
-        if level is not None and level < Feature.CHANGE_OF_N and member["state"] != "down":
-            if ring.topology is not None and ring.topology.n == n:
-                return None
-            raise UpgradeRequired(f"{_NEEDS_UPGRADE} {member['address']} {NOT_UPGRADED}")
+    if earlier := view.earlier_member():
+        if ring.topology is not None and ring.topology.n == n:
+            return None
+        raise UpgradeRequired(f"{_NEEDS_UPGRADE} {earlier} {NOT_UPGRADED}")
     return max(view.epoch, ring.epoch)
+
+
+def _plan_with(
+    caller: Caller, zone: str | None, n: int | None
+) -> Steps[tuple[m.Management, list[str]]]:
+    """The action for a plan, and the words that follow its members. Any member may answer a client,
+    so that names its own region and zone, as far as all members understand it."""
+    state, ring = caller.state, caller.state.ring
+    may_be_unknown = (zone is not None or n is not None) and not ring.is_member(state.node_id)
+    if ring.topology is not None and ring.topology.level >= Feature.RELEASE_0_8:
+        zone = _own_zone(state) if zone is None else zone
+    elif may_be_unknown and (earlier := (yield from _view(caller)).earlier_member()):
+        needs = "a plan with n or zone needs dynamokv 0.8"
+        raise UpgradeRequired(f"{needs}, but {earlier} {NOT_UPGRADED}")
+    region = ring.region if ring.regional else None
+    if zone is not None or n is not None:
+        return m.Management.PLAN_WITH_OPTIONS, PlanOptions(region, zone, n).words()
+    return (m.Management.PLAN, []) if region is None else (m.Management.PLAN_IN_REGION, [region])
+
+
+def _own_zone(state: ProcessState) -> str | None:
+    """The zone of this process if a member has it too, or else that of a seed in its region."""
+    near = [it for it in state.ring.record.members if it.region == state.ring.region]
+    zones = [it.zone for it in near if it.zone == state.settings.zone]
+    zones += [it.zone for seed in state.settings.seeds for it in near if it.address == seed]
+    return next(iter(zones), "") or None
 
 
 def _ask_for_level(caller: Caller, level: int, until: float) -> Steps[None]:

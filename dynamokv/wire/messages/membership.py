@@ -234,6 +234,7 @@ class Management(IntEnum):
     """What a ``ManageRequest`` asks for. Append only."""
 
     LEAVE = 1
+    """From a client, ``newcomers`` is the epoch at which the call began, or 0."""
     REMOVE = 2
     RECOVER = 3
     PLAN = 4
@@ -258,6 +259,9 @@ class Management(IntEnum):
     has ``needs_level``, the caller raises the ring's level to that, and asks again."""
     STAY = 14
     """Calls off the leave of a member."""
+    PLAN_WITH_OPTIONS = 15
+    """``PLAN`` whose last three ``members`` are the newcomers' region, their zone, and ``n``. Each
+    is "=" and its value, or empty. It needs ``Feature.RELEASE_0_8``."""
 
 
 @message(21)

@@ -10,7 +10,7 @@ import pytest
 from dynamokv.limits import UPKEEP_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
-from dynamokv.protocol.membership import management
+from dynamokv.protocol.membership import plans
 from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.protocol.membership.phase import Phase
 from dynamokv.ring.record import MemberState, RingRecord
@@ -37,10 +37,10 @@ def manage(
     return bench.step(e.Manage(ticket, request))
 
 
-def follower() -> SingleNode:
+def follower(**settings: Any) -> SingleNode:
     """A member that does not decide itself."""
     number = next(n for n in range(3) if rings.node_id(n) != RING.voters[0])
-    lone = SingleNode(number=number, topology=RING)
+    lone = SingleNode(number=number, topology=RING, **settings)
     for peer in lone.peers:
         lone.state.peers.slow.discard(peer)
     return lone
@@ -194,7 +194,7 @@ def test_a_plan_counts_copies_and_changes_nothing() -> None:
 def test_a_plan_ends_though_more_would_move(monkeypatch: pytest.MonkeyPatch) -> None:
     """Owners of a partition are replaced one by one, each by a plan of its own."""
     whole = planned(manage(follower(), Management.PLAN, newcomers=6))
-    monkeypatch.setattr(management, "PLANS_MAX", 1)
+    monkeypatch.setattr(plans, "PLANS_MAX", 1)
     assert 0 < planned(manage(follower(), Management.PLAN, newcomers=6))["moving"] < whole["moving"]
 
 

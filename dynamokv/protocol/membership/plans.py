@@ -1,0 +1,146 @@
+"""Dry runs: what would move if members left or joined, or ``n`` changed, and whether that fits.
+
+``Manager`` answers the call ``plan`` with ``plan_of``. Before it begins a leave or a raise of
+``n``, it asks ``why_no_room``. Both run the ring's planner on a copy of the record until nothing
+more would move, and judge the result by the members' room reports.
+
+Rules:
+    - A plan says what it assumes, because a newcomer's share depends on its zone and its weight.
+    - Unless the caller names a zone, newcomers are like the member that is asked. A zone that no
+      member has would get a copy of every partition, which is seldom what an operator means.
+    - All members count as up, and newcomers as having room.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.protocol.membership.agreeing.rooms import Rooms
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import CHANGE_OF_N_LEVEL, MemberState, RingMember, RingRecord
+from dynamokv.ring.record_plan import due_regions, plan_moves
+from dynamokv.ring.room import lacking, partition_bytes
+from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages import Management, ManageRequest
+
+PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
+"""Plans that follow each other until nothing more would move."""
+
+ROUNDS_MAX: Final = 64
+"""The rounds of regrouping that a plan looks ahead."""
+
+ACTIONS: Final = (Management.PLAN, Management.PLAN_IN_REGION, Management.PLAN_WITH_OPTIONS)
+"""Each is sent only if the one before it cannot say enough, since earlier releases lack it."""
+
+
+class PlanOptions(NamedTuple):
+    """The newcomers' region and zone, and the ring's ``n``. None leaves each to the member."""
+
+    region: str | None = None
+    zone: str | None = None
+    n: int | None = None
+
+    def words(self) -> list[str]:
+        """These options as the last ``members`` of a ``PLAN_WITH_OPTIONS``."""
+        return ["" if it is None else f"={it}" for it in self]
+
+
+def options_of(request: ManageRequest) -> tuple[list[str], PlanOptions]:
+    """The names of the members that would leave, and the options. Raises ``ValueError``."""
+    names, count = request.members, len(PlanOptions._fields)
+    if request.action == Management.PLAN_WITH_OPTIONS:
+        region, zone, n = (word[1:] if word else None for word in names[-count:])
+        return names[:-count], PlanOptions(region, zone, None if n is None else int(n))
+    if request.action == Management.PLAN_IN_REGION and names:
+        return names[:-1], PlanOptions(names[-1])
+    return names, PlanOptions()
+
+
+def plan_of(
+    state: NodeState,
+    rooms: Rooms,
+    leaving: Sequence[RingMember],
+    newcomers: int,
+    options: PlanOptions,
+) -> dict[str, Any]:
+    """The result of the call ``plan``. Raises ``ValueError`` if the ring would refuse the change
+    for another reason than room."""
+    after = record = state.ring.record
+    for member in leaving:
+        after = after.marked(member.node_id, MemberState.LEAVING)
+    if options.n is not None:
+        after = with_level(after).with_n(options.n)
+    names = {member.node_id: member.address for member in record.members}
+    region, zone, weight = _place_of_newcomers(state, options)
+    for number in range(newcomers):
+        node_id = NodeId(state.rng.randbytes(16))
+        names[node_id] = f"newcomer {number + 1}"
+        # A made-up member, whose address cannot be a real one.
+        after = after.with_member(RingMember(node_id, f"\0{number}", zone, weight, region=region))
+    for name in due_regions(after, names.keys()):
+        after = after.with_region(name)
+    changed = _after_plans(after, PLANS_MAX, regroup=False)
+    result = _copies_moved(record, changed, names)
+    size, lacks = partition_bytes(rooms.known), lacking(changed, rooms.known)
+    staying = [it for it in record.members if it.state is MemberState.UP]
+    down = sorted(it.address for it in staying if it.node_id not in state.member_ids_up())
+    result |= {
+        "dropped": _copies_moved(changed, record, names)["moving"],
+        "bytes": round(size * result["moving"]) if rooms.known else None,
+        "fits": not lacks,
+        "lacking_bytes": {names[node_id]: count for node_id, count in lacks.items()},
+        "assumes": {"n": after.n, "region": region, "zone": zone, "weight": weight, "up": down},
+    }
+    regrouped = _after_plans(changed, ROUNDS_MAX, regroup=True)
+    if regrouped is not changed:
+        later = _copies_moved(changed, regrouped, names)
+        result["regrouping"] = {**later, "owner_sets": regrouped.owner_sets}
+    return result
+
+
+def why_no_room(rooms: Rooms, after: RingRecord) -> str:
+    """Why the members could not hold what follows from this record; empty if they could."""
+    return rooms.why_not(_after_plans(after, PLANS_MAX, regroup=False)) if rooms.known else ""
+
+
+def with_level(record: RingRecord) -> RingRecord:
+    """The record as if its level allowed a change of ``n``."""
+    return replace(record, level=max(record.level, CHANGE_OF_N_LEVEL))
+
+
+def _place_of_newcomers(state: NodeState, options: PlanOptions) -> tuple[str, str, int]:
+    """Their region, zone and weight: those of this member, or of one that fits the options."""
+    region = state.ring.region if options.region is None else options.region
+
+    def likeness(member: RingMember) -> tuple[bool, ...]:
+        return member.region == region, member.zone == options.zone, member.node_id == state.node_id
+
+    model = max(state.ring.record.members, key=likeness)
+    usual_zone = model.zone if model.region == region else ""
+    return region, usual_zone if options.zone is None else options.zone, model.weight
+
+
+def _after_plans(record: RingRecord, plans_max: int, *, regroup: bool) -> RingRecord:
+    """The record once the planner has no more moves. A partition may move more than once, by one
+    owner each time."""
+    for _ in range(plans_max):
+        moves = plan_moves(record, record.region_of.keys(), regroup=regroup)
+        if not moves:
+            break
+        owners = tuple([moves.get(partition, it) for partition, it in enumerate(record.owners)])
+        record = replace(record, owners=owners, moves=(None,) * record.partitions)
+    return record
+
+
+def _copies_moved(
+    before: RingRecord, after: RingRecord, names: Mapping[NodeId, str]
+) -> dict[str, Any]:
+    """The copies that each member gets, their sum, and the number of all copies."""
+    pairs = zip(before.owners, after.owners, strict=True)
+    copies = Counter(names[it] for old, new in pairs for it in set(new) - set(old))
+    return {"copies": dict(copies), "moving": copies.total(), "of": sum(map(len, before.owners))}

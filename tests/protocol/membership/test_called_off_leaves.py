@@ -1,0 +1,111 @@
+"""``stay`` calls off a leave, and no repeated or delayed request begins it again."""
+
+import pytest
+
+from dynamokv.limits import UPKEEP_SECONDS
+from dynamokv.protocol.base import effects as e
+from dynamokv.ring.record import MemberState
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import Management
+from dynamokv.wire.messages.stops import StopNotice
+from tests.protocol.membership.changing_ring import ChangingRing, record_of
+from tests.protocol.membership.test_management import RING, TICKET, follower, manage
+from tests.protocol.single_node import no_reply, only, reply, sent
+
+
+def state_of(ring, member):
+    return record_of(ring.members[0]).member(member.state.node_id).state
+
+
+def blocked_leave(**settings):
+    """A leave that waits for a member which is down: the ring, the leaver, and the call's ticket at
+    the ring's first member."""
+    ring = ChangingRing(5, **settings)
+    leaver, dead = ring.members[-2:]
+    ring.kill(dead, *ring.members[2:3])
+    ticket = ring.call(ring.members[0], Management.LEAVE, leaver.address)
+    ring.cluster.run_until(lambda: state_of(ring, leaver) is MemberState.LEAVING, 30)
+    return ring, leaver, ticket
+
+
+@pytest.mark.slow
+def test_a_stay_ends_the_leave_that_waits_at_another_member():
+    ring, leaver, ticket = blocked_leave()
+    assert ring.result(leaver, ring.call(leaver, Management.STAY, leaver.address)) == {}
+    assert "called off" in ring.result(ring.members[0], ticket)
+    ring.cluster.run(3)
+    assert state_of(ring, leaver) is MemberState.UP
+    ring.call(leaver, Management.LEAVE, leaver.address)
+    ring.cluster.run_until(lambda: state_of(ring, leaver) is MemberState.LEAVING, 30)
+
+
+def test_only_a_restart_lets_a_leave_go_on_that_was_undone():
+    lone = follower()
+    first, second = (e.Origin(lone.peers[0], id) for id in (1, 2))
+
+    def refuses(origin, state):
+        request = m.ChangeRequest(origin.id, lone.me, state)
+        return lone.node.life.join_server.called_off.refuses(origin, request)
+
+    assert refuses(first, m.LEAVING_AGAIN), "a new leader knows of no restart"
+    assert not refuses(first, MemberState.LEAVING)
+    assert not refuses(second, MemberState.UP)
+    assert not refuses(first, m.LEAVING_AGAIN)
+    assert not refuses(second, m.STAYING)
+    assert refuses(first, m.LEAVING_AGAIN)
+    assert refuses(first, MemberState.LEAVING), "it was delayed"
+    assert not refuses(second, MemberState.LEAVING), "a new call"
+
+
+@pytest.mark.parametrize("is_earlier", [False, True])
+def test_a_leave_that_was_undone_says_so_unless_a_restart_could_not_be_told(is_earlier):
+    lone = follower(leave_on_exit=True)
+    lone.state.features.levels[RING.voters[0]] = 17 if is_earlier else 18
+    other = lone.peers[0]
+    manage(lone, Management.LEAVE, other.hex())
+    lone.learn(leaving := RING.marked(other, MemberState.LEAVING))
+    lone.after(UPKEEP_SECONDS)
+    lone.learn(leaving.marked(other, MemberState.UP))
+    asked = only(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
+    assert asked.state == (MemberState.LEAVING if is_earlier else m.LEAVING_AGAIN)
+    lone.step(e.Forget(TICKET))
+    assert not sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
+
+
+def test_a_stay_waits_for_a_record_because_a_leave_may_be_under_way():
+    lone = follower()
+    effects = manage(lone, Management.STAY, lone.me.hex())
+    assert only(m.ChangeRequest, effects).state == m.STAYING
+    effects = lone.learn(leaving := RING.marked(lone.me, MemberState.LEAVING))
+    assert no_reply(effects + lone.after(UPKEEP_SECONDS))
+    effects = lone.learn(leaving.marked(lone.me, MemberState.UP))
+    assert type(reply(effects + lone.after(UPKEEP_SECONDS))) is m.StatusReply
+
+
+def test_a_member_cannot_stay_that_is_lost_or_whose_host_stops():
+    lone = follower()
+    other = lone.peers[0]
+    lone.receive(other, StopNotice(True, False, False))
+    assert "host is stopping" in reply(manage(lone, Management.STAY, other.hex())).detail
+    lone.learn(RING.with_voters([lone.me]).marked(other, MemberState.LOST))
+    assert "was removed" in reply(manage(lone, Management.STAY, other.hex())).detail
+
+
+def test_a_member_that_is_cut_off_sends_a_client_elsewhere():
+    lone = follower()
+    for peer in lone.peers:
+        lone.step(e.PeerDown(peer))
+    request = m.ManageRequest(7, 1, 9000, Management.STAY, [lone.me.hex()])
+    assert only(m.Refused, lone.receive(b"client", request))
+
+
+def test_a_leave_that_a_client_repeats_is_not_taken_for_a_new_one():
+    def asked(since):
+        lone = follower()
+        lone.learn(leaving := RING.marked(lone.me, MemberState.LEAVING))
+        lone.learn(leaving.marked(lone.me, MemberState.UP))
+        request = m.ManageRequest(7, 1, 9000, Management.LEAVE, [lone.me.hex()], since)
+        return only(m.ChangeRequest, lone.receive(b"client", request)).state
+
+    assert asked(RING.epoch) == m.LEAVING_AGAIN
+    assert asked(RING.epoch + 2) == asked(0) == MemberState.LEAVING
