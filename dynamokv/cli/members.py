@@ -243,7 +243,7 @@ def regroup(arguments: argparse.Namespace) -> int:
 
 
 def change_n_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_change(parser, nargs="?", default=connection.FROM_SETTINGS)
+    _add_change(parser)
     parser.add_argument(
         "n",
         type=int,

@@ -76,7 +76,7 @@ def test_members_leave_and_are_removed(capsys: pytest.CaptureFixture[str]) -> No
         assert re.search("n=4.*zone 'z'", capsys.readouterr().out)
         assert main(["change-n", a.address, "2"]) == 1
         assert "--accept-risk" in capsys.readouterr().err
-        assert main(["change-n", a.address, "2", "--accept-risk"]) == 0
+        assert main(["change-n", a.address, "--accept-risk", "2"]) == 0
         assert main(["change-n", a.address, "2"]) == main(["stay", b.address]) == 0
         assert a.status()["n"] == 2
         assert main(["remove", a.address, b.address]) == 1
