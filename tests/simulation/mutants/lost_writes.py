@@ -547,6 +547,25 @@ LOST_WRITES = (
         "ring/test_regions.py::test_the_only_whole_copy_is_not_dropped",
     ),
     Mutant(
+        "a lowering ends at a lost owner",
+        Edit(
+            "dynamokv.protocol.membership.leaving.lost_owners:shrinks_to_lost",
+            "not lost.isdisjoint(part)",
+            "False",
+        ),
+        "protocol/membership/agreeing/test_changes.py::"
+        "test_a_lowering_does_not_end_at_owners_that_were_lost_meanwhile",
+    ),
+    Mutant(
+        "a recovery keeps only n survivors",
+        Edit(
+            "dynamokv.protocol.membership.leaving.lost_owners:without_lost_owners",
+            "record.owners_max if holders else record.n",
+            "record.n",
+        ),
+        "protocol/membership/test_changing_n.py::test_a_recovery_keeps_every_surviving_owner",
+    ),
+    Mutant(
         "a table is installed over rows",
         Edit(
             "dynamokv.storage.lsm.streams:Streams.install", "next(self._scan(*keys), None)", "None"
