@@ -467,12 +467,13 @@ class Changes:
 
     def _plan(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
         """Moves that bring the owners closer to their shares. While partitions move, there is
-        nothing new to plan unless members change or copies are missing, and a plan would delay
+        nothing new to plan unless members or n change or copies lack, and a plan would delay
         requests."""
         is_calm = any(after.moves) and not self._is_hurried and after.replicas == after.n
         # ``basis`` is what a plan depends on. While moves go on calmly, a new epoch alone is no
         # reason to plan again.
-        basis = (after.members, after.regions), self._presence, 0 if is_calm else after.epoch
+        layout = after.members, after.regions, after.n
+        basis = layout, self._presence, 0 if is_calm else after.epoch
         if self._planned == basis and (is_calm or after is topology):
             return
         # A newcomer has just asked for its place, though there is no link to it yet.

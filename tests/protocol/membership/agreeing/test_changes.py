@@ -220,3 +220,18 @@ def test_a_lowering_does_not_end_at_owners_that_were_lost_meanwhile(kept, is_joi
     after = proposed(record, set(ids(0, 1, 2, 3)))
     assert after.owners == record.owners
     assert set(after.moves[0].next_owners) < set(ids(0, 1, 2, 3))
+
+
+def test_a_lowering_is_planned_beside_a_move_that_waits():
+    """While moves went on, only a change of the members was a reason to plan again."""
+    record = replace(settled_record(5, partitions=2), level=18)
+    record = replace(record, owners=(ids(0, 1, 2), ids(0, 1, 2))).begun({0: ids(0, 3)})
+    state = Bench(FIRST, None).state
+    state.adopt(record)
+    state.peers.up = set(state.ring.member_ids)
+    changes = Changes(state, Ballots(state, None), Reachability(state))
+    for step in [*changes._plan(record, record, 0.0)]:
+        record = step(record)
+    assert [*changes._plan(record, record, 0.0)] == []
+    lowered = replace(record.with_n(2), owners=(ids(0, 1), ids(0, 1, 2)))
+    assert [*changes._plan(lowered, lowered, 0.0)]
