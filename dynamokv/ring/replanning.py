@@ -7,8 +7,10 @@ that a quorum has acknowledged.
 Rules:
     - No move is planned onto a member that is down or stops.
     - A partition that loses an owner, or lacks copies, goes to the members that are there. Its move
-      is replaced if it waits for an absent member. It gets fewer than ``n`` owners that way only
-      if no member is awaited.
+      is replaced if it waits for an absent member. It gets fewer than ``safe_n`` owners that way
+      only if no member is awaited.
+    - It goes around a member that is *crowded*, with no room for another partition, in the same
+      way. But it gives up no copy for that, unless the copy is extra (beyond ``safe_n``).
     - A partition never shrinks to owners that need an absent one for a quorum. Such a move would
       wait until that member is removed, and then fail all requests.
     - Members that leave are replaced all at once, and nothing is rebalanced meanwhile.
@@ -24,6 +26,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 
+from dynamokv import limits
 from dynamokv.ring.planner import PlannedState
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_plan import in_each_region, plan_region, residents_of
@@ -42,6 +45,7 @@ class Presence(NamedTuple):
         exiting: those that have said that they stop permanently.
         pausing: those that have said that they step aside, and will return with their disks.
         urgent: those of both kinds whose time is short, or over.
+        crowded: those that have no room for another partition, beside the moves under way.
     """
 
     up: frozenset[NodeId]
@@ -50,6 +54,7 @@ class Presence(NamedTuple):
     exiting: frozenset[NodeId] = frozenset()
     pausing: frozenset[NodeId] = frozenset()
     urgent: frozenset[NodeId] = frozenset()
+    crowded: frozenset[NodeId] = frozenset()
 
     def available(self, record: Region) -> set[NodeId]:
         """The members that can take partitions now."""
@@ -76,6 +81,7 @@ class Replanning:
         self.present = presence.up | presence.awaited
         self.residents = residents_of(record)
         self.departing = {m.node_id for m in record.members if m.state is not MemberState.UP}
+        self.safe_n = min(record.n, limits.SAFE_COPIES)
         self.exiting = self.departing & presence.exiting
         self.hurried = self.exiting & presence.urgent
 
@@ -105,16 +111,17 @@ class Replanning:
         }
 
     def _detours(self) -> dict[int, Owners]:
-        """Moves around the members that are not available, for partitions that cannot wait."""
-        record = self.record
-        avoided = {m.node_id for m in record.members} - self.available - self.departing
+        """Moves around the members that cannot take partitions, for those that cannot wait."""
+        record, takers = self.record, self.available - self.presence.crowded
+        avoided = {m.node_id for m in record.members} - takers - self.departing
         if not avoided or not any(map(self._needs_move, set(record.owners))):
             return {}
         moves = [None if self._is_stuck(p) else move for p, move in enumerate(record.moves)]
         states = dict.fromkeys(avoided, PlannedState.LEAVING)
         states |= dict.fromkeys(self.departing, PlannedState.LOST)
-        planned = plan_region(record._replace(moves=tuple(moves)), self.available, states)
-        is_patient = not avoided.isdisjoint(self.presence.awaited | self.presence.full)
+        planned = plan_region(record._replace(moves=tuple(moves)), takers, states)
+        crowded = self.available - takers
+        is_patient = not avoided.isdisjoint(self.presence.awaited | self.presence.full | crowded)
         found = {}
         for partition, chosen in planned.items():
             owners = record.owners[partition]
@@ -124,7 +131,7 @@ class Replanning:
             if not _has_quorum(following, self.presence.up):
                 following = tuple([owner for owner in chosen if owner not in avoided])
             loses_owner = not self.departing.isdisjoint(owners)
-            is_enough = len(following) == len(owners) or not is_patient
+            is_enough = len(following) >= min(len(owners), self.safe_n) or not is_patient
             helps = len(following) > len(owners) or (loses_owner and is_enough)
             if helps and self._has_sources(owners):
                 found[partition] = following
@@ -137,7 +144,7 @@ class Replanning:
         if handing_over & self.hurried:
             return {p: it for p, it in planned.items() if handing_over.intersection(owners[p])}
         if handing_over:
-            return {p: it for p, it in planned.items() if self._needs_move(owners[p])}
+            return {p: it for p, it in planned.items() if self._is_unsafe(owners[p])}
         return planned
 
     def _shrunk(self, partition: int, following: Owners) -> Owners:
@@ -149,6 +156,8 @@ class Replanning:
         kept = tuple([owner for owner in owners if owner in self.heirs])
         if self.hurried.intersection(owners):
             takers = [owner for owner in following if owner in self.heirs]
+            if self.record.moves[partition] is None:  # otherwise they have their room
+                takers.sort(key=self.presence.crowded.__contains__)
             return kept or tuple(takers[:1])
         if len(owners) != 2 or len(kept) != 1:
             return ()
@@ -172,6 +181,9 @@ class Replanning:
 
     def _needs_move(self, owners: Owners) -> bool:
         return len(owners) < self.record.n or not self.departing.isdisjoint(owners)
+
+    def _is_unsafe(self, owners: Owners) -> bool:
+        return len(owners) < self.safe_n or not self.departing.isdisjoint(owners)
 
     def _is_stuck(self, partition: int) -> bool:
         """Whether its copying move waits for a member that is absent, full, or about to stop."""

@@ -158,3 +158,26 @@ def test_a_newcomer_is_beside_others_that_copy_wait_for_their_share_or_leave():
     copying = replace(waiting, owners=(*waiting.owners[:-1], ids(0, 1, 4)))
     assert not is_joining_beside_others(copying, me)
     assert is_joining_beside_others(copying.begun({1: ids(0, 1, 4)}), me)
+
+
+def test_a_partition_goes_around_a_member_without_room_but_gives_up_no_copy():
+    assert planned(leaving(settled_record(5), 0), crowded=[3])[0] == {1, 2, 4}
+    assert planned(leaving(settled_record(5), 0), crowded=[2, 4])[0] == {1, 2, 3}
+    assert planned(leaving(settled_record(4), 0), crowded=[3])[0] == {1, 2, 3}, "it waits"
+
+
+def test_an_extra_copy_is_given_up_for_lack_of_room():
+    assert planned(leaving(settled_record(5, n=4), 0), crowded=[4])[0] == {1, 2, 3}
+
+
+@pytest.mark.parametrize("crowded", [3, 4])
+def test_in_a_hurry_an_orphan_goes_to_a_member_with_room(crowded):
+    record = leaving(settled_record(5), 0, 1, 2)
+    assert planned(record, exiting=[0, 1, 2], urgent=[0, 1, 2], crowded=[crowded])[0] == {
+        7 - crowded
+    }
+
+
+def test_extra_copies_wait_for_a_hand_over():
+    record = leaving(replace(settled_record(6), n=5), 0)
+    assert {*planned(record, exiting=[0])} == {0, 4, 5, 6}

@@ -343,6 +343,8 @@ class Manager:
             return give_up(origin)
         if self._regrouping.is_done():
             return [done(origin, {})]
+        if why := self._regrouping.why_not(now):
+            return refused(origin, why)
         if now < until:
             self._regroup_calls[origin] = until
         return self._regrouping.request()

@@ -156,6 +156,7 @@ class LSMEngine:
             perform=stream,
             scan=self.scan_heads,
             damaged=self._report_damage,
+            installed=self._measure_space,
         )
         self.space = Space(
             self.store,
@@ -376,6 +377,10 @@ class LSMEngine:
     def measure(self) -> None:
         """As for ``ports.Bounded``."""
         self.space.measure(always_estimates=True)
+
+    def _measure_space(self) -> None:
+        """Count what has come without the log, so that a copy stops before the store is full."""
+        self.space.measure()
 
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
         """As for ``ports.Bounded``."""

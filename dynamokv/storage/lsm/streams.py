@@ -60,6 +60,7 @@ class Streams:
         perform: runs a job; a large one in a worker process.
         scan: ``LSMEngine.scan_heads``.
         damaged: gets the number of a damaged table, and the reason.
+        installed: called when a table has become part of the store.
     """
 
     def __init__(
@@ -72,6 +73,7 @@ class Streams:
         perform: Callable[[CompactionTask], Outcome],
         scan: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]],
         damaged: Callable[[int, str], None],
+        installed: Callable[[], None],
     ) -> None:
         self._store = store
         self._log = log
@@ -79,6 +81,7 @@ class Streams:
         self._salt = salt
         self._perform = perform
         self._scan = scan
+        self._installed = installed
         self._damaged = damaged
         self._working = threading.Lock()
         self._closed = False
@@ -126,6 +129,7 @@ class Streams:
             if _has_markers(view, *keys):
                 store.drop(*keys)
         store.install_ingested(prepared.tag, prepared.built.tables)
+        self._installed()
         self._write_stall.wake()
         return True
 

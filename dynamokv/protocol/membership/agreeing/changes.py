@@ -25,7 +25,6 @@ From its neighbours:
     - ``departures.confirmed`` lists the members in memory that are known to have ended.
     - ``ballots.is_busy`` holds while a proposal of this member is under way, or backs off.
     - ``ring.stored_epoch`` is the latest epoch whose record is durable here.
-    - A record's ``replicas`` is the fewest owners that a partition has; below ``n``, copies lack.
     - ``lost_owners.without_quorum`` lists the partitions whose other owners may lack an
       acknowledged write. ``with_what_is_left`` lets them go on with those owners all the same.
     - Of the ``limits``, silence of ``JOINT_SECONDS`` postpones a move, that of ``REMOVE_SECONDS``
@@ -41,6 +40,8 @@ Rules:
     - A move to fewer owners ends if one of them is lost, and is planned again.
     - A joint partition returns to copying while a new owner is unreachable, because requests wait
       for it. It keeps its copy.
+    - A move is aborted if a new owner has stopped copying for lack of room, which frees its rows.
+    - No partition waits for a move that is *blocked* by a member that is down.
     - A move to a newcomer that owns nothing ends if that is silent for a while. But a member that
       has stepped aside keeps its way back.
     - While a member stops, or partitions shrink, the leader is *hurried*, and hardly waits to
@@ -74,6 +75,7 @@ from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Origin, answer
 from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
+from dynamokv.protocol.membership.agreeing.move_plans import MovePlans
 from dynamokv.protocol.membership.agreeing.rooms import Rooms
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.leaving import lost_owners
@@ -86,7 +88,7 @@ from dynamokv.ring.record import MemberState, MovePhase, RingRecord, Step, choos
 from dynamokv.ring.record_codec import encode
 from dynamokv.ring.record_plan import due_regions, stepped_aside, voters_of
 from dynamokv.ring.regions import is_cut_off
-from dynamokv.ring.replanning import Presence, replan
+from dynamokv.ring.replanning import Presence
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec
@@ -138,6 +140,8 @@ class NextPhase(Enum):
 
     ABORTED = "aborted"
     COPYING = "copying"
+    BLOCKED = "blocked"
+    """It stays in the phase copying until a member is back."""
     JOINT = "joint"
     POSTPONED = "postponed"
     INCOMPLETE = "incomplete"
@@ -168,6 +172,8 @@ class Changes:
     Attributes:
         wanted: by the member that they are about.
         when_idle: each may return a next record, if no other change is due.
+        is_in_round: whether this record is between two steps of a round of regrouping. A plan
+            would then move partitions back, to even out the loads.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         attendance: who is up, and who has said that it stops (``exiting`` for good, or
             ``pausing``).
@@ -187,6 +193,7 @@ class Changes:
         self.rooms = Rooms(state, self.wake)
         self.wanted: dict[bytes, Wanted] = {}
         self.when_idle: list[Callable[[RingRecord], RingRecord | None]] = []
+        self.is_in_round: Callable[[RingRecord], bool] = lambda _: False
         self.due = math.inf
         # By partition and next owner, the *mark* of its last report: the epoch at which the move
         # began for "caught up", and the partition's version for "complete".
@@ -198,8 +205,7 @@ class Changes:
         # The earliest time for the next proposal, and when moves last could change their phases.
         self._next_at = self._phase_at = 0.0
         self._silent: dict[NodeId, float] = {}  # since when each member is down or has a full disk
-        # The inputs of the last plan that found nothing to move.
-        self._planned: tuple[object, Presence, int] | None = None
+        self._plans = MovePlans()
 
     def want(self, node_id: bytes, wanted: Wanted) -> None:
         self.wanted[node_id] = wanted
@@ -415,7 +421,8 @@ class Changes:
                 for part in topology.by_region(move.next_owners).values()
             ]
             moving = Moving(new, set(move.next_owners) - lost, quorums)
-            if not new <= possible or lost_owners.shrinks_to_lost(after, partition):
+            has_room = not self.rooms.is_stopped(partition, new)
+            if not (new <= possible and has_room) or lost_owners.shrinks_to_lost(after, partition):
                 phase = NextPhase.ABORTED
             elif move.phase is MovePhase.COPYING:
                 phase = self._after_copying(moving, partition, move.began)
@@ -436,8 +443,9 @@ class Changes:
         """Joint, if all new owners have caught up, and enough next owners are up to serve it."""
         up = self._working
         takers = up - self._presence.exiting - self._presence.pausing
-        serve = moving.new <= takers and moving.are_enough(up)
-        if serve and self._reported(partition, began) >= moving.new:
+        if not (moving.new <= takers and moving.are_enough(up)):
+            return NextPhase.BLOCKED
+        if self._reported(partition, began) >= moving.new:
             return NextPhase.JOINT
         return NextPhase.COPYING
 
@@ -465,23 +473,14 @@ class Changes:
         for name in due_regions(after, self._working | new):
             yield partial(RingRecord.with_region, name=name)
 
-    def _plan(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
-        """Moves that bring the owners closer to their shares. While partitions move, there is
-        nothing new to plan unless members or n change or copies lack, and a plan would delay
-        requests."""
-        is_calm = any(after.moves) and not self._is_hurried and after.replicas == after.n
-        # ``basis`` is what a plan depends on. While moves go on calmly, a new epoch alone is no
-        # reason to plan again.
-        layout = after.members, after.regions, after.n
-        basis = layout, self._presence, 0 if is_calm else after.epoch
-        if self._planned == basis and (is_calm or after is topology):
+    def _plan(self, after: RingRecord, topology: RingRecord, now: float) -> Iterable[Step]:
+        """Moves that bring the owners closer to their shares, as far as they fit."""
+        if self.is_in_round(after):
             return
         # A newcomer has just asked for its place, though there is no link to it yet.
-        new = {m.node_id for m in after.members if topology.member(m.node_id) is None}
-        # The planner returns new next owners, by partition that should move otherwise than now.
-        next_owners = replan(after, self._presence._replace(up=self._presence.up | new))
-        # Another record may be chosen, or none. Then the moves are planned again.
-        self._planned = None if next_owners else basis
+        new = after.region_of.keys() - topology.region_of.keys()
+        presence = self._presence._replace(up=self._presence.up | new)
+        next_owners = self._plans.due(after, presence, self.rooms.known, now)
         if replaced := [partition for partition in next_owners if after.moves[partition]]:
             yield lambda record: record.aborted(replaced)
         if begun := {p: it for p, it in next_owners.items() if it != after.owners[p]}:

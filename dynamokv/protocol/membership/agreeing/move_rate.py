@@ -4,16 +4,22 @@
 together. Every member sees these phases in the topology, so each estimates the rate by itself. The
 rate is that of the last steps, up to now. So it follows a change of pace, and falls while the moves
 stand still.
+
+The topology has only the moves that have begun. Others are *waiting*: for room, for a member, or
+for their turn (``ring/admission.py``). They count too, so each member plans them for itself.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Set
 from typing import Final
 
 from dynamokv.ports import Clock
 from dynamokv.protocol.base.ring_map import RingMap
-from dynamokv.ring.record import MovePhase, PartitionMove
+from dynamokv.ring.record import MovePhase, PartitionMove, RingRecord
+from dynamokv.ring.record_plan import Moves, plan_moves
+from dynamokv.types import NodeId
 
 STEPS: Final = 16
 """Topology changes over which the rate is measured. A count suits partitions of any size."""
@@ -27,19 +33,31 @@ class MoveRate:
 
     def __init__(self, ring: RingMap, clock: Clock) -> None:
         self._ring, self._clock = ring, clock
-        self._left = 0.0  # the work that is left; a whole move counts as 1
+        self._moves: tuple[PartitionMove | None, ...] = ()  # those of the present topology
         # For each topology that has brought progress: its time, and all work done until then.
         self._steps: deque[tuple[float, float]] = deque(maxlen=STEPS)
+        # The waiting moves, if they are known, and the members that were up then.
+        self._waiting: tuple[Moves, frozenset[NodeId]] | None = None
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         topology, now = self._ring.topology, self._clock.monotonic()
-        moves = topology.moves if topology is not None else ()
-        before, self._left = self._left, sum(map(_work, filter(None, moves)))
-        if not before or not self._left:  # moves begin, or all have ended
+        before, self._moves = self._moves, topology.moves if topology is not None else ()
+        self._waiting = None
+        if (
+            topology is None or not any(before) or not any(self._moves)
+        ):  # moves begin, or have ended
             self._steps.clear()
             self._steps.append((now, 0.0))
-        elif self._left < before:
-            self._steps.append((now, self._steps[-1][1] + before - self._left))
+        elif done := sum(_work_done(it, topology, p) for p, it in enumerate(before) if it):
+            self._steps.append((now, self._steps[-1][1] + done))
+
+    def waiting(self, up: Set[NodeId]) -> Moves:
+        """The moves that have yet to begin. They are planned once for each topology."""
+        if self._waiting is None or self._waiting[1] != up:
+            record = self._ring.record
+            moves = plan_moves(record, up)
+            self._waiting = {p: it for p, it in moves.items() if not record.moves[p]}, frozenset(up)
+        return self._waiting[0]
 
     def per_second(self) -> float | None:
         """Partitions per second; None until one has made a step."""
@@ -49,11 +67,20 @@ class MoveRate:
         seconds = self._clock.monotonic() - began
         return (last - first) / seconds if seconds > 0 else None
 
-    def seconds_left(self) -> float | None:
-        """Until all moves have ended, at the present rate."""
+    def seconds_left(self, waiting: int = 0) -> float | None:
+        """Until all moves have ended, and this many that have not begun, at the present rate."""
         rate = self.per_second()
-        return None if rate is None else self._left / rate
+        return (waiting + sum(map(_work, filter(None, self._moves)))) / rate if rate else None
 
 
 def _work(move: PartitionMove) -> float:
+    """What is left of a move; a whole one counts as 1."""
     return 1.0 if move.phase is MovePhase.COPYING else JOINT_WORK
+
+
+def _work_done(move: PartitionMove, after: RingRecord, partition: int) -> float:
+    """How far a move has advanced in this record. An abort is no progress."""
+    following = after.moves[partition]
+    if following is not None and following.began == move.began:
+        return max(0.0, _work(move) - _work(following))
+    return _work(move) if after.owners[partition] == move.next_owners else 0.0

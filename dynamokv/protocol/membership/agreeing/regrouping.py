@@ -10,6 +10,9 @@ Rules:
     - The ring has to be *stable*: for ``STABLE_SECONDS`` its members were the same, and none was
       down, stopping, full or in doubt. Otherwise each step of a deploy would move data in vain.
       Every member keeps that time, so that a new leader can go on.
+    - A round that does not fit at once goes in *steps*, each with the room that the last one has
+      freed. It begins only if all steps will fit. Only the leader knows the rest of a round, and
+      drops it if the ring changes or the steps halt. The usual plan then evens out the loads.
     - An operator's request ends the wait, but only while all members are in order.
     - A ring from before 0.7 regroups only after its first request, so an upgrade alone moves no
       data. Until then it is below the level ``Feature.REGROUPING``, or has ``regrouping_held``. The
@@ -31,8 +34,10 @@ from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.admission import admit
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import Moves, plan_moves
+from dynamokv.ring.room import RoomLedger, halted_at
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import RegroupingRound, WantRegrouping
 from dynamokv.wire.messages.features import Feature
@@ -43,6 +48,10 @@ STABLE_SECONDS: Final = 600.0
 
 def regroups_by_itself(record: RingRecord) -> bool:
     return record.level >= Feature.REGROUPING and not record.regrouping_held
+
+
+HALT_SECONDS: Final = 10.0
+"""Within this time after a step, members have deleted what moved away, and told of their room."""
 
 
 class Regrouping(Mechanism):
@@ -56,8 +65,12 @@ class Regrouping(Mechanism):
         self._round = 0  # the epoch of the record that has begun the latest round
         # The next round for the present record, once it is known.
         self._planned: Moves | None = None
+        # The round that this member leads: the record for which it was planned, and its moves.
+        self._whole: tuple[RingRecord, Moves] | None = None
+        self._moved_at = -inf  # when the topology last had moves
         self.handlers = {WantRegrouping: self._on_want, RegroupingRound: self._on_round}
         changes.when_idle.append(self._next_record)
+        changes.is_in_round = lambda record: bool(self._rest(record))
 
     @property
     def is_running(self) -> bool:
@@ -71,6 +84,14 @@ class Regrouping(Mechanism):
         record = self._state.ring.record
         return regroups_by_itself(record) and not (any(record.moves) or self._next_moves())
 
+    def why_not(self, now: float) -> str:
+        """Why the next round cannot begin, if the members have no room for it."""
+        record = self._state.ring.record
+        if any(record.moves) or now < self._moved_at + HALT_SECONDS:
+            return ""
+        text = self._lack_of_room(record, self._next_moves())
+        return text and f"cannot regroup, because {text}"
+
     def request(self) -> list[Effect]:
         """Ask the leader to regroup now. The request may be lost, so the caller repeats it."""
         state, want = self._state, WantRegrouping()
@@ -82,8 +103,12 @@ class Regrouping(Mechanism):
     def upkeep(self, now: float) -> list[Effect]:
         if self._state.ring.topology is None or not self._are_all_in_order():
             self._restart_wait()
-        leads_round = self._round and self._state.leader() == self._state.node_id
-        return self._name_round() if leads_round and self.is_running else []
+        elif any(self._state.ring.record.moves):
+            self._moved_at = now
+        leads = self._state.leader() == self._state.node_id
+        if not leads or now >= self._moved_at + 2 * HALT_SECONDS:
+            self._whole = None
+        return self._name_round() if leads and self._round and self.is_running else []
 
     def tick(self, now: float) -> list[Effect]:
         """Tell of the round that this member has just proposed."""
@@ -99,12 +124,15 @@ class Regrouping(Mechanism):
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         record, self._planned = self._state.ring.topology, None
+        if record is not None and any(record.moves):
+            self._moved_at = self._state.clock.monotonic()
         if record is not None and record.members != self._members:
             self._members = record.members
             self._restart_wait()
 
     def _restart_wait(self) -> None:
         self._stable_at, self._is_wanted = self._state.clock.monotonic() + STABLE_SECONDS, False
+        self._whole = None
 
     def _are_all_in_order(self) -> bool:
         """Whether all members are up, stay, have room, and are not *in doubt* of having lost
@@ -137,14 +165,35 @@ class Regrouping(Mechanism):
         return []
 
     def _next_moves(self) -> Moves:
-        """The next round, which is planned only once for each record."""
+        """The rest of this round, or the next one, which is planned only once for each record."""
+        if rest := self._rest(self._state.ring.record):
+            return rest
         if self._planned is None:
             record = self._state.ring.record
             self._planned = plan_moves(record, record.region_of.keys(), regroup=True)
         return self._planned
 
+    def _rest(self, record: RingRecord) -> Moves:
+        """The moves of this member's round that have yet to begin."""
+        if self._whole is None:
+            return {}
+        first, moves = self._whole
+        if (first.members, first.n) != (record.members, record.n):
+            return {}
+        return {
+            partition: following
+            for partition, following in moves.items()
+            if record.owners[partition] == first.owners[partition] and not record.moves[partition]
+        }
+
+    def _lack_of_room(self, record: RingRecord, moves: Moves) -> str:
+        """Why these moves do not fit, even in steps; empty if they do."""
+        rooms = self._changes.rooms
+        text = rooms.awaited(halted_at(record, moves, rooms.known))
+        return f"a step of it {text}" if text else rooms.why_not(record.begun(moves))
+
     def _next_record(self, record: RingRecord) -> RingRecord | None:
-        """The record that begins a round, or first the one that enables regrouping; if due."""
+        """The record that begins a step, or first the one that enables regrouping; if due."""
         now, is_enabled = self._state.clock.monotonic(), regroups_by_itself(record)
         is_due = self._is_wanted or (is_enabled and now >= self._stable_at)
         if not is_due or any(record.moves) or not self._are_all_in_order():
@@ -157,6 +206,19 @@ class Regrouping(Mechanism):
             return record.needing(Feature.REGROUPING.value) if all_know else None
         if not (moves := self._next_moves()):
             return None
-        # ``begun`` returns the next record, in which these moves start. ``tick`` announces it.
-        self._round, self.due = record.epoch + 1, now
-        return record.begun(moves)
+        is_first = not self._rest(record)
+        if is_first and self._lack_of_room(record, moves):
+            self._restart_wait()
+            return None
+        ledger = RoomLedger(record, self._changes.rooms.known)
+        if not (step := admit(record, moves, ledger, self._changes.attendance.presence())):
+            return None
+        if is_first:
+            self._whole, self._moved_at, self.due = (
+                (record, moves),
+                now,
+                now,
+            )  # ``tick`` tells of it
+        # ``begun`` returns the next record, in which these moves start.
+        self._round = record.epoch + 1
+        return record.begun(step)

@@ -75,6 +75,10 @@ class Rooms(Mechanism):
         names = ", ".join(sorted(map(self._state.ring.address_of, members)))
         return f"waits for room at {names}: {CURE}" if names else ""
 
+    def is_stopped(self, partition: int, members: Iterable[NodeId]) -> bool:
+        """Whether one of these members has stopped copying the partition."""
+        return any(partition in self.known[it].stopped for it in members if it in self.known)
+
     def tell(self, room: MemberRoom, now: float) -> list[Effect]:
         """Take this member's present room, and tell those who do not know it."""
         state, me = self._state, self._state.node_id

@@ -15,7 +15,7 @@ from __future__ import annotations
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.overload.background_rate import Pace
-from dynamokv.ring.record import MemberState
+from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import SlowDown
 
@@ -31,20 +31,26 @@ def set_pace(
         is_hurried: a member is about to stop, and hands its partitions over.
     """
     topology, background_rate = state.ring.record, state.load.background_rate
-    # ``member_ids`` leaves out the members that the ring has given up as permanently gone.
-    has_lost_member = len(state.ring.member_ids) < len(topology.members)
     has_leaver = any(member.state is MemberState.LEAVING for member in topology.members)
     # With a deadline, the rate may exceed a low configured limit.
     background_rate.has_deadline = is_hurried and has_leaver
     if is_hurried and any(topology.moves):
         background_rate.pace = Pace.URGENT
-    elif has_lost_member or topology.replicas < topology.n:
-        # Some partition has fewer than N copies. Those who restore them hurry.
+    elif _misses_copies(topology):
+        # Those who restore them hurry.
         background_rate.pace = Pace.URGENT if receives else Pace.USUAL
     else:
         background_rate.pace = Pace.PATIENT if any(topology.moves) else Pace.USUAL
     if begins:
         background_rate.slow_start()
+
+
+def _misses_copies(record: RingRecord) -> bool:
+    """Whether a partition has fewer than ``safe_n`` copies, or has lost its quorum. Any others that
+    it lacks are extra, and can wait."""
+    lost = {member.node_id for member in record.members if member.state is MemberState.LOST}
+    parts = {part for owners in set(record.owners) for part in record.by_region(owners).values()}
+    return any(len(set(it) - lost) < max(record.safe_n, len(it) // 2 + 1) for it in parts)
 
 
 def adapt_rate(state: ProcessState, now: float, lag: float) -> list[Effect]:

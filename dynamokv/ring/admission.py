@@ -1,0 +1,82 @@
+"""Admission of moves: which of the planned ones begin now. The others wait for a later record.
+
+The leader passes every plan through ``admit``, whatever has caused it: a join, a leave, a removal,
+a hand-over, regrouping, or a change of ``n``.
+
+Rules:
+    - A move begins only if each new owner has room for it (``room.py``). So a change goes in steps
+      that fit. The partitions with the fewest copies get the room first.
+    - A copy is *extra* if its partition keeps ``safe_n`` owners without it. Few partitions get
+      extra copies at a time, because a partition that moves has no local reads.
+    - A move that hangs takes no place of these few, or it would block all others.
+    - Each member that is to get extra copies is always getting one. A newcomer takes a pause for
+      the end of its join.
+    - A move is never slowed if it replaces an owner that is lost, or about to stop.
+"""
+
+from __future__ import annotations
+
+from math import ceil
+from typing import Final
+
+from dynamokv.ring.record import MemberState, RingRecord
+from dynamokv.ring.record_plan import Moves
+from dynamokv.ring.regions import Owners, have_all_writes
+from dynamokv.ring.replanning import Presence
+from dynamokv.ring.room import RoomLedger
+from dynamokv.types import NodeId
+
+EXTRA_SHARE: Final = 1 / 8
+"""The share of all partitions that get extra copies at a time. Each step takes two records."""
+
+
+def admit(record: RingRecord, planned: Moves, ledger: RoomLedger, presence: Presence) -> Moves:
+    """The planned moves that begin now. They are booked in the ledger."""
+    pace, admitted = _ExtraCopies(record, presence), Moves()
+    staying = {it.node_id for it in record.members if it.state is MemberState.UP}
+    for partition in sorted(planned, key=lambda it: len(staying.intersection(record.owners[it]))):
+        following = planned[partition]
+        if pace.allows(partition, following) and ledger.book(partition, following):
+            pace.count(partition, following)
+            admitted[partition] = following
+    return admitted
+
+
+class _ExtraCopies:
+    """The moves that make extra copies, and do not hang."""
+
+    def __init__(self, record: RingRecord, presence: Presence) -> None:
+        self._record, self._working = record, presence.up - presence.full
+        lost = {it.node_id for it in record.members if it.state is MemberState.LOST}
+        self._ending = lost | presence.exiting
+        self._partitions, self._takers = set[int](), set[NodeId]()
+        for partition, move in enumerate(record.moves):
+            if move is not None:
+                self.count(partition, move.next_owners)
+
+    def allows(self, partition: int, following: Owners) -> bool:
+        if not (takers := self._extra_takers(partition, following)):
+            return True
+        has_place = len(self._partitions) < ceil(self._record.partitions * EXTRA_SHARE)
+        is_due = has_place or partition in self._partitions or not takers <= self._takers
+        return is_due and not self._hangs(partition, takers)
+
+    def count(self, partition: int, following: Owners) -> None:
+        takers = self._extra_takers(partition, following)
+        if takers and not self._hangs(partition, takers):
+            self._partitions.add(partition)
+            self._takers |= takers
+
+    def _extra_takers(self, partition: int, following: Owners) -> set[NodeId]:
+        """The new owners of this move, if all of their copies are extra."""
+        record, owners = self._record, self._record.owners[partition]
+        if record.n == record.safe_n or self._ending.intersection(owners):
+            return set()
+        takers = set(following).difference(owners)
+        kept = record.by_region([it for it in following if it in owners])
+        is_safe = all(len(kept.get(name, ())) >= record.safe_n for name in record.by_region(takers))
+        return takers if is_safe else set()
+
+    def _hangs(self, partition: int, takers: set[NodeId]) -> bool:
+        has_sources = have_all_writes(self._record, self._record.owners[partition], self._working)
+        return not (has_sources and takers <= self._working)
