@@ -135,7 +135,11 @@ class MemberNode:
         self.older_clients = OlderClients(state)
         self.scans = Scans(state, self.older_clients)
         self.anti_entropy = anti_entropy = AntiEntropyScheduler(
-            state, life.transfers.on_equal, life.transfers.on_step, self._is_held_back
+            state,
+            life.transfers.on_equal,
+            life.transfers.on_step,
+            self._is_held_back,
+            lambda *fetched: self.room_guard.refuses(*fetched),
         )
         self.room_guard = RoomGuard(
             state, life.transfers, life.changes.rooms, anti_entropy.wake, life.awaits_share

@@ -61,7 +61,7 @@ from dynamokv.protocol.repair.anti_entropy.responder import NOTICE_SECONDS_MAX, 
 from dynamokv.protocol.repair.anti_entropy.root_comparison import ROOTS_MAX, RootComparison
 from dynamokv.protocol.replica.damage import UnreadableTree
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import Refused, RefusedReason
+from dynamokv.wire.messages import Fetched, Refused, RefusedReason
 
 
 class SlowRounds:
@@ -146,6 +146,7 @@ class AntiEntropyScheduler(Mechanism):
             stalled, and whether it is over.
         is_held_back: whether a partition has to wait, because a bulk copy (*stream*) is filling it,
             or its copy has no room.
+        lacks_room: whether the copy of a partition has no room for these fetched records.
 
     Attributes:
         calls: sends the requests of the sessions, and passes each answer or timeout to
@@ -161,9 +162,11 @@ class AntiEntropyScheduler(Mechanism):
         on_equal: Callable[[NodeId, int], bool],
         on_step: Callable[[NodeId, int, bool, bool], None],
         is_held_back: Callable[[int], bool],
+        lacks_room: Callable[[int, Sequence[bytes]], bool],
     ) -> None:
         self.state = state
         self.on_equal, self.on_step, self.is_held_back = on_equal, on_step, is_held_back
+        self.lacks_room = lacks_room
         self.responder = ExchangeResponder(state)
         self._abroad = ComparisonsAbroad(state)
         self.calls = RpcCaller(
@@ -504,7 +507,7 @@ class AntiEntropyScheduler(Mechanism):
 
     def _on_outcome(self, call: Rpc[ExchangeSession], answer: RpcResult) -> list[Effect]:
         session, now = call.subject, self.state.clock.monotonic()
-        if self.is_held_back(session.partition):
+        if type(answer) is Fetched and self.lacks_room(session.partition, answer.records):
             self._drop(session)
             self._schedule(session.peer, session.partition)
             return []

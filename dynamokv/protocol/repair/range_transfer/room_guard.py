@@ -2,8 +2,9 @@
 
 The leader plans by the average size of a partition (``ring/room.py``), and a leader of an earlier
 release does not plan for room at all. So each member also guards its own *reserve*, the last part
-of its limit, which is kept for puts. Streams and anti-entropy ask ``holds_back`` before they fetch.
-``upkeep`` measures the member's ``MemberRoom``, which the other members are told.
+of its limit, which is kept for puts. Streams and anti-entropy ask ``holds_back`` before they fetch,
+and anti-entropy also whether it ``refuses`` what has come. ``upkeep`` measures the member's
+``MemberRoom``, which the other members are told.
 
 Rules:
     - Only the first phase of a copy is held back. A joint one lacks only the latest writes, and
@@ -18,7 +19,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import Final, Protocol
 
@@ -35,6 +36,9 @@ from dynamokv.wire.messages import JoinReason
 STOP_SECONDS: Final = 2.0
 """Copies are held back for this long before they count as stopped. A store takes a second to
 notice what was deleted."""
+
+ROW_BYTES: Final = 200
+"""About what a store needs for a row beside its record."""
 
 SHRUNK_SHARE: Final = 7 / 8
 """The owners of a large partition have shrunk if they store less than this share of before."""
@@ -53,7 +57,7 @@ class RoomGuard(Mechanism):
     """The guard of one member. It does nothing if the store has no limit.
 
     Args:
-        on_room: called when copies that were held back may go on.
+        on_room: called when copies that were held back should ask again.
         awaits_share: whether this member is new, and its start waits for its partitions.
     """
 
@@ -71,6 +75,8 @@ class RoomGuard(Mechanism):
         self._lasting = store if isinstance(store, HasLastingData) else None
         self._owned = self._held = self._stopped = frozenset[int]()
         self._has_held_back = False
+        self._refused: dict[int, int] = {}  # by partition, the size of records that did not fit
+        self._growth = 1.0  # what the store needs for a byte of the latest records
         self._short_since = inf
         # By partition: its assumed size, and what its owners stored when that was assumed.
         self._large: dict[int, tuple[int, int]] = {}
@@ -78,9 +84,23 @@ class RoomGuard(Mechanism):
     def holds_back(self, partition: int, coming_bytes: int = 0) -> bool:
         """Whether nothing more may be copied of this partition now. ``coming_bytes``: of rows that
         were fetched, and are not in the store yet."""
-        is_held_back = self._is_unfinished(partition) and self._is_short(coming_bytes)
+        if not self._is_unfinished(partition):
+            return False
+        is_held_back = self._refused.get(partition, 0) + coming_bytes >= self._bytes_left()
         self._has_held_back |= is_held_back
         return is_held_back
+
+    def refuses(self, partition: int, records: Sequence[bytes]) -> bool:
+        """Whether these fetched records must not be stored. The partition is then held back until
+        they would fit, or it would fetch them again at once."""
+        self._refused.pop(partition, None)
+        if not (sizes := [len(record) for record in records if record]):
+            return False
+        size_bytes = sum(sizes) + len(sizes) * ROW_BYTES
+        self._growth = size_bytes / sum(sizes)
+        if is_refused := self.holds_back(partition, size_bytes):
+            self._refused[partition] = size_bytes
+        return is_refused
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         state, me = self._state, self._state.node_id
@@ -99,14 +119,15 @@ class RoomGuard(Mechanism):
         copied = [p for p, copy in copies.moving.items() if copy.done or copy.joint]
         leftovers = self._held.intersection(copies.leftovers.partitions)
         self._held = self._owned.union(copied, leftovers)
-        is_short = self._is_short(0)
-        if self._has_held_back and not is_short:
+        self._refused = {p: size for p, size in self._refused.items() if self._is_unfinished(p)}
+        if self._has_held_back:
             self._has_held_back = False
             self._on_room()
-        is_stuck = is_short and leftovers.isdisjoint(copies.leftovers.deletable())
+        left, unfinished = self._bytes_left(), filter(self._is_unfinished, copies.moving)
+        short = frozenset([p for p in unfinished if self._refused.get(p, 0) >= left])
+        is_stuck = short and leftovers.isdisjoint(copies.leftovers.deletable())
         self._short_since = min(self._short_since, now) if is_stuck else inf
-        stops = now - self._short_since >= STOP_SECONDS
-        effects = self._stop(frozenset(filter(self._is_unfinished, copies.moving if stops else ())))
+        effects = self._stop(short if now - self._short_since >= STOP_SECONDS else frozenset())
         self._large = {
             partition: (size, stored)
             for partition, (size, stored) in self._large.items()
@@ -125,9 +146,11 @@ class RoomGuard(Mechanism):
             return []
         assert self._store is not None
         average = round(partition_bytes(self._reports.known))
-        for partition in filter(self._state.trees.rows, sorted(new)):
-            size, _ = self._large.get(partition, (average, 0))
-            self._large[partition] = 2 * size, self._stored_by(partition)
+        for partition in sorted(new):
+            refused = self._refused.get(partition, 0)
+            if refused or self._state.trees.rows(partition):
+                size, _ = self._large.get(partition, (average, 0))
+                self._large[partition] = max(2 * size, refused), self._stored_by(partition)
         text = self._store.bound.text()
         if self._awaits_share():
             text = f"this member's share of the data does not fit: {text}"
@@ -139,13 +162,13 @@ class RoomGuard(Mechanism):
         copy = self._copies.moving.get(partition)
         return copy is not None and not (copy.joint or copy.done or partition in self._owned)
 
-    def _is_short(self, coming_bytes: int) -> bool:
-        """Whether the store reaches its reserve with these bytes."""
+    def _bytes_left(self) -> float:
+        """What the store may take before it reaches its reserve."""
         if self._store is None:
-            return False
+            return inf
         limit_bytes = self._store.limit_bytes
-        coming_bytes += self._state.reader.queued_bytes
-        return self._used_bytes() + coming_bytes >= limit_bytes - reserve_of(limit_bytes)
+        queued_bytes = self._state.reader.queued_bytes * self._growth
+        return limit_bytes - reserve_of(limit_bytes) - self._used_bytes() - queued_bytes
 
     def _used_bytes(self) -> float:
         assert self._store is not None
