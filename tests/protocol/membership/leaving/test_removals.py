@@ -137,6 +137,17 @@ def test_five_copies_survive_two_members_that_are_away():
     ring.check()
 
 
+def test_a_raise_of_n_adds_no_copies_to_what_absent_members_hold():
+    """A write from before may be on an owner and in a hint, however many owners there are now."""
+    ring, leader, *_, other, away = ring_of(7)
+    ring.kill(other)
+    record, now = overdue(ring, leader, away)
+    raised = replace(record, n=7, owners=(tuple(record.region_of),) * record.partitions)
+    assert "last copy" in removals(leader)._obstacle(raised, away.state.node_id, now)
+    removals(leader)._quorum_then.clear()
+    assert not removals(leader)._risk(raised, away.state.node_id, now)
+
+
 # --- the time -------------------------------------------------------------------------------------
 
 
