@@ -2,7 +2,7 @@
 
 import re
 import shlex
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -176,6 +176,27 @@ def test_a_raise_of_n_passes_but_a_member_that_joins_meanwhile_does_not():
         assert "n=5; keys have 3 to 5 now" in "".join(summary(status | {"replicas_max": 5}, {}))
         reports[ring[4].node_id]["members"][ring[4].node_id]["joining"] = True
         assert not check(with_reports(status, reports), kv, [], [])[0]
+
+
+@pytest.mark.slow
+def test_a_ring_is_well_at_every_moment_of_a_raise_and_of_a_lowering():
+    with Ring(5, partitions=32) as ring:
+        ring.advance(3)
+        kv, seen = ring[0], set()
+
+        def has_reached(n):
+            status = kv.status()
+            joining = any(it["joining"] for it in status["members"].values())
+            assert not (status["degraded"] or status["lacks_copies"] or joining)
+            if status["changes"]:
+                seen.add((status["n"], status["adds_extra_copies"]))
+            return status["replicas"] == status["replicas_max"] == n
+
+        for n in (5, 3):
+            with suppress(dynamokv.DynamoKVError):
+                kv.change_n(n, timeout=0.01)  # the change goes on
+            ring.cluster.run_until(partial(has_reached, n), 120, every=0.05)
+        assert seen - {(3, False)} == {(5, True)}  # a lowering may end between two looks
 
 
 def test_an_unset_url_is_named(capsys):
