@@ -187,7 +187,7 @@ def test_a_ring_is_well_at_every_moment_of_a_raise_and_of_a_lowering():
         def has_reached(n):
             status = kv.status()
             joining = any(it["joining"] for it in status["members"].values())
-            assert not (status["degraded"] or status["lacks_copies"] or joining)
+            assert not any((status["degraded"], status["lacks_copies"], joining))
             if status["changes"]:
                 seen.add((status["n"], status["adds_extra_copies"]))
             return status["replicas"] == status["replicas_max"] == n
