@@ -220,6 +220,7 @@ MESSAGES: tuple[Message, ...] = (
     m.WantN(1, 6, 7),
     vitals.StoreRoom(900, 1000, [0, 3], [5], [5, 6], [200, 400]),
     vitals.OwnFault("is in doubt", True),
+    stops.QuorumThen(b"d" * 16, 4),
 )
 
 MODEST: tuple[Message, ...] = (

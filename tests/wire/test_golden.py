@@ -224,6 +224,7 @@ TAGS = [
     (158, "StoreRoom", "used_bytes limit_bytes held stopped large large_bytes"),
     (162, "WantN", "id n since"),
     (165, "OwnFault", "text in_doubt"),
+    (166, "QuorumThen", "member holders"),
 ]
 
 

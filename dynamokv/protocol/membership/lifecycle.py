@@ -284,6 +284,7 @@ class Lifecycle(Mechanism):
             stops.CopyProgress: self.hand_over.on_progress,
             stops.Absence: self.changes.removals.on_absence,
             stops.GivenUp: self.changes.removals.on_given_up,
+            stops.QuorumThen: self.changes.removals.on_quorum_then,
             **dict.fromkeys(get_args(VoteAnswer), self.on_vote_answer),
         }
         self.gated = {m.CopyReport: lambda _, *received: self.changes.on_report(*received)}

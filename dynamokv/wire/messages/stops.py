@@ -50,3 +50,12 @@ class GivenUp(NamedTuple):
 
     member: MemberId
     others: int
+
+
+@message(166)
+class QuorumThen(NamedTuple):
+    """Follows an ``Absence``: a write quorum had this many holders when that member went away. It
+    needs ``Feature.CHANGE_OF_N``."""
+
+    member: MemberId
+    holders: int

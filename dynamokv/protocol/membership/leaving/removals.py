@@ -30,7 +30,8 @@ Rules:
       each partition, unless none of them is an owner.
     - That quorum is of the owners that partitions had when the member went away, because its writes
       are from before. A later, larger one would count copies that those writes never had. A later,
-      smaller one would keep the last of several dead members for ever.
+      smaller one would keep the last of several dead members for ever. A process that has started
+      since then takes the quorum of ``safe_n`` owners, until another member tells it better.
     - A holder is missing if it is away, in doubt, has a full disk, or is lost and not replaced yet.
       So is one that has just returned, because it may not have reported a doubt yet.
     - One that was given up stays missing for the members that were away with it. No move has
@@ -60,7 +61,7 @@ from dynamokv.ring.regions import is_cut_off
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.probes import ProbedState
-from dynamokv.wire.messages.stops import Absence, GivenUp
+from dynamokv.wire.messages.stops import Absence, GivenUp, QuorumThen
 
 PAUSE_SECONDS: Final = 3.0
 PAUSE_SHARE: Final = 0.1
@@ -169,7 +170,8 @@ class Removals:
 
     def _quorum_of(self, record: RingRecord, peer: NodeId) -> int:
         """The fewest holders of a write that this absent member has acknowledged."""
-        owners = min(max(record.safe_n, record.replicas), record.n)
+        is_witness = peer in self.state.peers.seen_up or record.level < Feature.CHANGE_OF_N
+        owners = min(max(record.safe_n, record.replicas if is_witness else 0), record.n)
         return self._quorum_then.get(peer) or replicas_needed(Consistency.QUORUM, owners)
 
     def _given_up(self, peer: NodeId, besides: Collection[NodeId] = ()) -> int:
@@ -178,8 +180,8 @@ class Removals:
         return len(gone) + self._given_up_earlier.get(peer, 0)
 
     def _tell_returned(self, now: float) -> list[Effect]:
-        """Tell the members that have just returned for how long each absent one has been away, and
-        how many holders were given up meanwhile."""
+        """Tell the members that have just returned for how long each absent one has been away, how
+        many holders were given up meanwhile, and the quorum of its writes."""
         features = self.state.features
         peers = sorted(self._returned_at.keys() & self.state.peers.up)
         absences = [
@@ -188,9 +190,11 @@ class Removals:
             if self._is_declared_down(member)
         ]
         losses = [GivenUp(it, count) for it in self._away_with if (count := self._given_up(it))]
+        quorums = [QuorumThen(*it) for it in self._quorum_then.items()]
+        news = {Feature.HAND_OVER: absences, Feature.CUSTODY: losses, Feature.CHANGE_OF_N: quorums}
         return [
             Send(peer, message)
-            for feature, messages in ((Feature.HAND_OVER, absences), (Feature.CUSTODY, losses))
+            for feature, messages in news.items()
             for peer in peers
             if features.supports(peer, feature)
             for message in messages
@@ -210,6 +214,13 @@ class Removals:
         if member in self._away_with and member not in self.state.peers.seen_up:
             known = self._given_up_earlier.get(member, 0)
             self._given_up_earlier[member] = max(known, message.others)
+        return []
+
+    def on_quorum_then(self, _: bytes, message: QuorumThen) -> list[Effect]:
+        """Take that quorum over. The sender knows it, or has assumed the smallest."""
+        member = NodeId(message.member)
+        if member in self._quorum_then and member not in self.state.peers.seen_up:
+            self._quorum_then[member] = max(self._quorum_then[member], message.holders)
         return []
 
     def due(self, record: RingRecord, now: float) -> NodeId | None:

@@ -13,7 +13,7 @@ from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.ring.record import MemberState
 from dynamokv.wire.messages import Management
-from dynamokv.wire.messages.stops import Absence
+from dynamokv.wire.messages.stops import Absence, QuorumThen
 from tests.protocol.joining import seeking
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
 
@@ -146,6 +146,22 @@ def test_a_raise_of_n_adds_no_copies_to_what_absent_members_hold():
     assert "last copy" in removals(leader)._obstacle(raised, away.state.node_id, now)
     removals(leader)._quorum_then.clear()
     assert not removals(leader)._risk(raised, away.state.node_id, now)
+
+
+def test_a_later_process_assumes_the_smallest_quorum_until_it_is_told():
+    ring, leader, *_, other, away = ring_of(7, n=7)
+    ring.kill(other)
+    record, now = overdue(ring, leader, away)
+    peer, kept = away.state.node_id, removals(leader)
+    kept.on_quorum_then(other.state.node_id, QuorumThen(peer, 5))
+    assert kept._quorum_then[peer] == 4
+
+    leader.state.peers.seen_up.remove(peer)
+    kept._quorum_then.clear()
+    kept.tick(now)
+    assert "last copy" in kept._risk(record, peer, now)
+    kept.on_quorum_then(other.state.node_id, QuorumThen(peer, 4))
+    assert not kept._risk(record, peer, now)
 
 
 # --- the time -------------------------------------------------------------------------------------
