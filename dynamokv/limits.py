@@ -143,7 +143,7 @@ READ_LEASE_SECONDS: Final = 0.5
 """The default term of a read lease. Writes wait a little longer for a holder that has died."""
 
 READ_LEASE_STRETCH_MAX: Final = 3
-"""Between far members, a lease lasts up to this many times ``read_lease``."""
+"""Between far or many owners, a lease lasts up to this many times ``read_lease``."""
 
 READ_LEASE_IDLE_SECONDS: Final = 60
 """A member keeps its read leases for this long after its last read."""

@@ -1,8 +1,11 @@
-"""The *lease time* of one member: the setting ``read_lease``, or longer if members are far apart.
+"""The *lease time* of one member: the setting ``read_lease``, or longer if owners are far or many.
 
 A holder counts a lease from when it asked, so a round trip of it is lost on the way. Far members
-therefore stretch the time. But a member that restarts has to wait out the leases that it may have
-granted, and has measured no distance yet. One stored row tells it that they may have been long::
+therefore stretch the time. So do many owners: each renews its leases with all others, so a member's
+renewals would grow with ``n``. The price is a longer wait of writes when a holder dies.
+
+A member that restarts has to wait out the leases that it may have granted, and has measured no
+distance yet. One stored row tells it that they may have been long::
 
     long leases row = version u8 = 1         there while a longer lease or loan may be running
 
@@ -14,6 +17,7 @@ feature.
 
 Rules:
     - The time is ``ROUND_TRIPS`` times the longest round trip, if that exceeds ``read_lease``.
+    - With more than ``GRANTORS`` other owners of a key, it grows in proportion to their number.
     - A member neither grants nor holds a longer lease before the row is durable.
     - It deletes the row when it uses no leases, and the last long one has ended.
 """
@@ -35,6 +39,9 @@ LONG_LEASES: Final = b"\x01"
 
 ROUND_TRIPS: Final = 6
 """With fewer, the loan of a far borrower would end between two renewals."""
+
+GRANTORS: Final = 4
+"""A holder sends no more renewals a second than to this many grantors, those of ``n=5``."""
 
 MARGIN: Final = 1.15
 """A grantor counts a lease longer than its holder by this factor, because the holder's clock may
@@ -65,12 +72,12 @@ class LeaseTerm:
         self._needed_until = self.assumed_until
 
     def adapt(self, now: float, *, is_used: bool) -> list[Effect]:
-        """Follow the round trips. ``is_used``: this member holds or grants leases."""
+        """Follow round trips and owners. ``is_used``: this member holds or grants leases."""
         state, reader, settings = self._state, self._reader, self._state.settings
         longest = min(
             settings.read_lease * limits.READ_LEASE_STRETCH_MAX, settings.request_timeout / 2
         )
-        wanted = min(ROUND_TRIPS * state.round_trips.farthest, longest)
+        wanted = min(max(ROUND_TRIPS * state.round_trips.farthest, self._for_owners()), longest)
         # A long lease may just have been granted, so the row has to stay until that has ended.
         if self.seconds > settings.read_lease:
             self._needed_until = now + self._usual * limits.READ_LEASE_STRETCH_MAX
@@ -91,6 +98,13 @@ class LeaseTerm:
             return []
         self._has_row = True
         return [Write(reader.stage([(LONG_LEASES_ROW, LONG_LEASES)]), synced=True)]
+
+    def _for_owners(self) -> float:
+        """The time that the number of owners asks for. A ``read_lease`` above the default has few
+        renewals already. Owners in other regions count by their distance instead."""
+        ring, seconds = self._state.ring, self._state.settings.read_lease
+        owners = min(ring.record.n, max(map(len, ring.owners))) if ring.owners else 0
+        return min(seconds, limits.READ_LEASE_SECONDS) * (owners - 1) / GRANTORS
 
     def _stored(self) -> bytes | None:
         """The row; empty if there is none, and ``None`` if it cannot be read."""

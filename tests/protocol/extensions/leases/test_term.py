@@ -1,4 +1,4 @@
-"""The lease time follows the distance of the members, and a restart honours it."""
+"""The lease time follows the distance and number of the owners, and a restart honours it."""
 
 from dataclasses import replace
 
@@ -65,6 +65,21 @@ def test_the_term_is_some_round_trips_within_its_bounds(round_trip, options, sec
     assert (LONG_LEASES_ROW in lone.store.rows) == (seconds > TERM)
     asked = lone.ask_for_leases() | sent(LeaseRequest, lone.after(seconds / 4))
     assert {it.term_ms for it in asked.values()} == {round(seconds * 1000)}
+
+
+@pytest.mark.parametrize(
+    ("n", "owners", "read_lease", "seconds"),
+    [(5, 5, TERM, TERM), (6, 6, TERM, 0.625), (9, 9, TERM, 1), (9, 4, TERM, TERM), (9, 9, 2, 2)],
+)
+def test_the_term_grows_with_more_than_five_owners(n, owners, read_lease, seconds):
+    lone = with_a_far_peer(0, read_lease=read_lease, request_timeout=10)
+    ring, term = lone.state.ring, lone.state.leases.term
+    ring.topology = replace(ring.topology, n=n)
+    ring.owners = (tuple(bytes([at]) * 16 for at in range(owners)), *ring.owners[1:])
+    lone.store.rows[LONG_LEASES_ROW] = LONG_LEASES
+    term.start(is_damaged=False)
+    assert term.adapt(lone.state.clock.monotonic(), is_used=True) == []
+    assert term.seconds == seconds
 
 
 def test_no_longer_lease_is_granted_before_the_row_is_durable():

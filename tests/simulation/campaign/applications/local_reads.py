@@ -25,7 +25,7 @@ from dynamokv.errors import DynamoKVError
 from dynamokv.protocol.base.effects import Event, Received, Tick
 from dynamokv.protocol.extensions.leases.grantor.answers import OVERDUE_SHARE
 from dynamokv.protocol.extensions.leases.replies import reply_from
-from dynamokv.protocol.extensions.leases.term import MARGIN
+from dynamokv.protocol.extensions.leases.term import GRANTORS, MARGIN
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
@@ -75,6 +75,7 @@ class LeaseReaders(Application):
         self._told = dict.fromkeys(COUNTERS, 0)
         self._increments = 0
         self._judged: dict[tuple[Process, bytes], object] = {}
+        self._had_many_owners = False  # which stretch the lease time
         self._excused: set[tuple[Process, int]] = set()
 
     def warm_up(self) -> None:
@@ -220,6 +221,8 @@ class LeaseReaders(Application):
         world = self.world
         awake_ns = world.now_ns - nanoseconds(LATE_SECONDS)
         for member in world.members():
+            topology = member.state.ring.topology
+            self._had_many_owners |= topology is not None and topology.n - 1 > GRANTORS
             if member.paused or world.resumed_ns(member) > awake_ns:
                 continue
             for held in member.state.leases.answers.held.values():
@@ -228,7 +231,7 @@ class LeaseReaders(Application):
                     term = max(term, limits.READ_LEASE_SECONDS)
                 # After a restart, it honours long leases before it has measured any distance.
                 is_far = member.state.round_trips.distances or world.cluster.network.round_trips_ns
-                if is_far or member.state.health.store_damaged:
+                if is_far or self._had_many_owners or member.state.health.store_damaged:
                     term = member.state.patience(term * limits.READ_LEASE_STRETCH_MAX)
                 seconds = member.clock.monotonic() - held.since
                 renewed = MARGIN if (member, held.operation.id) in self._excused else 0

@@ -163,7 +163,8 @@ class Grants:
         # The grantor counts longer by ``MARGIN``, because the holder's clock may run slower.
         lease.until = max(lease.until, now + term_ms / 1000 * MARGIN)
         lease.takes_notices = not request.stamp
-        self.make_notices()
+        if self.answered:
+            self.make_notices()
         self.outdated.discard(holder)
         # The id of this member's own run.
         run = self._state.load.queue_delay.life

@@ -51,7 +51,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from math import ceil, inf
-from operator import sub
+from operator import attrgetter, sub
 from typing import Any, Final
 
 from dynamokv import limits
@@ -80,6 +80,8 @@ back. The leases are returned at more than that many, and are asked for again at
 
 LAGS: Final = "this member's event loop is often blocked, so writes would wait for it"
 NOT_READ: Final = "this member's keys are not being read"
+
+_UNTIL, _UNTIL_MS = attrgetter("until"), attrgetter("until_ms")
 
 _REFUSALS: Final[dict[int, str]] = {
     wire.RefusalReason.SWITCHED_OFF: "has read_lease=0",
@@ -359,8 +361,8 @@ class LeaseHolder:
         seconds = self._lease_seconds if self._state.leases.leased else 0
         wall_ms = self._state.clock.wall_ms()
         self._state.leases.copies.until = until = (
-            min([now + seconds, *(grantor.until for grantor in granted)]),
-            min([wall_ms + round(seconds * 1000), *(grantor.until_ms for grantor in granted)]),
+            min([now + seconds, *map(_UNTIL, granted)]),
+            min([wall_ms + round(seconds * 1000), *map(_UNTIL_MS, granted)]),
         )
         self._gate.set(self._state.node_id, until if self._state.leases.leased else None)
 

@@ -1,0 +1,80 @@
+"""What a member pays for many owners, and that its reads are local among them."""
+
+from collections import Counter
+from functools import partial
+
+import pytest
+
+from dynamokv.protocol.base.effects import Send
+from dynamokv.testing import Ring
+from tests.cost.counting import calls_of
+
+pytestmark = [pytest.mark.slow, pytest.mark.unmeasured]
+
+KEYS = [f"key {number}" for number in range(19)]
+
+UPKEEP_MAX = {3: (5000, 38), 6: (6800, 72), 9: (6800, 72)}
+"""Function calls and messages of one member in a second, while all hold leases. By owners."""
+
+AT_REST_MAX = 1700, 6
+"""The same without leases, for any number of owners."""
+
+WRITE_MAX = 225
+"""Function calls of a lone write, for each holder. All counts include those of the simulator."""
+
+
+def ring_of(owners):
+    """A ring in which each member owns every key, and the count of the messages that they send."""
+    ring, sent = Ring(owners, n=owners, read_lease=0.5, partitions=16), Counter()
+    ring.cluster.watchers.append(
+        lambda _, __, effects: sent.update(
+            type(it.message).__name__ for it in effects if type(it) is Send
+        )
+    )
+    ring.advance(3)
+    return ring, sent
+
+
+def upkeep(ring, sent, seconds=2):
+    sent.clear()
+    calls = calls_of(partial(ring.advance, seconds))
+    return calls / seconds / len(ring), sent.total() / seconds / len(ring)
+
+
+def play_b(ring, rounds):
+    """Each member makes nineteen reads for each of its writes. Returns the reads that missed."""
+    before = misses(ring)
+    for turn in range(rounds):
+        for at, node in enumerate(ring):
+            assert len([node.get(key) for key in KEYS]) == len(KEYS)
+            node.put(KEYS[(turn + at) % len(KEYS)], turn)
+        ring.advance(0.5)
+    return misses(ring) - before
+
+
+def misses(ring):
+    return sum(sum(node.status()["local_reads"]["misses"].values()) for node in ring)
+
+
+@pytest.mark.parametrize("owners", UPKEEP_MAX)
+def test_reads_are_local_and_upkeep_does_not_grow_with_the_owners(owners):
+    """A member of nine sent 128 messages a second for its leases, and one of three 32."""
+    ring, sent = ring_of(owners)
+    with ring:
+        calls, messages = upkeep(ring, sent)
+        assert 0 < calls <= AT_REST_MAX[0]
+        assert 0 < messages <= AT_REST_MAX[1]
+
+        assert play_b(ring, 8) > 0
+        sent.clear()
+        assert play_b(ring, 4) == 0
+        assert sent["Replicate"] == 4 * owners * (owners - 1)  # one for each write and holder
+        assert not sent.keys() & {"Fetch", "DropCopies", "WritesSettled", "LeaseReturned"}
+
+        cheapest = min(calls_of(partial(ring[0].put, key, 0)) for key in KEYS[:5])
+        assert cheapest <= WRITE_MAX * owners
+
+        calls, messages = upkeep(ring, sent)
+        assert sent["LeaseGranted"] > 0
+        assert calls <= UPKEEP_MAX[owners][0]
+        assert messages <= UPKEEP_MAX[owners][1]
