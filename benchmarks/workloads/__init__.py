@@ -54,6 +54,7 @@ ALIASES: Final = {
     "peers": "ycsb --parts peers",
     "latency": "ycsb --parts latency",
     "sustained": "ycsb --parts sustained",
+    "raised": "ycsb --parts raised",
     "life": "storage --parts life",
     "spike": "overload",
     "many": "ycsb --parts sustained",

@@ -32,6 +32,9 @@ WORKLOADS: Final = {
 }
 """The percentage of each operation."""
 
+MIXES: Final = WORKLOADS | {"B99": {"read": 99, "update": 1}}
+"""YCSB's workloads, and a variant of B with fewer writes."""
+
 P99_TARGETS_MS: Final = {
     "read": 10,
     "scan": 50,
@@ -128,7 +131,7 @@ class YcsbLoad(Load):
         self._inserted: list[str] = []
         self._new_numbers = itertools.count(random.getrandbits(63))  # Other processes insert too.
         self._rank = zipfian(records if workload == "D" else RANKS)
-        mix = list(Counter(WORKLOADS[workload]).elements()) * 10
+        mix = list(Counter(MIXES[workload]).elements()) * 10
         random.shuffle(mix)
         calls = {
             "read": self._read,

@@ -193,3 +193,17 @@ def test_a_ring_size_has_its_costs_and_six_members_have_a_control(size, source, 
         assert 0 <= found[f"{group}.A.control.no_lease"] <= found[f"{group}.A.control.remote"]
         ratio = found[f"{group}.A.dynamokv.cpu"] / found[f"{group}.A.control.cpu"]
         assert found[f"{group}.A.control.ratio"] == pytest.approx(ratio, rel=0.01)
+
+
+@pytest.mark.program
+@pytest.mark.skipif(not HAS_PROC, reason="CPU time comes from /proc")
+def test_a_raised_ring_is_compared_with_an_unraised_one_and_with_rings_of_three(tmp_path):
+    output = tmp_path / "latest.json"
+    command = "ycsb --parts raised --quick --members 6 --cases B"
+    assert main([*command.split(), f"--output={output}"]) == 0
+    found = {row["name"]: row["median"] for row in json.loads(output.read_bytes())["rows"]}
+    for group in "ycsb.raised.6.B", "ycsb.raised.6.B99":
+        for other in "unraised", "control":
+            ratio = found[f"{group}.dynamokv.cpu"] / found[f"{group}.{other}.cpu"]
+            assert found[f"{group}.{other}.ratio"] == pytest.approx(ratio, rel=0.01)
+    assert found["ycsb.failed"] == 0

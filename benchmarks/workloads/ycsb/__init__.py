@@ -13,9 +13,12 @@ turns of one round. A store that is not installed is named and skipped.
   network    A, B and F with a round trip of 1 ms, against the three peers.
   rings      A, B and F against a ring of six, of which three call, and a ring with a secret.
   layers     the CPU time that each layer adds to a call of A.
+  raised     the CPU time of a call in rings of 3, 6 and 9 --members, whose n was raised to their
+             size: against as many members with n=3, and as many in rings of three. Its cases are A,
+             B, C, and with B also 99 % reads.
 
 With --against REVISION, a ring of that revision is the only other store, and the default parts are
-`peers` and `latency`.
+`peers`, `latency` and `raised`.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ from typing import Final, NamedTuple
 from benchmarks.harness import background, local_reads, network, page, servers
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
 from benchmarks.harness.network import LOOPBACK, Network
-from benchmarks.workloads.ycsb import deployments, layers
+from benchmarks.workloads.ycsb import deployments, layers, raised, sizes
 from benchmarks.workloads.ycsb.deployments import OURS, TITLES, Deployment
 from benchmarks.workloads.ycsb.peers import PEERS
 from dynamokv.bench.child import Processes
@@ -112,6 +115,7 @@ FIGURES: Final = {
     **{f"{it}.{name}": Figure(GROUPS[it], *row) for it in GROUPS for name, row in ROWS.items()},
     **{f"ycsb.{name}": Figure(WORK, label, "times") for name, label in background.JOBS.items()},
     **network.figures("ycsb"),
+    **raised.FIGURES,
     "ycsb.failed": Figure("all stores and turns", "failed", "calls"),
     "ycsb.wrong": Figure("all stores and turns", "read a wrong value", "calls"),
 }
@@ -121,6 +125,7 @@ TARGETS: Final = {
         for case in PARTS["network"].cases
     },
     **{f"ycsb.{it}": Target("a sustained rate has them", at_least=1) for it in background.JOBS},
+    **raised.TARGETS,
     "ycsb.failed": Target("no store is offered more than its peak rate", at_most=0),
     "ycsb.wrong": Target("a read returns a value that was written", at_most=0, required=True),
 }
@@ -134,6 +139,7 @@ class Counts:
     rate, steady_seconds: the calls a second of all instances in `steady`, and its turn.
     callers: in each instance.
     steps: the turns of one search for the highest rate. Each halves the range that is left.
+    members, raised_keys: the sizes of the rings of `raised`, and their records.
     """
 
     rounds: int = 5
@@ -146,7 +152,9 @@ class Counts:
     callers: int = 16
     steps: int = 6
     mostly_reads: bool = False
-    parts: Sequence[str] = tuple(PARTS)
+    raised_keys: int = 6000
+    members: Sequence[str] = raised.SIZES
+    parts: Sequence[str] = (*PARTS, raised.NAME)
     cases: Sequence[str] = tuple(CASES)
     stores: Sequence[str] = (*PEERS, *PARTS["rings"].others)
     revision: str = ""
@@ -163,6 +171,8 @@ QUICK: Final = Counts(
     keys=300,
     callers=4,
     steps=2,
+    raised_keys=300,
+    members=("3",),
 )
 
 Rates = Mapping[str, float]
@@ -171,7 +181,9 @@ Stores = Mapping[str, Deployment]
 
 
 async def measure(counts: Counts, results: Results) -> None:
-    parts = ("peers", "latency") if counts.revision and counts.parts == FULL.parts else counts.parts
+    is_default = counts.revision and counts.parts == FULL.parts
+    named = ("peers", "latency", raised.NAME) if is_default else counts.parts
+    parts = [it for it in named if it in PARTS]
     others = {
         it: ["revision"] if counts.revision else _installed(it, counts, results) for it in parts
     }
@@ -194,9 +206,24 @@ async def measure(counts: Counts, results: Results) -> None:
                 }
                 await special.get(part, _throughput)(part, stores, counts, results)
                 net.report("ycsb", results)
+    if raised.NAME in named:
+        await raised.measure(_as_for_sizes(counts), results, failures)
     results.add("ycsb.failed", failures.errors.total())
     results.add("ycsb.wrong", failures.errors["WrongValue"])
     results.notes = [*dict.fromkeys(results.notes), *failures.error_lines()]
+
+
+def _as_for_sizes(counts: Counts) -> sizes.Counts:
+    return sizes.Counts(
+        rounds=counts.rounds,
+        warm_up_rounds=counts.rounds // 2,
+        seconds=counts.seconds,
+        keys=counts.raised_keys,
+        callers=counts.callers,
+        members=counts.members,
+        cases=counts.cases,
+        revision=counts.revision,
+    )
 
 
 def _installed(part: str, counts: Counts, results: Results) -> list[str]:

@@ -28,6 +28,7 @@ TITLES: Final = {
     OURS: "dynamokv",
     "revision": "other revision",
     "control": "rings of three",
+    "unraised": "with n=3",
     "six": "six members",
     "secret": "with a secret",
 } | {name: peer.title for name, peer in PEERS.items()}

@@ -152,6 +152,10 @@ class Side:
     async def frames(self) -> int:
         return sum([(await it.run(stores.counters))["frames_sent"] for it in self.members])
 
+    async def come_to_rest(self) -> None:
+        for job in _settle, _finish_repairs:
+            await asyncio.gather(*(member.run(job) for member in self.members))
+
     async def play(self, case: str, seconds: float, callers: int) -> Outcomes:
         return merged(await asyncio.gather(*(it.peak(case, seconds, callers) for it in self.rings)))
 
@@ -162,22 +166,23 @@ async def measure(counts: Counts, results: Results) -> None:
         return
     failures = Outcomes()
     for size, source in itertools.product(map(int, counts.members), counts.sources):
-        async with _sides(size, source, counts, failures) as sides:
+        async with started(size, source, counts, failures) as sides:
             for case in counts.cases:
                 progress(f"ring of {size}, {source}: {case}")
                 group = f"sizes.{size}.{source}.{case}"
                 if case == EVEN:
                     await _balance(group, sides, counts, results)
                 else:
-                    await _compare(group, case, sides, counts, results)
+                    await compare(group, case, sides, counts, results)
     results.add("sizes.failed", failures.errors.total())
     results.add("sizes.wrong", failures.errors["WrongValue"])
     results.notes += failures.error_lines()
 
 
-async def _compare(
+async def compare(
     group: str, case: str, sides: Mapping[str, Side], counts: Counts, results: Results
 ) -> None:
+    """Give the sides their turns of one case, and report their costs and ratios."""
     order = list(sides)
     for number in range(-counts.warm_up_rounds, counts.rounds):
         await results.turns.next()
@@ -226,10 +231,11 @@ async def _balance(group: str, sides: Mapping[str, Side], counts: Counts, result
 
 
 @contextlib.asynccontextmanager
-async def _sides(
-    size: int, source: str, counts: Counts, failures: Outcomes
+async def started(
+    size: int, source: str, counts: Counts, failures: Outcomes, twins: Sequence[str] = ()
 ) -> AsyncIterator[dict[str, Side]]:
-    """Start and load a ring of this size, and the rings that it is compared with."""
+    """Start and load a ring of this size, and the rings that it is compared with. ``twins`` names
+    further sides, each with a ring like the first."""
 
     async def start(name: str, root: Path, members: int) -> None:
         cluster = Cluster(root, durability="fsync", shared=source == "workers")
@@ -239,7 +245,7 @@ async def _sides(
         sides[name].rings.append(Deployment(name, ring, callers, records, failures))
 
     async with contextlib.AsyncExitStack() as stack:
-        rings = [(OURS, ROOT, size)]
+        rings = [(name, ROOT, size) for name in (OURS, *twins)]
         if size > CONTROL_SIZE and size % CONTROL_SIZE == 0 and not counts.no_control:
             rings += [("control", ROOT, CONTROL_SIZE)] * (size // CONTROL_SIZE)
         if counts.revision:
@@ -253,8 +259,8 @@ async def _sides(
         progress(f"loading {counts.keys:,} records")
         for ring in (ring for side in sides.values() for ring in side.rings):
             await replace(ring, instances=ring.instances[:1]).load()  # All would overload it.
-        for member in (member for side in sides.values() for member in side.members):
-            await member.run(_finish_repairs)
+        for side in sides.values():
+            await side.come_to_rest()
         yield sides
 
 
