@@ -122,7 +122,7 @@ STALE_READS = (
     Mutant(
         "the lease of one other owner is enough",
         Edit(
-            "dynamokv.protocol.extensions.leases.holder.holder:LeaseHolder._reset",
+            "dynamokv.protocol.extensions.leases.holder.holder:LeaseHolder._complete",
             "owners - without <= granted",
             "owners & granted",
         ),

@@ -24,7 +24,7 @@ Rules:
     - A member that starts assumes that all other owners hold a lease from it, until they have
       heard of its new run. Its runtime has closed the table of its earlier run by then.
     - A member that closes first closes its table, and then returns its leases.
-    - A lease is valid under one topology, and a moving partition has no copies. A member is no
+    - A lease is granted under one topology, and a moving partition has no copies. A member is no
       source for a move while a lease of an earlier topology runs. So when new owners begin to
       coordinate, each former owner has learned of the move, or lacks a lease.
     - A lender recalls its borrowers' copies before it confirms or answers anything newer, so

@@ -89,9 +89,11 @@ class ReadLeases(Mechanism):
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         self._state.leases.copies.settled.forget(changed)
-        for part in (self._state.leases.grants, self.borrower, self.holder):
-            if part is not None:
-                part.on_topology_changed()
+        self._state.leases.grants.on_topology_changed()
+        if self.borrower is not None:
+            self.borrower.on_topology_changed()
+        if self.holder is not None:
+            self.holder.on_topology_changed(changed)
 
     def on_features(self, peer: NodeId) -> list[Effect]:
         """A peer has named its feature level."""

@@ -179,13 +179,29 @@ class LeasedCopies:
 
     def reset(self, partitions: Set[int]) -> None:
         """Drop all copies. New ones are made in these partitions."""
+        self._begin_with(partitions)
+        self.settled.distrust()
+
+    def withdraw(self, changed: Set[int]) -> None:
+        """These partitions, which ``settled`` has forgotten, lose their leases. The records of the
+        others remain copies, and return to the table as they are read."""
+        self._begin_with(self.partitions - changed)
+
+    def _begin_with(self, partitions: Set[int]) -> None:
+        """Empty the table and the loans, which cannot drop single partitions."""
         if self.table is not None and self.partitions:
             self.table.clear()
         self.partitions &= partitions  # in place, because it is a flag of ``Leases``
         self.partitions |= partitions
-        self.settled.distrust()
         self.loans.recall_all()
         self.since = self._clock.monotonic()
+
+    def extend(self, partitions: Set[int]) -> None:
+        """These partitions have their leases too. Writes may have passed the new ones by."""
+        if new := partitions - self.partitions:
+            self.partitions |= new
+            self.settled.forget(new)
+            self.since = self._clock.monotonic()
 
     def clear(self) -> None:
         """Drop all copies."""

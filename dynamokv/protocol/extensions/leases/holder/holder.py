@@ -36,8 +36,13 @@ Rules:
       delay writes for nothing.
     - It goes *without* an owner that is down, or has granted nothing for a lease time, where the
       others are a majority together with it. It never goes without one that refuses.
-    - A grant counts only if it was asked for under the present topology, without the owners that
-      are left out now, and after the holder has heard of the grantor's present run.
+    - A grant counts only if it was asked for without the owners that are left out now, and after
+      the holder has heard of the grantor's present run.
+    - A partition gets its leases only by grants that were asked for under the present topology. An
+      earlier grantor may not have known that the holder owns it.
+    - If a topology only moves other partitions, a partition keeps its leases. That is as safe as
+      not having learned of the topology, and keeps reads local while data moves in many steps. A
+      change of the members, a forced recovery or the clear of a cache ends all leases.
     - No lease is asked for while a member runs a release without leases. It may coordinate a write
       of keys that it does not own.
     - Requests and returns wait until borrowers have dropped the copies of earlier leases. Either
@@ -147,6 +152,9 @@ class LeaseHolder:
         self._shares: dict[frozenset[NodeId], list[int]] = {}
         # The number of the last request, the reads of borrowers, and the strikes for a late timer.
         self._number = self._borrowed = self._strikes = 0
+        # The number of the last request under an earlier topology, and what ends all leases.
+        self._outdated = 0
+        self._basis: object = None
         # By the number of a request: when it was sent, by both clocks.
         self._sent: dict[int, tuple[float, int]] = {}
         # The five counters of ``_account``, as of the last renewal.
@@ -288,7 +296,7 @@ class LeaseHolder:
         """Whether a grantor has left several requests unanswered, or is back and has not granted
         yet. Requests count, and not seconds, so a stall of the holder makes nobody late."""
         grantor = self._grantors.get(peer) or _HeldLease(self._number)
-        if self._number - grantor.after >= RENEWALS:
+        if self._number - max(grantor.after, self._outdated) >= RENEWALS:
             grantor.late_until = now + PROBATION_LEASES * self._lease_seconds
         is_returning = peer in self._state.leases.copies.without and not grantor.generation
         return is_returning or now < grantor.late_until
@@ -347,13 +355,18 @@ class LeaseHolder:
 
     def _reset(self) -> None:
         """Drop all copies, and make new ones where enough owners have granted."""
-        granted, without = self._granted().keys(), self._state.leases.copies.without
+        self._state.leases.copies.reset(self._complete())
+
+    def _complete(self) -> frozenset[int]:
+        """The partitions for which enough owners have granted under the present topology."""
+        granted = {peer for peer, it in self._granted().items() if it.after > self._outdated}
+        without = self._state.leases.copies.without
         complete = [
             partitions
             for owners, partitions in (self._shares.items() if self._is_asking else ())
             if owners - without <= granted and self._can_spare(owners, without)
         ]
-        self._state.leases.copies.reset(frozenset().union(*complete))
+        return frozenset().union(*complete)
 
     def _open(self, now: float) -> None:
         """Let the table be read until the first lease ends."""
@@ -373,11 +386,14 @@ class LeaseHolder:
         if message.number <= grantor.after:
             return []
         generation = message.grantor_run, message.generation
+        is_first_of_topology = grantor.after <= self._outdated < message.number
         grantor.after = message.number
         if generation != grantor.generation:
             grantor.generation = generation
             if peer not in self._state.leases.copies.without:
                 self._reset()
+        elif is_first_of_topology:
+            self._state.leases.copies.extend(self._complete())
         grantor.lease_seconds = message.term_ms / 1000
         grantor.until = sent[0] + grantor.lease_seconds
         grantor.until_ms = sent[1] + message.term_ms
@@ -407,7 +423,8 @@ class LeaseHolder:
         """The member may return with other settings."""
         self._refusals.pop(peer, None)
 
-    def on_topology_changed(self) -> None:
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """These partitions have other owners or moves."""
         state, self._shares, self._weighed = self._state, {}, None
         for partition, owners in enumerate(state.ring.owners):
             if state.node_id not in owners:
@@ -418,8 +435,13 @@ class LeaseHolder:
                 if others.issubset(state.ring.member_ids):
                     self._shares.setdefault(others, []).append(partition)
         self._runs = {peer: run for peer, run in self._runs.items() if state.ring.is_member(peer)}
-        self._forget(self._grantors)
-        self._reset()
+        ring, self._outdated, before = state.ring, self._number, self._basis
+        self._basis = ring.record.cluster_id, ring.record.recoveries, ring.member_ids, ring.clears
+        if self._basis == before:
+            state.leases.copies.withdraw(changed)
+        else:
+            self._forget(self._grantors)
+            self._reset()
         if self.due < inf:
             self.due = state.clock.monotonic()
 

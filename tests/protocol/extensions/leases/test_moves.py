@@ -1,0 +1,78 @@
+"""While some partitions move, the others keep their leases."""
+
+from dataclasses import replace
+
+import pytest
+
+from dynamokv.wire.messages.read_leases import AskSummary, LeaseRequest
+from dynamokv.wire.stored.keys import partition_of
+from tests.protocol.extensions.leases.leasing import OLD, TERM, holding
+from tests.protocol.single_node import NAME, sent
+from tests.ring.records import newcomer
+
+
+def settled_holder():
+    """Also returns its state as a holder, and the partition of its key."""
+    lone = holding()
+    lone.compare()
+    return lone, lone.state.leases.copies, partition_of(lone.row)
+
+
+def begin_move(lone, partition):
+    record = lone.state.ring.record
+    effects = lone.learn(record.begun({partition: record.owners[partition][:2]}))
+    lone.durable()
+    return effects
+
+
+def test_a_partition_stays_local_while_another_begins_to_move():
+    """Each step of a long move ended all local reads, until leases and comparisons were new."""
+    lone, copies, partition = settled_holder()
+    begin_move(lone, partition ^ 1)
+    assert copies.partitions == set(range(8)) - {partition ^ 1}
+    assert copies.get(NAME).endswith(OLD)
+    lone.renew()
+    assert lone.questions(8) == {}
+    assert copies.get(NAME).endswith(OLD)
+
+
+def test_it_stays_local_no_longer_than_its_leases_run():
+    lone, copies, partition = settled_holder()
+    begin_move(lone, partition ^ 1)
+    lone.wait(TERM)
+    assert copies.get(NAME) is None
+
+
+def test_a_partition_returns_only_by_new_grants_and_a_comparison():
+    lone, copies, partition = settled_holder()
+    earlier = sent(LeaseRequest, lone.after(TERM / 4))
+    begin_move(lone, partition)
+    assert copies.get(NAME) is None
+    lone.learn(lone.state.ring.record.aborted([partition]))
+    lone.grant(earlier)
+    first, second = sent(LeaseRequest, lone.after(TERM / 4)).items()
+    lone.grant(dict([first]))
+    assert partition not in copies.partitions
+
+    confirmation = lone.begin_read()
+    lone.grant(dict([second]))
+    lone.receive(*confirmation)
+    assert partition in copies.partitions
+    assert copies.get(NAME) is None
+
+    questions = sent(AskSummary, lone.after(TERM / 4))
+    assert [it.partitions for it in questions.values()] == [[partition]] * 2
+    lone.compare(questions)
+    assert copies.get(NAME).endswith(OLD)
+
+
+@pytest.mark.parametrize("field", ["members", "recoveries"])
+def test_other_members_or_a_forced_recovery_end_all_leases(field):
+    lone, copies, _ = settled_holder()
+    record, earlier = lone.state.ring.record, sent(LeaseRequest, lone.after(TERM / 4))
+    changes = {"members": (*record.members, newcomer(7)), "recoveries": 1}
+    lone.state.ring.set_topology(replace(record, epoch=record.epoch + 1, **{field: changes[field]}))
+    lone.node.read_leases.on_topology_changed(frozenset())
+    lone.grant(earlier)
+    assert not copies.partitions
+    assert copies.get(NAME) is None
