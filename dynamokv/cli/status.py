@@ -137,6 +137,8 @@ def _notices(status: Status, metrics: MetricsById) -> list[str]:
     lines += _changes(status)
     for node_id, why in status.get("away", {}).items():  # earlier releases do not report it
         lines.append(f"{address_of(status, node_id)} is unreachable, but is not removed: {why}")
+    if advice := status.get("advice"):  # earlier releases give none
+        lines.append(advice)
     if "rollback" in status:  # earlier releases do not report it
         lines.append(f"{rollback_text(status['rollback'])} (matters only after an upgrade)")
     return lines

@@ -90,6 +90,7 @@ _QUORUM_REQUESTS: Final = frozenset({m.GetRequest, m.ListRange, m.PutRequest, m.
 _KEY_REQUESTS: Final = _QUORUM_REQUESTS | having(Trait.ATOMIC)
 _WRITES: Final = having(Trait.ATOMIC) | {m.PutRequest, m.Touch, ClearRequest}
 """The types of request that may write. An atomic one may also read, which ``is_write`` tells."""
+_WRITES_OF_KEYS: Final = frozenset({m.PutRequest, m.AtomicRequest})
 _MOVE_ANSWERS: Final = blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched
 _ANSWERS: Final = *CALL_ANSWERS, *REPLICA_ANSWERS, *_MOVE_ANSWERS, *get_args(Answer), SameRoots
 
@@ -218,6 +219,8 @@ class RequestRouter:
         is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
         if is_read and (effects := self._read_leased(origin, message)):
             return self._end_turn(origin, effects) if state.load.large_records.turns else effects
+        if not is_read and kind in _WRITES_OF_KEYS:
+            state.leases.own_writes += len(message.names)
         fast = self.uses_fast_path and self._fast_requests.get(kind)
         if fast and (effects := fast(origin, message)):
             # Only a review stores a new id for vector clocks, or a new upper bound of the clock.

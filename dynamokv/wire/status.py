@@ -117,6 +117,7 @@ class Status(StatusOfEviction):
     regrouping: bool
     clear_marks: int
     recoveries: int
+    advice: str
     rollback: StatusOfRollback
     members: dict[str, StatusOfMember]
     regions: dict[str, StatusOfRegion]

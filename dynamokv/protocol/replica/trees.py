@@ -278,6 +278,7 @@ class MerkleTrees:
         compared_at: when all trees were last compared with those of the other owners; None before
             that.
         was_written: a record has changed since ``StaleDiskDetection`` last reset this.
+        rows_changed: how many have changed since the start.
         index_room: bytes of memory for each expiry index.
         on_dropped: called with each partition whose tree was wrong, or stops following its writes,
             so that its saved tree is deleted.
@@ -294,7 +295,7 @@ class MerkleTrees:
         self.unreadable = DamagedPartitions(reader, self.fresh)
         self.checked_at: float | None = None
         self.compared_at: float | None = None
-        self.was_written = False
+        self.was_written, self.rows_changed = False, 0
         self.on_dropped: Callable[[int], None] = lambda _: None
         self.custody: Custody | None = None
         self._reader = reader
@@ -412,6 +413,7 @@ class MerkleTrees:
     def changed(self, changes: Changes) -> None:
         """Apply the changes of a batch that the store has applied."""
         before, after = changes
+        self.rows_changed += len(before)
         for key, old in before.items():
             partition = key[0] << 8 | key[1]
             tree = self.by_partition.get(partition)

@@ -27,10 +27,9 @@ NO_LOANS: Final = "has read_loans=False"
 def read_counters(core: MemberNode) -> dict[str, int]:
     """The keys that this member and its workers have read locally, those that they have asked other
     hosts for, and those that its copies have answered for other hosts."""
-    copies, local = core.state.leases.copies, core.read_leases.local
-    in_callers = 0 if copies.table is None else copies.table.hits - copies.table_reads
+    local = core.read_leases.local
     return {
-        "local_reads": max(0, in_callers) + local.own_reads,
+        "local_reads": local.hits,
         "local_read_misses": sum(local.misses.values()),
         "reads_for_others": local.reads_for_others,
     }

@@ -29,6 +29,7 @@ from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.ring.service import GroupService
 from dynamokv.runtime.commits.commit_queue import EngineFailure, lacks_space
+from dynamokv.runtime.reports.advice import advice
 from dynamokv.runtime.reports.copies import adds_extra_copies, copies_wanted, replicas_max
 from dynamokv.runtime.reports.local_reads import local_reads, read_leases
 from dynamokv.runtime.reports.regions import regions
@@ -208,7 +209,6 @@ def _document(
     storage: Mapping[str, Stat],
 ) -> Status:
     state, topology, (full, disk_error) = core.state, core.state.ring.topology, faults
-    under_way = changes(core.life)
     return {
         "node_id": state.node_id.hex(),
         "version": VERSION,
@@ -243,6 +243,7 @@ def _document(
         "n": topology.n if topology else state.settings.n,
         "replicas": topology.replicas if topology else 0,
         "replicas_max": replicas_max(topology) if topology else 0,
+        "changes": (under_way := changes(core.life)),
         "adds_extra_copies": bool(topology and under_way and adds_extra_copies(topology)),
         "owner_sets": topology.owner_sets if topology else 0,
         "regrouping": core.life.regrouping.is_running,
@@ -259,9 +260,9 @@ def _document(
         "hints_full": alerts.why_hints_full(state),
         "local_reads": local_reads(core),
         "read_leases": read_leases(core),
+        "advice": advice(core),
         "filling": filling(core.life),
         "cannot_give": core.state.trees.unreadable.text(),
-        "changes": under_way,
         "away": core.life.changes.removals.status(),
         "storage": dict(storage),
         "degraded": False,

@@ -30,6 +30,7 @@ from dynamokv.protocol.extensions.leases.grantor.grantor import Grantor
 from dynamokv.protocol.extensions.leases.holder.holder import LeaseHolder
 from dynamokv.protocol.extensions.leases.holder.reads import LocalReads
 from dynamokv.protocol.extensions.leases.lender.lender import Lender
+from dynamokv.protocol.extensions.leases.traffic import Traffic, TrafficWindow
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.loans import LoanRefused, LoanRequest
@@ -55,6 +56,7 @@ class ReadLeases(Mechanism):
         self.borrower = Borrower(state, gate) if gate and state.settings.read_loans else None
         self.lender = Lender(state, self.holder)
         self.local = LocalReads(state, gate, self.holder, self.borrower)
+        self._traffic = TrafficWindow()
         parts = self.grantor, self.lender, self.local, self.holder, self.borrower
         self.handlers = {kind: it for part in parts if part for kind, it in part.handlers.items()}
         self.gated, self.events = self.grantor.gated, self.grantor.events
@@ -81,8 +83,22 @@ class ReadLeases(Mechanism):
         return [effect for part in parts if part for effect in part.tick(now)]
 
     def upkeep(self, now: float) -> list[Effect]:
+        self._traffic.note(self._totals(), now)
         is_used = bool(self.holder and self.holder.is_read) or self.grantor.has_holders(now)
         return self.lender.upkeep(now) + self._state.leases.term.adapt(now, is_used=is_used)
+
+    def recent_traffic(self) -> Traffic:
+        """This member's latest reads and writes."""
+        return self._traffic.recent(self._totals(), self._state.clock.monotonic())
+
+    def _totals(self) -> Traffic:
+        state, misses = self._state, self.local.misses
+        return Traffic(
+            reads=self.local.hits + sum(misses.values()),
+            not_owned=misses["not_borrowed"],
+            writes=state.leases.own_writes,
+            stored=state.trees.rows_changed,
+        )
 
     def forget(self, ticket: int) -> list[Effect]:
         return self._state.leases.answers.forget(ticket)

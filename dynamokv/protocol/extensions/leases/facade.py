@@ -44,6 +44,7 @@ class Leases:
         copies: the records that the holder may show without a quorum.
         loans: those of them that the lender has passed on to borrowers.
         table: the read table, which caches copies for other threads and processes; or None.
+        own_writes: the keys that this host's callers have written, without batches of atomic keys.
         granted: flag: others hold leases. A read of an atomic key then asks all owners.
         leased: flag: this member holds leases.
         recalls: flag: borrowers have yet to drop copies.
@@ -52,7 +53,7 @@ class Leases:
     """
 
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
-        self._state, self.table = state, table
+        self._state, self.table, self.own_writes = state, table, 0
         self.term = LeaseTerm(state, reader)
         self.grants = grants = Grants(state, self.term)
         self.copies = copies = LeasedCopies(state, reader, table)

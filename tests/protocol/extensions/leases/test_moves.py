@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from dynamokv.ring.record import RECOVERY_STEP
 from dynamokv.wire.messages.read_leases import AskSummary, LeaseRequest
 from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.extensions.leases.leasing import OLD, TERM, holding
@@ -66,12 +67,12 @@ def test_a_partition_returns_only_by_new_grants_and_a_comparison():
     assert copies.get(NAME).endswith(OLD)
 
 
-@pytest.mark.parametrize("field", ["members", "recoveries"])
+@pytest.mark.parametrize("field", ["members", "epoch"])
 def test_other_members_or_a_forced_recovery_end_all_leases(field):
     lone, copies, _ = settled_holder()
     record, earlier = lone.state.ring.record, sent(LeaseRequest, lone.after(TERM / 4))
-    changes = {"members": (*record.members, newcomer(7)), "recoveries": 1}
-    lone.state.ring.set_topology(replace(record, epoch=record.epoch + 1, **{field: changes[field]}))
+    changes = {"members": (*record.members, newcomer(7)), "epoch": RECOVERY_STEP}
+    lone.state.ring.set_topology(replace(record, **{"epoch": 2, field: changes[field]}))
     lone.node.read_leases.on_topology_changed(frozenset())
     lone.grant(earlier)
     assert not copies.partitions

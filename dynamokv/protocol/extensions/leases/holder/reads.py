@@ -64,6 +64,13 @@ class LocalReads:
         if borrower is not None:
             self._copies.distrust_borrowed = borrower.distrust
 
+    @property
+    def hits(self) -> int:
+        """The keys that this host has read locally, in the core or from the read table."""
+        table = self._copies.table
+        in_callers = 0 if table is None else table.hits - self._copies.table_reads
+        return max(0, in_callers) + self.own_reads
+
     def read(self, origin: Origin, request: Any) -> list[Effect] | None:
         """Answer a request from the copies; ``None`` if that is not possible."""
         state, names = self._state, request.names

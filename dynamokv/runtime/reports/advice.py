@@ -1,0 +1,72 @@
+"""The advice to raise ``n``, for ``status``: what more copies would gain and cost.
+
+A member reads locally only the keys that it owns, or has borrowed. More copies save it reads from
+other hosts, but it has to store more of the ring's writes. One member judges that by its own recent
+traffic (``leases/traffic.py``), and assumes that the others have the like.
+
+Rules:
+    - The saved reads have to be many, both in number and as a share of all reads.
+    - They have to outnumber the further writes that the member would store, since each of these
+      costs about as much as a read from other hosts. Workload B of YCSB passes, and A does not.
+    - Only the callers of the member's own host count. A client owns no keys, whatever ``n`` is.
+    - All data has to fit on each member, and ``change-n`` must be possible now.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from dynamokv import limits
+from dynamokv.protocol.extensions.leases.traffic import WINDOW_SECONDS, Traffic
+from dynamokv.ring.record import MemberState
+from dynamokv.ring.room import lacking_for_all, partition_bytes
+from dynamokv.wire.messages.features import Feature
+
+if TYPE_CHECKING:
+    from dynamokv.protocol.node import MemberNode
+
+SAVED_MIN: Final = 10 * WINDOW_SECONDS
+"""With fewer reads than ten a second, the leases of many owners cost more than they save."""
+
+SAVED_SHARE_MIN: Final = 1 / 5
+"""A smaller share of the reads is not worth a copy of all data."""
+
+
+def advice(core: MemberNode) -> str:
+    """What a larger ``n`` would gain and cost, and how to get it; empty if that would not pay."""
+    state, traffic = core.state, core.read_leases.recent_traffic()
+    record, rooms = state.ring.topology, core.life.changes.rooms.known
+    if record is None or traffic.not_owned < SAVED_MIN or any(record.moves):
+        return ""
+    staying = [it for it in record.members if it.state is MemberState.UP]
+    members = sum(it.region == state.ring.region for it in staying)
+    n = min(members, limits.REPLICAS_MAX // max(1, len(record.regions)))
+    owned = sum(state.node_id in it for it in record.owners) / record.partitions
+    if n <= record.n or n < limits.SAFE_COPIES or not owned:
+        return ""
+    saved = saved_reads(traffic, members, owned, n / members)
+    if not saved or not state.features.all_had(Feature.RELEASE_0_8):
+        return ""
+    if lacking_for_all(record, rooms):
+        return ""
+    size = partition_bytes(rooms) * record.partitions * n / members
+    return (
+        f"{traffic.not_owned / traffic.reads:.0%} of the recent reads at {state.settings.address} "
+        f"left the host for keys that it does not own, and writes are few. With n={n}, about "
+        f"{(traffic.not_owned - saved) / traffic.reads:.0%} would. Each member would then store "
+        f"{n / record.n:.1f} times the data{f' (about {size:,.0f} bytes)' if size else ''} and "
+        f"the writes, and a write would wait for the slowest of {n} owners. Run "
+        f"`python -m dynamokv plan ADDRESS --n {n}`, then `python -m dynamokv change-n ADDRESS {n}`"
+    ).replace("ADDRESS", state.settings.address)
+
+
+def saved_reads(traffic: Traffic, members: int, owned: float, wanted: float) -> float:
+    """The reads that would be local if a member owned the share ``wanted`` of the keys instead of
+    ``owned``; 0 if that would not pay."""
+    if wanted <= owned:
+        return 0
+    saved = traffic.not_owned * (wanted - owned) / (1 - owned)
+    # Two estimates of the ring's writes. The store misses those of hot keys that others own.
+    writes = max(traffic.stored / owned, traffic.writes * members)
+    least = max(SAVED_MIN, traffic.reads * SAVED_SHARE_MIN, writes * (wanted - owned))
+    return saved if saved >= least else 0
