@@ -5,6 +5,7 @@ from functools import partial
 
 import pytest
 
+from dynamokv import ChangeTimeout
 from dynamokv.protocol.base.effects import Send
 from dynamokv.testing import Ring
 from tests.cost.counting import calls_of
@@ -78,3 +79,19 @@ def test_reads_are_local_and_upkeep_does_not_grow_with_the_owners(owners):
         assert sent["LeaseGranted"] > 0
         assert calls <= UPKEEP_MAX[owners][0]
         assert messages <= UPKEEP_MAX[owners][1]
+
+
+def test_most_partitions_stay_local_while_n_is_raised():
+    """Each step of the raise ended all leases, so none was local from the first to the last."""
+    with Ring(6, read_lease=0.5, read_loans=False, partitions=32) as ring:
+        node, shares = ring[1], []
+        for _ in range(20):
+            node.batch_get(KEYS)
+            ring.advance(0.1)
+        with pytest.raises(ChangeTimeout):
+            ring[0].change_n(6, timeout=0.05)
+        while (status := node.status())["replicas"] < 6:
+            shares.append(status["read_leases"]["settled_share"])
+            ring.advance(0.05)
+        assert len(shares) > 10
+        assert sum(shares) / len(shares) > 0.6

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from dynamokv.ring.record import RECOVERY_STEP
-from dynamokv.wire.messages.read_leases import AskSummary, LeaseRequest
+from dynamokv.wire.messages.read_leases import AskSummary, LeaseGranted, LeaseRequest
 from dynamokv.wire.stored.keys import partition_of
-from tests.protocol.extensions.leases.leasing import OLD, TERM, holding
+from tests.protocol.extensions.leases.leasing import OLD, RUN, TERM, holding
 from tests.protocol.single_node import NAME, sent
 from tests.ring.records import newcomer
 
@@ -56,12 +56,13 @@ def test_a_partition_returns_only_by_new_grants_and_a_comparison():
     assert partition not in copies.partitions
 
     confirmation = lone.begin_read()
-    lone.grant(dict([second]))
+    peer, request = second
+    effects = lone.receive(peer, LeaseGranted(request.run, request.number, 500, RUN, 1))
     lone.receive(*confirmation)
     assert partition in copies.partitions
     assert copies.get(NAME) is None
 
-    questions = sent(AskSummary, lone.after(TERM / 4))
+    questions = sent(AskSummary, effects)
     assert [it.partitions for it in questions.values()] == [[partition]] * 2
     lone.compare(questions)
     assert copies.get(NAME).endswith(OLD)

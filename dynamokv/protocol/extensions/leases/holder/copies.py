@@ -196,12 +196,15 @@ class LeasedCopies:
         self.loans.recall_all()
         self.since = self._clock.monotonic()
 
-    def extend(self, partitions: Set[int]) -> None:
-        """These partitions have their leases too. Writes may have passed the new ones by."""
-        if new := partitions - self.partitions:
-            self.partitions |= new
-            self.settled.forget(new)
-            self.since = self._clock.monotonic()
+    def extend(self, partitions: Set[int]) -> bool:
+        """These partitions have their leases too. Returns whether any is new. No branch of those is
+        current, and writes may have passed them by until now."""
+        if partitions <= self.partitions:
+            return False
+        self.partitions |= partitions
+        self.settled.losses += 1  # which has them compared
+        self.since = self._clock.monotonic()
+        return True
 
     def clear(self) -> None:
         """Drop all copies."""

@@ -388,17 +388,20 @@ class LeaseHolder:
         generation = message.grantor_run, message.generation
         is_first_of_topology = grantor.after <= self._outdated < message.number
         grantor.after = message.number
-        if generation != grantor.generation:
-            grantor.generation = generation
-            if peer not in self._state.leases.copies.without:
+        before, grantor.generation = grantor.generation, generation
+        copies, now, is_extended = self._state.leases.copies, self._state.clock.monotonic(), False
+        if before not in (None, generation):
+            if peer not in copies.without:
                 self._reset()
-        elif is_first_of_topology:
-            self._state.leases.copies.extend(self._complete())
+        elif before is None or is_first_of_topology:
+            # No copy rests on a grantor before its first grant, so that drops none.
+            is_extended = copies.extend(self._complete())
         grantor.lease_seconds = message.term_ms / 1000
         grantor.until = sent[0] + grantor.lease_seconds
         grantor.until_ms = sent[1] + message.term_ms
-        self._open(self._state.clock.monotonic())
-        return []
+        self._open(now)
+        # Comparisons need the same topology at all owners, and data that moves soon brings another.
+        return self.comparisons.tick(now) if before and is_extended else []
 
     def on_refused(self, peer: bytes, message: wire.LeaseRefused) -> list[Effect]:
         if peer in self._grantors:
