@@ -151,7 +151,7 @@ class RoomGuard(Mechanism):
             if refused or self._state.trees.rows(partition):
                 size, _ = self._large.get(partition, (average, 0))
                 self._large[partition] = max(2 * size, refused), self._stored_by(partition)
-        text = self._store.bound.text()
+        text = self._store.bound.text(f"member {self._state.settings.address}")
         if self._awaits_share():
             text = f"this member's share of the data does not fit: {text}"
             return [JoinFailed(JoinReason.REFUSED, text)]
