@@ -44,7 +44,7 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from dynamokv.errors import recover_advice
@@ -191,7 +191,11 @@ class Removals:
         ]
         losses = [GivenUp(it, count) for it in self._away_with if (count := self._given_up(it))]
         quorums = [QuorumThen(*it) for it in self._quorum_then.items()]
-        news = {Feature.HAND_OVER: absences, Feature.CUSTODY: losses, Feature.CHANGE_OF_N: quorums}
+        news: dict[Feature, Sequence[Absence | GivenUp | QuorumThen]] = {
+            Feature.HAND_OVER: absences,
+            Feature.CUSTODY: losses,
+            Feature.CHANGE_OF_N: quorums,
+        }
         return [
             Send(peer, message)
             for feature, messages in news.items()
