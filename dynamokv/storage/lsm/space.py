@@ -89,6 +89,9 @@ ROOMY_SHARE: Final = 1 / 8
 ROOMY_SAMPLE_SECONDS: Final = 60.0
 """Beside traffic, a store below this share of its limit samples what lasts only this often."""
 
+SAMPLED_BYTES_MIN: Final = 256 * KiB
+"""A smaller store fits anywhere, and needs no sample."""
+
 ESTIMATED_BYTES_PER_SECOND: Final = 256 * MiB
 ESTIMATE_SECONDS_MAX: Final = 60.0
 """The time between two estimates grows with the files. Each takes over a hundred random
@@ -214,7 +217,7 @@ class Space:
         self._purged_bytes = inf
         # As of the last sample of what lasts: the shares of data in the files, and of lasting data
         # in the data.
-        self._sampled_at, self._sampled_bytes = -inf, 0
+        self._sampled_at, self._sampled_bytes = -inf, SAMPLED_BYTES_MIN
         self._data_share = self._lasting_share = 1.0
 
     @property
@@ -395,9 +398,10 @@ class Space:
         files, limit, view = self._storage_bytes(), self.limit_bytes, self._store.view
         interval = ROOMY_SAMPLE_SECONDS if files < limit * ROOMY_SHARE else TRAFFIC_ESTIMATE_SECONDS
         is_due = is_quiet or now - self._sampled_at >= interval
-        if not is_due or not has_changed(self._sampled_bytes, files, limit):
+        size = max(files, SAMPLED_BYTES_MIN)
+        if not is_due or not has_changed(self._sampled_bytes, size, limit):
             return
-        self._sampled_at, self._sampled_bytes = now, files
+        self._sampled_at, self._sampled_bytes = now, size
         is_evictable, lasting = (
             self._room.is_evictable,
             float(self._store.manifest.writer.size_bytes),

@@ -6,8 +6,8 @@ should go, and ``admit`` which of these moves fit now. The others are kept as *w
 Rules:
     - A plan holds up requests for some milliseconds. So it is made only if its inputs have changed.
       A new report of room alone only has the waiting moves judged again.
-    - While the ring is *calm*, a new record is no reason to plan either: partitions move, all
-      members are up, and no move waits.
+    - So does a new record while the ring is *calm*: partitions move, all members are up, and no
+      copy is missing.
     - But calm ends after a few seconds. Otherwise one move that hangs would keep the partitions
       that have settled from moving on.
 """
@@ -30,26 +30,29 @@ CALM_SECONDS: Final = 10.0
 
 
 class _Plan(NamedTuple):
-    """A plan of which no move could begin, with its inputs."""
+    """A plan, with its inputs."""
 
     record: RingRecord
     presence: Presence
-    rooms: Mapping[NodeId, MemberRoom]
     made_at: float
-    waiting: Moves
+    moves: Moves
 
     def holds_for(self, record: RingRecord, presence: Presence, now: float) -> bool:
         """Whether it needs no renewal, room aside."""
         if presence != self.presence._replace(crowded=presence.crowded):
             return False
-        then, is_recent = self.record, now < self.made_at + CALM_SECONDS
-        is_alike = (record.members, record.regions, record.n) == (
-            then.members,
-            then.regions,
-            then.n,
-        )
-        is_calm = is_alike and is_recent and not self.waiting and _is_calm(record, presence)
-        return record is then or is_calm
+        old, is_recent = self.record, now < self.made_at + CALM_SECONDS
+        is_alike = (record.members, record.regions, record.n) == (old.members, old.regions, old.n)
+        return record is old or (is_alike and is_recent and _is_calm(record, presence))
+
+    def waiting(self, record: RingRecord) -> Moves:
+        """Its moves of the partitions that are still as it found them."""
+        old = self.record
+        return {
+            p: following
+            for p, following in self.moves.items()
+            if (record.owners[p], record.moves[p]) == (old.owners[p], old.moves[p])
+        }
 
 
 class MovePlans:
@@ -57,6 +60,8 @@ class MovePlans:
 
     def __init__(self) -> None:
         self._last: _Plan | None = None
+        # The record and the reports by which none of its moves could begin.
+        self._in_vain: tuple[object, object] = None, None
 
     def due(
         self,
@@ -67,15 +72,15 @@ class MovePlans:
     ) -> Moves:
         """The next owners of partitions that begin a move now, as ``replan`` returns them."""
         plan = self._last if self._last and self._last.holds_for(record, presence, now) else None
-        if plan is not None and plan.rooms is rooms:
+        if plan is not None and self._in_vain[0] is record and self._in_vain[1] is rooms:
             return {}
         ledger = RoomLedger(record, rooms)
         presence = presence._replace(crowded=ledger.crowded)
         if plan is None or plan.presence != presence:
-            plan = _Plan(record, presence, rooms, now, replan(record, presence))
-        admitted = admit(record, plan.waiting, ledger, presence) if plan.waiting else {}
-        # Another record may be chosen, or none. Then the moves are planned again.
-        self._last = None if admitted else plan._replace(rooms=rooms)
+            plan = self._last = _Plan(record, presence, now, replan(record, presence))
+        admitted = admit(record, plan.waiting(record), ledger, presence) if plan.moves else {}
+        # Another record may be chosen, or none. Then these moves are still waiting.
+        self._in_vain = (None, None) if admitted else (record, rooms)
         return admitted
 
 
