@@ -24,7 +24,7 @@ from tests.nemesis.machines import dropping, filled
 from tests.nemesis.slow_disk import slowed
 from tests.waiting import pass_time
 
-MEMBERS_MIN = 3
+MEMBERS_MIN = N = 3
 NEAR_SECONDS = 4.5
 """Two clocks that are so far off, in opposite directions, are within ``max_clock_drift``."""
 FAR_SECONDS = (12.0, 25.0)
@@ -375,7 +375,28 @@ def leave(ring, machines):
     ring.spare.append(machine)
 
 
+@contextmanager
+def more_copies(ring, machines):
+    """``n`` is raised, perhaps beyond the number of members. The repair lowers it again, also if
+    the raise has not ended."""
+    _change_n(ring, ring.random.randint(N + 1, len(ring.members) + 1))
+    yield
+    ring.wait_for_stage("working", [ring.client])
+    said = _change_n(ring, N)
+    ring.wait(lambda: said.get("n") == N, f"each partition has {N} owners again")
+
+
+def _change_n(ring, n):
+    ring.note(f"change n to {n}")
+    client = ring.running[ring.client]
+    client.said.pop("n", None)
+    client.tell(["change n", {"n": n}])
+    return client.said
+
+
 def is_possible(fault, ring):
+    if fault is more_copies:
+        return len(ring.regions) <= 1  # three regions have the most copies already
     if fault is join:
         return bool(ring.spare)
     return fault is not leave or bool(_dispensable(ring))
@@ -390,7 +411,10 @@ DAMAGING = (damaged_log, shortened_log, lost_log, damaged_table, older_copy)
 OF_READERS = (lone_worker, long_absence, frozen_borrower, killed_borrower)
 STALLING = (hanging_disk, hanging_disks, slow_disks)
 OF_DISKS = (lost_disk, *DAMAGING, *STALLING)
-ALL = (*OF_MACHINES, *OF_READERS, *OF_DISKS, near_clocks, far_clock, join, leave)
+ALL = (*OF_MACHINES, *OF_READERS, *OF_DISKS, near_clocks, far_clock, join, leave, more_copies)
 """Of a ring without regions."""
-BETWEEN_REGIONS = (*OF_REGIONS * 4, *(fault for fault in ALL if fault not in OF_READERS))
+BETWEEN_REGIONS = (
+    *OF_REGIONS * 4,
+    *(fault for fault in ALL if fault not in (*OF_READERS, more_copies)),
+)
 """A third are cuts between regions."""

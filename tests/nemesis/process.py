@@ -27,6 +27,7 @@ from tests.support.handles import runtime_of
 from tests.waiting import pass_time
 
 REPORT_SECONDS = 0.5
+CHANGE_SECONDS = 10.0
 RETRY_SECONDS = 0.2
 BLOCK_SECONDS = 0.02
 """The longest that the application blocks its event loop. Under full load, it does so a tenth of
@@ -64,11 +65,13 @@ class Application:
         self._turns = []
         self._kv = None
         self._is_lull = False
+        self._n = None
 
     async def run(self, commands):
         """An error in any task ends the process, and the run reports that."""
         actions = {
             "leave": self._leave,
+            "change n": self._change_n,
             "lull": self._lull,
             "finish": self._finish,
             "read": self._read_all,
@@ -167,6 +170,18 @@ class Application:
                 await asyncio.to_thread(pass_time, RETRY_SECONDS)
             else:
                 return say(stage="left")
+
+    async def _change_n(self, n):
+        """Until it is done, or a later command asks for another ``n``."""
+        self._n = n
+        while self._n == n:
+            try:
+                await self._kv.change_n(n, timeout=CHANGE_SECONDS)
+            except (dynamokv.ChangeError, dynamokv.QuorumError) as error:
+                log.warning("change_n failed: %r", error)
+                await asyncio.to_thread(pass_time, RETRY_SECONDS)
+            else:
+                return say(n=n)
 
     async def _finish(self):
         """End the workloads, and show that the ring serves each again."""

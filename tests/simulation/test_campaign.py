@@ -21,6 +21,10 @@ COMMON_STATES = {
     "bounded": {"evicted"},
     "clears": {"caches cleared"},
     "collecting": {"collected"},
+    "copies": {
+        *("n raised", "n lowered", "n changed midway", "n beyond the members", "done: change n"),
+        *("owners added for n", "owners dropped for n", "copies taken with little room"),
+    },
     "damage": {"collected", "doubts"},
     "disks": {"calls judged on a withdrawn member", "trees replayed from their journal"},
     "floors": {"floors raised"},

@@ -60,7 +60,7 @@ def test_plans_have_each_earlier_release_and_each_way_to_upgrade():
     assert {it.release for it in plans} == {*EARLIER}
     assert {it.upgrade for it in plans} == {"rolling", "finished", "rolled back"}
     assert all(it.earlier_releases >= it.members for it in plans)
-    assert RELEASES.keys() <= LAST_TAGS.keys()
+    assert {*EARLIER} <= LAST_TAGS.keys()
     assert max(LAST_TAGS.values()) <= max(TAG_OF.values())
 
 

@@ -17,7 +17,7 @@ from dynamokv.testing.simulation.cluster import Watcher
 from dynamokv.testing.simulation.process import Process
 from dynamokv.version import VERSION
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import RELEASES, Feature
+from dynamokv.wire.messages.features import ASKS_FEATURES, RELEASES, Feature
 from dynamokv.wire.messages.introductions import Introduction
 from dynamokv.wire.schema import TAG_OF
 
@@ -47,6 +47,12 @@ def make_earlier(member: Process, release: str) -> None:
         grants = state.leases.grants
         for lease in grants.leases.values():
             lease.without = grants.left_out = frozenset()
+
+
+def make_client_earlier(client: Process, release: str) -> None:
+    """Have a new client name the level of that release, and so get records in its format."""
+    features, named = client.state.features, ASKS_FEATURES + RELEASES[release]
+    features.topology_request = features.topology_request._replace(id=named)
 
 
 def unknown_messages(

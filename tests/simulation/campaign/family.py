@@ -37,7 +37,9 @@ class Family:
         repeats: a frame may come twice, and so a request.
         delays: a frame may come long after its request has ended.
         wrong_clocks: stamps may be of the future, as far as a clock may be wrong.
-        changes_ring: members come or go for good.
+        changes_ring: members come or go for good, or owners change.
+        changes_n: the ring does not keep the ``n`` of the plan.
+        measures_room: members without files get a volume, and partitions ballast (``room.py``).
         stalls: a disk hangs, or is slow enough to count as stalled.
         spares_sites: it restarts no member, and disturbs no disk and no link within a site.
         needs, shuns: attributes of ``Plan`` that have to be set for it, and those that must not.
@@ -60,6 +62,8 @@ class Family:
     delays: ClassVar[bool] = False
     wrong_clocks: ClassVar[bool] = False
     changes_ring: ClassVar[bool] = False
+    changes_n: ClassVar[bool] = False
+    measures_room: ClassVar[bool] = False
     stalls: ClassVar[bool] = False
     spares_sites: ClassVar[bool] = False
     needs: ClassVar[tuple[str, ...]] = ()
@@ -89,7 +93,9 @@ class Family:
     def goes_with(cls, other: type[Family]) -> bool:
         """Whether one run may have both."""
         return not any(
-            two.name in one.clashes or ((one.lossy or one.alone) and two.spares_quorums)
+            two.name in one.clashes
+            or ((one.lossy or one.alone) and two.spares_quorums)
+            or (one.lossy and two.changes_n)
             for one, two in ((cls, other), (other, cls))
         )
 

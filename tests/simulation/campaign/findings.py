@@ -50,6 +50,8 @@ class Rule(Enum):
     """No member deletes the last copy of a write, and none is lost unseen when members go."""
     MEMBERSHIP = "membership"
     """An epoch names one ring, and an identity one member."""
+    ROOM = "room"
+    """No move fills a member, and one that waits for room holds up no other."""
     LIVENESS = "liveness"
     """After healing everything works again; every request has one answer, in time."""
     STALLS = "stalls"

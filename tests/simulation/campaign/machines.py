@@ -151,6 +151,18 @@ class Machines:
         known = [m.state.ring.topology for m in self.members() if m.state.ring.topology is not None]
         return max(known, key=lambda record: record.epoch, default=None)
 
+    def copies_now(self) -> int:
+        """Of a key: as in the plan, or if ``n`` changes, the most that the newest record has."""
+        record = self.record() if self.plan.changes_n else None
+        return self.plan.copies if record is None else max(map(len, record.owners))
+
+    def takers(self) -> list[Process]:
+        """The running members to which partitions are moving."""
+        record = self.record()
+        moves = zip(record.owners, record.moves, strict=True) if record else ()
+        new = {it for owners, move in moves if move for it in move.next_owners if it not in owners}
+        return [it for it in self.members() if it.state.node_id in new]
+
     def is_settled(self) -> bool:
         """Whether every member has a place, no partition moves, and no member is to go."""
         return all(is_at_rest(member.state.ring.topology) for member in self.members())

@@ -54,6 +54,7 @@ class Plan:
         lease_write_share: of the calls of "local reads". With few, a stale copy lasts long.
         begins_with_leases: the members hold their leases when the chaos begins.
         earlier_releases: members that begin with ``release``, one of ``RELEASES``.
+        client_release: if set, the first client keeps this earlier release to the end.
         upgrade: how they get the present release (``upgrades.py``).
         remove_after: the setting of all members, in seconds; with 0, operators remove them.
         bounds: on the stores, in bytes, which the machines take in turn; None is no bound. They
@@ -117,6 +118,7 @@ class Plan:
     begins_with_leases: bool = False
     earlier_releases: int = 0
     release: str = "0.2.0"
+    client_release: str = ""
     upgrade: str = "at restarts"
     remove_after: float = 0.0
     bounds: tuple[int | None, ...] = ()
@@ -142,8 +144,23 @@ class Plan:
         return bool(self.sites) and not self.zones_alone
 
     @property
+    def first_n(self) -> int:
+        """With which the ring is founded."""
+        return self.members if self.grows else min(self.n, self.members)
+
+    @property
+    def changes_n(self) -> bool:
+        """Whether an operator asks for others."""
+        return any(kind.changes_n for kind in self.kinds)
+
+    @property
+    def measures_room(self) -> bool:
+        """Whether ``room.py`` has a part in the run."""
+        return not self.has_files and any(kind.measures_room for kind in self.kinds)
+
+    @property
     def copies(self) -> int:
-        """Of a key, in all regions together."""
+        """Of a key, in all regions together, while ``n`` does not change."""
         return self.n * len({*self.sites}) if self.has_regions else self.n
 
     def round_trips(self, count: int) -> float:

@@ -20,7 +20,7 @@ from tests.simulation.campaign.applications import (
     sloppy_levels,
     transactions,
 )
-from tests.simulation.campaign.checkers import regions, survival
+from tests.simulation.campaign.checkers import copies, regions, survival
 from tests.simulation.campaign.earlier_releases import EARLIER
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS
@@ -222,6 +222,7 @@ LEASES: Final = Preset(
         **dict.fromkeys(("loss", "reordering", "very late", "duplication", "broken links"), 0.1),
         **dict.fromkeys(("slow disk", "join", "leave", "lost member"), 0.1),
         **dict.fromkeys(("failing writes", "wiped disk", "older copy", "young deaths"), 0.05),
+        "change of n": 0.1,
     },
     strengths=(1.0, 1.0, 3.0),
     applications={"local reads": [8], "sets": one_in(5, 1, 0)},
@@ -244,6 +245,7 @@ REMOVALS: Final = Preset(
         **dict.fromkeys(("long cut", "long outage", "destroyed host"), 0.3),
         **dict.fromkeys(("flapping", "long pause", "join"), 0.25),
         **dict.fromkeys(("leave", "killed proposer", "one-way cut", "kill", "damaged log"), 0.1),
+        "change of n": 0.1,
         **dict.fromkeys(("loss", "reordering", "very late", "duplication", "broken links"), 0.1),
     },
     strengths=(0.5, 1.0),
@@ -371,7 +373,9 @@ REGIONS: Final = Preset(
         **dict.fromkeys(("site cut", "one-way site cut", "partial cut", "added region"), 0.35),
         **dict.fromkeys(("join", "leave", "lost member", "dropped region"), 0.2),
         **dict.fromkeys(("kill", "power cut", "dying relay", "site outage"), 0.2),
-        **dict.fromkeys(("clean restart", "one-way cut", "partition", "takeover"), 0.1),
+        **dict.fromkeys(
+            ("clean restart", "one-way cut", "partition", "takeover", "change of n"), 0.1
+        ),
         **dict.fromkeys(("loss", "reordering", "very late", "duplication", "pause"), 0.05),
     },
     scales=(0.5, 1.0, 1.5),
@@ -408,7 +412,7 @@ SLOPPY: Final = Preset(
     faults={
         **dict.fromkeys((*SPLITS, "kill", "clean restart", "power cut", "clock offset"), 0.2),
         **dict.fromkeys(("partition", "join", "leave", "replaced member", "calm round"), 0.1),
-        **dict.fromkeys(("loss", "duplication", "very late"), 0.1),
+        **dict.fromkeys(("loss", "duplication", "very late", "change of n"), 0.1),
     },
     scales=(0.5, 1.0),
     strengths=(1.0, 3.0),
@@ -508,6 +512,7 @@ TRANSACTIONS: Final = Preset(
         **dict.fromkeys(("loss", "reordering", "very late", "duplication", "broken links"), 0.1),
         **dict.fromkeys(("clock offset", "clock jump", "clock freeze", "clean restart"), 0.1),
         **dict.fromkeys(("power cut everywhere", "damaged log", "older copy"), 0.05),
+        "change of n": 0.1,
     },
     scales=(0.5, 1.0, 1.5),
     strengths=(0.5, 1.0, 2.0),
@@ -539,6 +544,7 @@ UPGRADES: Final = Preset(
         **dict.fromkeys(("loss", "reordering", "very late", "duplication", "broken links"), 0.15),
         **dict.fromkeys(("join", "leave", "lost member", "orderly stop", "pause"), 0.15),
         **dict.fromkeys(("killed proposer", "takeover", "calm round", "older copy"), 0.1),
+        "change of n": 0.2,
     },
     strengths=(0.5, 1.0, 2.0),
     featured=("kill", "partition", "broken links", "power cut", "join"),
@@ -548,6 +554,49 @@ UPGRADES: Final = Preset(
         **dict.fromkeys(("counters", "ordered buckets", "transfers", "crowds"), one_in(4, 1, 0)),
     },
     rare_states=upgrades.RARE_STATES,
+)
+
+
+def before_upgrade(random: Random) -> dict[str, Any]:
+    """All members begin with the last release that cannot change ``n``."""
+    upgrade = random.choice(("rolling", "finished", "finished", "rolled back"))
+    return {"earlier_releases": 9, "release": "0.7.0", "upgrade": upgrade, "seconds": 6.0}
+
+
+COPIES: Final = Preset(
+    layout=SMALL
+    | {
+        "ring": rings(*[(4, 3)] * 5, *[(5, 3), (3, 3), (6, 3)] * 2, (4, 2), (3, 1), (5, 5), (6, 6)),
+        "newcomers": [1, 2],
+        "workers": one_in(4, 1, 0),
+        "partitions": [4, 4, 8],
+        "engine": one_in(3, "lsm", "memory"),
+        "stream_block_bytes": [0, 1024],
+        "latency_us": one_in(4, (100, 20_000), (100, 2_000)),
+        "read_lease": [0.0, 0.25, 0.5],
+        "remove_after": one_in(5, 1.0, 0.0),
+        "tombstone_grace": [0.3, 1.0, NO_GRACE_SECONDS],
+        "seconds": 4.0,
+        "aftermath": one_in(8),
+        "hint_bytes": one_in(4, 0, 4 * MiB),
+        "client_release": one_in(3, "0.7.0", ""),
+        "before an upgrade": one_in(8, before_upgrade, {}),
+        "distance": one_in(
+            7, partial(in_sites, shapes=[(1, "aabb"), (2, "aabb"), (2, "aaabb")]), {}
+        ),
+    },
+    faults={name: 0.03 for name, it in FAMILIES.items() if not it.lossy and it.seconds_min <= 6}
+    | {
+        "change of n": 1.0,
+        **dict.fromkeys(("little room", "regrouping"), 0.7),
+        **dict.fromkeys(("join", "leave", "called-off leave", "disk fills in a move"), 0.25),
+        **dict.fromkeys(("kill", "partition", "power cut", "site cut", "takeover"), 0.2),
+        **dict.fromkeys(("lost member", "destroyed host", "orderly stop", "calm round"), 0.12),
+    },
+    scales=(0.5, 1.0),
+    strengths=(0.7, 1.0, 2.0),
+    applications={name: one_in(15, it.users, 0) for name, it in APPLICATIONS.items() if it.users},
+    rare_states=copies.RARE_STATES,
 )
 
 PRESETS: Final = {
@@ -581,6 +630,7 @@ PRESETS: Final = {
         featured=["regrouping"],
         rare_states=("regrouped", "member down in a regrouping"),
     ),
+    "copies": COPIES,
     "bounded": BOUNDED,
     "disks": DISKS,
     "slow-disks": replace(

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Final, NamedTuple
 
+from dynamokv.limits import MiB
 from dynamokv.protocol.membership.phase import ENDED
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.testing.disk import SimulatedDisk
@@ -38,6 +39,9 @@ LEASE_TIME_SCALE: Final = 0.02
 GRACE_SECONDS: Final = 4.0
 """So short that a hand-over under faults soon shrinks partitions."""
 
+VOLUME_BYTES: Final = 64 * MiB
+"""The room for data in a run that measures it. No run needs so much."""
+
 NEVER_FOUNDS: Final = 100
 """Members that a process waits for before it founds a ring: it is to join the one that there is."""
 
@@ -59,6 +63,7 @@ class RingChanges(ProcessManager):
         lost: members that do not come back, by their machines.
         destroyed: the ids of the members whose disks are gone.
         leaving: members that were told to leave.
+        staying: those of them whose leave is called off, and the newest epoch at that moment.
         visitors: members in memory.
         founders: the number of members that found the ring.
         unnamed: the region whose processes name none, as before a second one is added.
@@ -71,6 +76,7 @@ class RingChanges(ProcessManager):
         self.lost: dict[Machine, Going] = {}
         self.destroyed: set[NodeId] = set()
         self.leaving: dict[Machine, Going] = {}
+        self.staying: dict[Machine, int] = {}
         self.visitors: dict[Machine, Process] = {}
         self.founders = 1 if plan.grows else plan.members
         self.unnamed = ""
@@ -87,6 +93,8 @@ class RingChanges(ProcessManager):
         if plan.bounds:
             machine.bytes_max = plan.bounds[len(self.machines) % len(plan.bounds)]
             machine.other_bytes = 0 if "crowded disk" in dict(plan.families) else None
+        elif plan.measures_room:
+            machine.bytes_max, machine.other_bytes = VOLUME_BYTES, 0
         machine.commit_latency.set(plan.disk_us * 1_000, plan.disk_us * 1_000)
         machine.settings = {**self._settings(), **self._locate(machine, site), "replace": replace}
         self.machines.append(machine)
@@ -114,7 +122,7 @@ class RingChanges(ProcessManager):
         plan = self.plan
         return {
             "partitions": plan.partitions,
-            "n": plan.members if plan.grows else min(plan.n, plan.members),
+            "n": plan.first_n,
             "expect_members": NEVER_FOUNDS if self.formed else self.founders,
             "durable": not plan.in_memory,
             "hedge_after": plan.hedge_after,
@@ -183,7 +191,8 @@ class RingChanges(ProcessManager):
             return False
         # A write may have been acknowledged within its region alone.
         node_id, region = process.state.node_id, self.region_of[process.state.node_id]
-        groups = [*record.owners, *(it.next_owners for it in record.moves if it and self.regions)]
+        may_shrink = self.regions or self.plan.changes_n
+        groups = [*record.owners, *(it.next_owners for it in record.moves if it and may_shrink)]
         return all(
             sum(self.region_of[owner] == region for owner in owners) > 1
             for owners in groups
@@ -236,6 +245,7 @@ class RingChanges(ProcessManager):
         machine = process.machine
         # If it was to leave, the next member stays.
         self.leaving.pop(machine, None)
+        self.staying.pop(machine, None)
         self.lost[machine] = Going(process.state.node_id, self._epoch(), removed=False)
         self.destroyed.add(process.state.node_id)
         self.kill(process)
@@ -249,6 +259,12 @@ class RingChanges(ProcessManager):
         """Its application lets it leave."""
         self.leaving[process.machine] = Going(process.state.node_id, self._epoch())
         self._call(process, how, process.state.node_id)
+
+    def stay(self, machine: Machine) -> None:
+        """The operator calls off a leave that the ring has begun. That may be too late."""
+        self.staying[machine] = self._epoch()
+        self._asked_ns.pop(self.leaving[machine].node_id, None)
+        self.tend()
 
     def step_aside(self, process: Process) -> None:
         """Its application restarts: it closes the member when that has stepped aside, or cannot."""
@@ -282,8 +298,13 @@ class RingChanges(ProcessManager):
         for machine, (node_id, epoch, _) in list(self.leaving.items()):
             if record.epoch >= epoch and _is_out(record, node_id):
                 self._retire(machine)
-            else:
+            elif machine not in self.staying:
                 self._call(self.pick(self.random), Management.LEAVE, node_id)
+            elif record.epoch > self.staying[machine] and _stays(record, node_id):
+                self.happened["leaves called off"] += 1
+                del self.leaving[machine], self.staying[machine]
+            else:
+                self._call(self.pick(self.random), Management.STAY, node_id)
         waiting = self._waiting()
         left = [voter for voter in record.voters if voter not in waiting]
         needs_force = 2 * len(left) <= len(record.voters)
@@ -333,6 +354,7 @@ class RingChanges(ProcessManager):
         """It has left, so its application ends."""
         self.happened["left"] += 1
         del self.leaving[machine]
+        self.staying.pop(machine, None)
         process = self.process_on(machine)
         if process is not None:
             self.stop(process)
@@ -371,6 +393,11 @@ class RingChanges(ProcessManager):
     def _epoch(self) -> int:
         record = self.record()
         return record.epoch if record is not None else 0
+
+
+def _stays(record: RingRecord, node_id: NodeId) -> bool:
+    member = record.member(node_id)
+    return member is not None and member.state is MemberState.UP
 
 
 def _is_out(record: RingRecord, node_id: NodeId) -> bool:

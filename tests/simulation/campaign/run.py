@@ -35,6 +35,7 @@ from dynamokv.wire.messages import Message
 from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.checkers import all_checkers
 from tests.simulation.campaign.checkers.changes import ChangeChecks
+from tests.simulation.campaign.checkers.copies import CopyChecks
 from tests.simulation.campaign.checkers.membership import MembersAgree
 from tests.simulation.campaign.checkers.regions import RegionChecks
 from tests.simulation.campaign.checkers.removals import RemovalChecks
@@ -166,6 +167,7 @@ class _Run:
         writes = Writes(history, wrong_clocks=wrong_clocks)
         world.cluster.watchers += [writes.watch, members.watch, changes.watch, _deadline_check()]
         world.cluster.watchers += [Coverage(world.happened).watch, detector_checks.watch]
+        world.cluster.watchers.append(CopyChecks(world).watch)
         self._custody = Survival(history, world.happened, world.destroyed, durable=plan.durable)
         history.checkers.append(self._custody)
         world.cluster.watchers.append(self._custody.watch)
@@ -273,6 +275,7 @@ class _Run:
     def _peace(self) -> None:
         world = self.world
         world.heal()
+        world.room.check()
         settled = world.settle()
         if not self._all_ready():
             return

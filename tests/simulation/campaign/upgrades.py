@@ -12,6 +12,7 @@ Healing gives all machines the present release, without ``rollback_to``.
 
 Rules:
     - The ring's level never excludes a member that runs the earlier release or has ``rollback_to``.
+    - Nor does such a member meet another ``n`` than that of the founding.
     - After healing, an upgrade can be finished.
 """
 
@@ -185,6 +186,9 @@ class Upgrades:
         if not (self._is(Installed.EARLIER, process) or self._is(Installed.WITH_WAY_BACK, process)):
             return
         state, release = process.state, self._plan.release
+        if state.ring.is_member(state.node_id) and state.ring.record.n != self._plan.first_n:
+            text = f"n has become {state.ring.record.n}, but {process.name} keeps to {release}"
+            self._world.history.report(Rule.RELEASES, b"", text)
         # ``named_level`` rises with what the ring needs.
         if state.named_level > RELEASES[release] and state.ring.is_member(state.node_id):
             text = (

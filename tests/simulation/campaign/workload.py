@@ -134,7 +134,8 @@ class Workload(ClientOperations):
         named = self.random.choice(LEVELS + REGIONAL_LEVELS * bool(self.world.sites))
         plan = self.world.plan
         if self._extras.random() < COUNTED_SHARE:
-            return self._extras.randint(1, min(plan.n, plan.members))
+            most = self.world.copies_now() if plan.changes_n else plan.n
+            return self._extras.randint(1, min(most, plan.members))
         return named
 
     def _batch(self, user: Process, name: bytes) -> list[bytes]:

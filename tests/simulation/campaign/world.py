@@ -17,17 +17,19 @@ from dynamokv.types import NodeId
 from tests.simulation.campaign.application import Host
 from tests.simulation.campaign.applications import APPLICATIONS
 from tests.simulation.campaign.borrowers import make_eager
+from tests.simulation.campaign.earlier_releases import make_client_earlier
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
+from tests.simulation.campaign.n_changes import NChanges
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.process_manager import CLONE_SECONDS
-from tests.simulation.campaign.region_changes import RegionChanges
 from tests.simulation.campaign.ring_changes import (
     LEASE_TIME_SCALE,
     NEVER_FOUNDS,
     TEND_SECONDS,
     Going,
 )
+from tests.simulation.campaign.room import Room
 from tests.simulation.campaign.stalls import StallChecks
 from tests.simulation.campaign.trees import differing_owners
 from tests.simulation.campaign.workers import Workers
@@ -46,7 +48,7 @@ LATE_SECONDS: Final = 10.0
 """For a message that is very late: a process that is gone may still get a place."""
 
 
-class World(RegionChanges):
+class World(NChanges):
     """Everything of one run.
 
     Attributes:
@@ -59,6 +61,7 @@ class World(RegionChanges):
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan)
         self.stalls = StallChecks(self)
+        self.room = Room(self)
         self.sharing = Workers(self)
         self.round: Family | None = None
         self.is_calm = False
@@ -105,6 +108,7 @@ class World(RegionChanges):
         self.formed = True
         for machine in self.machines:
             machine.settings["expect_members"] = NEVER_FOUNDS
+        self.room.load()
         network = self.network
         low_us, high_us = plan.latency_us
         network.latency.set(low_us * 1_000, high_us * 1_000)
@@ -127,6 +131,8 @@ class World(RegionChanges):
             lease_time_scale=LEASE_TIME_SCALE,
             **(self._locate(self.cluster.machines[name]) if self.sites else {}),
         )
+        if self.plan.client_release and not self.clients:
+            make_client_earlier(client, self.plan.client_release)
         client.direct = ClientCalls(client) if self.plan.direct_calls else None
         make_eager(client, self.wanted, lambda: self.chaos)
         self.clients.append(client)
@@ -231,20 +237,28 @@ class World(RegionChanges):
                 self.lost[stray.machine] = Going(stray.state.node_id, epoch=0)
 
     def settle(self) -> bool:
-        """Wait until no member is to go any more, and no partition moves."""
+        """Wait until no member is to go any more, and each partition has its owners."""
         if self.lost:
             self.cluster.run(LATE_SECONDS)
         ends_ns = self.now_ns + round(SETTLE_SECONDS * 1e9)
-        while self._down() or not (self.nobody_goes() and self.all_whole() and self.regions_rest()):
+        while not self._rests():
             if self.now_ns >= ends_ns:
                 return False
-            self.tend()
-            for machine in self._down():
-                # The ring has refused it: it was to replace a member that is out by now.
-                self.start(machine)
-            self.cluster.run(TEND_SECONDS)
+            self.work_for(TEND_SECONDS)
         self._guide_stranded_clients()
         return True
+
+    def work_for(self, seconds: float) -> None:
+        """After healing: operators do what they must, and time passes."""
+        self.tend()
+        for machine in self._down():
+            # The ring has refused it: it was to replace a member that is out by now.
+            self.start(machine)
+        self.cluster.run(seconds)
+
+    def _rests(self) -> bool:
+        is_whole = not self._down() and self.nobody_goes() and self.all_whole()
+        return is_whole and self.regions_rest() and self.copies_rest()
 
     def _guide_stranded_clients(self) -> None:
         """If all members that a client has heard of are gone, its seed names the present ones."""
@@ -270,6 +284,7 @@ class World(RegionChanges):
         epochs = {member.name: member.state.ring.epoch for member in members}
         return (
             f"epochs {epochs}, moves {moving}, members without a process {others}, "
+            f"n={record.n} of {self.wished}, unfinished partitions {self.unfinished(record)}, "
             f"leaving {[m.name for m in self.leaving]}, visitors {[m.name for m in self.visitors]}"
         )
 

@@ -7,6 +7,7 @@ import os
 import sys
 from typing import Final
 
+from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.hot_keys import HOT_KEYS
 from tests.simulation.mutants.hunt import hunt
 from tests.simulation.mutants.key_kinds import KEY_KINDS
@@ -27,6 +28,7 @@ MUTANTS: Final = (
     *HOT_KEYS,
     *TRANSACTION_RULES,
     *TRANSACTIONS,
+    *COPIES,
 )
 
 

@@ -104,7 +104,7 @@ class KeyKindUsers(Application):
         world, mix = self.world, self.mix()
         if not world.is_calm:
             level = self.random.choice(LEVELS)
-            if level == Consistency.TWO and world.plan.n < 2:
+            if level == Consistency.TWO and min(world.plan.n, *world.wished[1:], 2) < 2:
                 level = Consistency.ONE
             self.start(host.process, self.random.choices([*mix], [*mix.values()])[0], level)
         elif self._is_idle() and self._unsettled and world.is_repaired() and self._is_quiet():
@@ -184,7 +184,8 @@ class KeyKindUsers(Application):
         nobody can notice (``unnoticed.py``)."""
         world, level = self.world, self.world.history.strict(level)
         if level == Consistency.TWO:
-            level = Consistency.QUORUM if world.plan.copies <= 3 else Consistency.ONE
+            is_majority = world.plan.copies <= 3 and not world.plan.changes_n
+            level = Consistency.QUORUM if is_majority else Consistency.ONE
         is_current = (record := world.record()) and caller.state.ring.epoch == record.epoch
         may_be_older = any(isinstance(it, OlderCopy) and it.struck for it in world.families)
         if level == Consistency.ONE and (may_be_older or not is_current):

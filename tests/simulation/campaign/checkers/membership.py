@@ -168,7 +168,8 @@ class MembersAgree(Checker):
         if fields[_SECRET] and self._marks.setdefault(identity, marks) != marks and self._votes:
             self._report(f"{process.name} knows other clear marks of epoch {fields[_EPOCH]}")
         if known := self._encoded.get(identity):
-            if known != fields and _public(known) != _public(fields) and self._votes:
+            is_shared = bool(known[_SECRET] and fields[_SECRET])  # between members
+            if known != fields and (is_shared or _public(known) != _public(fields)) and self._votes:
                 self._report(f"{process.name} knows another record of epoch {fields[_EPOCH]}")
             return
         self._encoded[identity] = fields
@@ -275,5 +276,8 @@ class MembersAgree(Checker):
 
 
 def _public(fields: list[Any]) -> list[Any]:
-    """What members and clients know alike of a record. Clients are told a level for clear marks."""
-    return encode(replace(decode(fields), context_key=b"", clears=(), level=0))
+    """What members and clients know alike of a record. Clients are told a level for clear marks,
+    and earlier ones an ``n`` that no partition exceeds."""
+    record = decode(fields)
+    hidden = {"context_key": b"", "clears": (), "level": 0, "regrouping_held": False}
+    return encode(replace(record, n=record.widest, **hidden))

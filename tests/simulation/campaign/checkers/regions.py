@@ -1,8 +1,9 @@
 """A ring with regions. ``regional_levels.py`` and ``autonomy.py`` judge its calls.
 
 Rules:
-    - No region has more than ``n`` owners of a partition.
-    - A region loses a copy of a partition only if it has too few members for it, or is dropped.
+    - No region has more owners of a partition than the largest ``n`` so far.
+    - A region loses a copy of a partition only if it has too few members for it, is dropped, or
+      has more than the least ``n`` so far.
     - A member is marked as lost only if its machine is, or was out of reach within its own region.
     - After healing, each region has ``n`` copies, or one on each member, and reads at every level.
 """
@@ -76,7 +77,8 @@ class RegionChecks:
             had, has = self._by_region(before.owners[partition]), self._by_region(owners)
             for region in world.regions:
                 least = min(had[region], 1) if region in self._shrunk else had[region]
-                if has[region] > record.n or (has[region] < least and region not in world.dropped):
+                is_short = has[region] < min(least, *world.wished) and region not in world.dropped
+                if has[region] > max(world.wished) or is_short:
                     self._report(
                         f"epoch {record.epoch} gives {region} {has[region]} copies of partition "
                         f"{partition}, after {had[region]}"

@@ -1,5 +1,5 @@
-"""Automatic removals: whenever one is chosen, ``n`` members stay. The other checkers find a write
-that is lost by it."""
+"""Automatic removals: whenever one is chosen, ``n`` members stay, or three if ``n`` is larger.
+The other checkers find a write that is lost by it."""
 
 from __future__ import annotations
 
@@ -28,5 +28,5 @@ class RemovalChecks:
             return
         self._happened["removed by the ring"] += 1
         staying = sum(member.state is MemberState.UP for member in record.members)
-        if staying < record.n:
+        if staying < min(record.n, 3):
             self._report(f"epoch {record.epoch} removes a member, and only {staying} stay")

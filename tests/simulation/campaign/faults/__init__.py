@@ -10,6 +10,7 @@ from tests.simulation.campaign.faults import (
     client,
     clock,
     collecting,
+    copies,
     disk,
     leases,
     network,
@@ -122,6 +123,10 @@ _ALL: Final[tuple[type[Family], ...]] = (
     owners.OversleepingHolder,
     owners.WritesAtHorizon,
     regrouping.Regroup,
+    copies.ChangeOfN,
+    copies.CalledOffLeave,
+    copies.LittleRoom,
+    copies.DiskFillsInMove,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

@@ -64,12 +64,15 @@ class FullDisk(Family):
 
     def strike(self) -> bool:
         """Fill one."""
-        machine = self.random.choice(self.world.machines)
+        self.fill(self.random.choice(self.world.machines))
+        return True
+
+    def fill(self, machine: Machine) -> None:
+        """This one."""
         disk = disk_of(machine)
         disk.capacity_bytes = disk.used_bytes() + self.random.choice((0, 100, 3_000))
         disk.full_error = self.random.choice((errno.ENOSPC, errno.EDQUOT))
         self.world.during_chaos(self._some_seconds(), lambda: _empty(machine))
-        return True
 
     def end(self) -> None:
         """Room for all."""

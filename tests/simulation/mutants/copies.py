@@ -1,0 +1,58 @@
+"""Mutants of changes of ``n``, and of the rule that a member takes only what it has room for."""
+
+from tests.simulation.mutants.patch import Edit, Mutant
+
+_TESTS = "simulation/test_copies.py::test_"
+_LOWERING = _TESTS + "a_lowering_keeps_what_the_remaining_owners_have_missed"
+_RAISE = _TESTS + "a_raise_waits_for_a_member_without_room_and_goes_on_elsewhere"
+_AGREEING = "dynamokv.protocol.membership.agreeing"
+
+COPIES = (
+    Mutant(
+        "a lowering settles without a complete majority",
+        Edit(
+            f"{_AGREEING}.changes:Changes._after_joint",
+            "if complete >= new",
+            "if not new or complete >= new",
+        ),
+        _LOWERING,
+    ),
+    Mutant(
+        "an earlier client is told more owners than n",
+        Edit(
+            f"{_AGREEING}.topology_gossip:TopologyGossip.topology_for",
+            "topology.widest",
+            "topology.n",
+        ),
+        "protocol/membership/test_changing_n.py::"
+        "test_a_client_of_any_release_reads_the_record_during_a_lowering",
+    ),
+    Mutant(
+        "a move begins without room",
+        Edit("dynamokv.ring.room:RoomLedger.lacks", "size > self._free[it]", "False"),
+        _TESTS + "the_copies_of_a_lost_member_fill_no_other",
+    ),
+    Mutant(
+        "a copy goes on without room",
+        Edit(
+            "dynamokv.protocol.repair.range_transfer.room_guard:RoomGuard._bytes_left",
+            "self._store is None",
+            "True",
+        ),
+        _RAISE,
+    ),
+    Mutant(
+        "a move without room blocks the others",
+        Edit(
+            "dynamokv.ring.admission:admit",
+            "following = planned[partition]",
+            "if ledger.lacks(partition, following := planned[partition]): break",
+        ),
+        _RAISE,
+    ),
+    Mutant(
+        "a raise never ends",
+        Edit("dynamokv.ring.admission:_ExtraCopies.allows", "return is_due", "return False"),
+        _RAISE,
+    ),
+)
