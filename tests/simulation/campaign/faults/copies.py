@@ -43,14 +43,12 @@ class ChangeOfN(Change):
         """Ask for another ``n``, and perhaps soon for the present one again."""
         world, plan, present = self.world, self.world.plan, self.world.wished[-1]
         members = max(map(plan.sites.count, world.regions), default=len(world.machines))
-        choices = [2, 3, 3, 4, members, members, members + 1, REPLICAS_MAX]
-        choices += [1] * all(
-            kind.fits(replace(plan, n=1)) for kind in plan.kinds if kind.fits(plan)
-        )
-        least = min(choices[-1], 2)
+        most = REPLICAS_MAX // max(1, len(world.regions))
+        needs_two = any(it.fits(plan) and not it.fits(replace(plan, n=1)) for it in plan.kinds)
+        choices = [min(it, most) for it in (1, 2, 3, 3, 4, members, members, members + 1, most)]
         world.change_n(
             self.random.choice(
-                [it for it in choices if least <= it <= REPLICAS_MAX and it != present]
+                [it for it in choices if it != present and (it > 1 or not needs_two)]
             )
         )
         if self.random.random() < CALLED_OFF_SHARE:
