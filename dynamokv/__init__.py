@@ -98,8 +98,8 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
     from dynamokv.api.atomic.calls import AtomicEntry
     from dynamokv.api.atomic.index_checks import IndexReport
+    from dynamokv.api.atomic.index_definitions import Index
     from dynamokv.api.atomic.index_queries import IndexMatch
-    from dynamokv.api.atomic.indexes import Index
     from dynamokv.api.atomic.transactions import AsyncTransaction, Transaction
     from dynamokv.api.blocking import BlockingStore, Bucket, OrderedBucket, Store
     from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect

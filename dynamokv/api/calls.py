@@ -142,6 +142,7 @@ class Scope(NamedTuple):
         intercept: gets the requests of a bucket with indexes, or within a transaction, and their
             callers' timeouts. It returns the call that answers one, or None to have it sent.
         failed_batches: within a transaction, collects the results of batches with failed keys.
+        indexes: each ``Index`` that the bucket object has declared.
     """
 
     prefix: bytes = row_keys.name_of(b"", b"")
@@ -161,6 +162,7 @@ class Scope(NamedTuple):
     cluster: str = ""
     intercept: Callable[[m.AtomicRequest, Duration | None], Call[m.AtomicDone] | None] | None = None
     failed_batches: list[Any] | None = None
+    indexes: tuple[Any, ...] = ()
 
     def name(self, key: Key) -> bytes:
         """The storage name of a key, which includes the bucket.

@@ -1,7 +1,7 @@
 """Secondary indexes of atomic buckets: their entries, and the writes that keep them.
 
 An *entry* is an atomic item in a reserved bucket, whose value is the stored key of the indexed item
-(``docs/formats/transactions.md``).
+(``docs/formats/indexes.md``).
 
 Rules:
     - A write changes an item and its entries in one transaction.
@@ -13,25 +13,26 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from contextlib import suppress
-from typing import Any, Final, Generic
+from collections.abc import Iterable
+from typing import Final
 
 from xxhash import xxh3_128_hexdigest
 
 from dynamokv import errors
 from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.commit import run_step
+from dynamokv.api.atomic.index_catalog import IndexCatalog, StoredIndex, catalogs_of, load
+from dynamokv.api.atomic.index_definitions import Index, keys_in
 from dynamokv.api.atomic.queueing import TransactionTurn
 from dynamokv.api.atomic.workspace import KeyCopy, Workspace
-from dynamokv.api.calls import ITEM, Call, Scope
-from dynamokv.api.generics import V
+from dynamokv.api.calls import ITEM, ORDINARY, Call, Scope
 from dynamokv.api.key_errors import describe_key
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.replies import key_and_bucket, shown
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.values import CBOR
-from dynamokv.limits import DURATION_MS_MAX
+from dynamokv.limits import DURATION_MS_MAX, KEY_BYTES_MAX
+from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire.messages.atomic import Action, AtomicDone, AtomicRequest
@@ -43,73 +44,70 @@ MARGIN_MS: Final = 5000
 _TIE_BYTES: Final = 48
 """Entries with equal sort keys are ordered by this much of their items' keys."""
 
+_FIELDS_NEED_CBOR: Final = (
+    "an index by fields needs the default serializer, so use that, or an index by a function"
+)
+
 NO_ENTRY: Final = KeyCopy(version=1)
 """The state of a deleted entry."""
-
-
-class Index(Generic[V]):
-    """A secondary index, for ``kv.atomic(name, indexes=[...])``.
-
-    Args:
-        name: what ``query`` and ``check_index`` call it.
-        key: takes a value, and returns its partition key, or the tuple of its partition key and its
-            sort key. Each may be anything that ``sort_key`` takes. With None for either, the index
-            leaves the item out. The result must depend on the value alone.
-        unique: a write raises ``UniqueViolation`` if another item has the same result.
-    """
-
-    def __init__(self, name: str, key: Callable[[V], object], *, unique: bool = False) -> None:
-        if not isinstance(name, str) or not name or not callable(key) or type(unique) is not bool:
-            raise errors.UsageError(
-                "an index takes a name, a function, and True or False for unique, as in "
-                "Index('email', lambda user: user['email'], unique=True)"
-            )
-        self.name, self.key, self.unique = name, key, unique
-
-    def __repr__(self) -> str:
-        return f"Index({self.name!r}, unique={self.unique})"
 
 
 class IndexEntries:
     """The entries of one index of one bucket. Items and entries are given by their storage names.
 
     Attributes:
+        index: the definition.
         items, scope: the settings of the bucket, and those of all entries.
         stem: what the partition keys of its entries begin with.
     """
 
     def __init__(self, index: Index, items: Scope) -> None:
-        self._index, self.items, self.is_unique = index, items, index.unique
-        self.scope = items._replace(prefix=atomic_name(INDEX_BUCKET, b""), serializer=CBOR)
-        self.stem = sort_key(shown(split_name(items.prefix)[0]), index.name)
+        self.index, self.items, self.is_unique = index, whole_bucket(items), index.unique
+        self.scope, self.stem = place_of_entries(items, index.name)
+        self._values = self.scope if index.key is None else self.items  # fields are plain CBOR
 
     def under(self, partition_key: SortKeyPart) -> Scope:
         """The settings of the entries with this partition key."""
         return self.scope.ordered(self.stem + sort_key(partition_key))
 
-    def entry_of(self, item: bytes, content: bytes) -> bytes | None:
-        """The entry that an item with this content should have. Raises ``UsageError``."""
+    def entries_of(self, item: bytes, content: bytes) -> set[bytes]:
+        """The entries that an item with this content should have. Raises ``UsageError`` if the item
+        is *odd*: its value cannot be indexed."""
+        if not content:
+            return set()
+        key, entries = b"" if self.is_unique else split_name(item)[1], set()
+        tie = key[:_TIE_BYTES].hex() + (xxh3_128_hexdigest(key) if len(key) > _TIE_BYTES else "")
         try:
-            keys = self._index.key(calls.decode(self.items, content)) if content else None
-            return self._named(item, keys)
+            for partition_key, order in keys_in(self.index, calls.decode(self._values, content)):
+                # The space sorts below any further part of a sort key.
+                entry = f"{sort_key(order) if order != () else ''} {tie}"
+                entries |= {self.under(partition_key).name(entry)}
         except Exception as error:  # the application's function may raise anything
             raise_interrupt(error)
-            raise errors.UsageError(
-                f"the index {self._index.name!r} fails for "
-                f"{describe_key(item)} ({type(error).__name__}: {error}): "
-                "correct the value, or let the index's function return None for it"
-            ) from error
+            raise self._refusal(item, error) from error
+        return entries
 
-    def _named(self, item: bytes, keys: Any) -> bytes | None:
-        if isinstance(keys, tuple) and len(keys) != 2:
-            raise TypeError("a tuple must be (partition key, sort key); each may be a tuple too")
-        partition_key, order = keys if isinstance(keys, tuple) else (keys, ())
-        if partition_key is None or order is None:
-            return None
-        key = b"" if self.is_unique else split_name(item)[1]
-        tie = key[:_TIE_BYTES].hex() + (xxh3_128_hexdigest(key) if len(key) > _TIE_BYTES else "")
-        # The space sorts below any further part of a sort key.
-        return self.under(partition_key).name(f"{sort_key(order) if order != () else ''} {tie}")
+    def present_entries(self, item: bytes, content: bytes) -> set[bytes]:
+        """``entries_of`` for a value that is stored already. An odd item has none."""
+        try:
+            return self.entries_of(item, content)
+        except errors.UsageError:
+            return set()
+
+    def entry_of(self, item: bytes, content: bytes) -> bytes | None:
+        """The first of ``entries_of``."""
+        return min(self.entries_of(item, content), default=None)
+
+    def _refusal(self, item: bytes, error: Exception) -> errors.UsageError:
+        cause = f"{type(error).__name__}: {error}"
+        cure = "correct the value, or let the index's function return None for it"
+        if self.index.key is None:
+            cure = f"correct the value, or set the field to None to leave it out of {self.index}"
+            if isinstance(error, errors.SerializationError):
+                cause, cure = "it has another serializer", _FIELDS_NEED_CBOR
+        return errors.UsageError(
+            f"the index {self.index.name!r} fails for {describe_key(item)} ({cause}): {cure}"
+        )
 
     def item_in(self, entry_content: bytes) -> bytes:
         """The item that an entry points at."""
@@ -130,20 +128,20 @@ class IndexEntries:
         if not (content := space[entry].content):
             return None
         item = self.item_in(content)
-        return item if self.entry_of(item, space[item].content) == entry else None
+        return item if entry in self.present_entries(item, space[item].content) else None
 
     def changes(self, space: Workspace, item: bytes, after: KeyCopy) -> dict[bytes, KeyCopy]:
         """The new states of the entries that change with an item. Raises ``UniqueViolation``."""
         before, is_unique, changes = space[item], self.is_unique, {}
-        old, new = None, self.entry_of(item, after.content)
-        with suppress(errors.UsageError):  # or a value from before the index could not be replaced
-            old = self.entry_of(item, before.content)
-        if old and old != new and (not is_unique or self.holder_of(space, old) == item):
-            changes[old] = NO_ENTRY
-        if new and (new != old or after.ttl_ms or after.expires_ms != before.expires_ms):
-            if is_unique and (holder := self.holder_of(space, new)) and holder != item:
-                raise errors.UniqueViolation(self._index.name, *key_and_bucket(holder))
-            changes[new] = self.pointer_to(item, after)
+        new, old = self.entries_of(item, after.content), self.present_entries(item, before.content)
+        for entry in sorted(old - new):
+            if not is_unique or self.holder_of(space, entry) == item:
+                changes[entry] = NO_ENTRY
+        keeps_expiry = not after.ttl_ms and after.expires_ms == before.expires_ms
+        for entry in sorted(new - old if keeps_expiry else new):
+            if is_unique and (holder := self.holder_of(space, entry)) and holder != item:
+                raise errors.UniqueViolation(self.index.name, *key_and_bucket(holder))
+            changes[entry] = self.pointer_to(item, after)
         return changes
 
 
@@ -163,6 +161,7 @@ class IndexedWrites:
                 )
             if index.name in self.indexes:
                 raise errors.UsageError(f"two indexes are called {index.name!r}: rename one")
+            check_serializer(scope, index)
             self.indexes[index.name] = IndexEntries(index, scope)
 
     def __call__(self, request: AtomicRequest, timeout: Duration | None) -> Call[AtomicDone] | None:
@@ -193,26 +192,94 @@ class IndexedWrites:
 def with_indexes(scope: Scope, indexes: Iterable[Index], session: Access) -> Scope:
     """These settings, for a bucket with these indexes."""
     writes = IndexedWrites(scope, indexes, session)
-    return scope._replace(intercept=writes) if writes.indexes else scope
+    declared = tuple(it.index for it in writes.indexes.values())
+    return scope._replace(intercept=writes, indexes=declared) if declared else scope
 
 
-def entries_named(scope: Scope, name: str) -> IndexEntries:
-    """One of the indexes of a bucket. Raises ``UsageError``."""
-    if not isinstance(scope.intercept, IndexedWrites | None):
+class FoundIndex(NamedTuple):
+    """An index of a bucket object.
+
+    Attributes:
+        stored: its state and its identity; None if it is only declared.
+    """
+
+    entries: IndexEntries
+    stored: StoredIndex | None
+
+
+def index_named(scope: Scope, name: str, timeout: Duration | None = None) -> Call[FoundIndex]:
+    """The stored or declared index with this name, in whatever state, by the present catalog.
+    Mistakes in the arguments raise ``UsageError`` at once, and an unknown name in the call."""
+    check_whole_bucket(scope)
+    if not isinstance(name, str):
+        raise errors.UsageError(f"pass the name of an index, not {errors.repr_of(name):.60}")
+
+    def find() -> Call[FoundIndex]:
+        return index_in((yield from load(scope, timeout)), scope, name)
+
+    return find()
+
+
+def index_in(catalog: IndexCatalog, scope: Scope, name: str) -> FoundIndex:
+    """``index_named`` by this catalog. A declared index with the name of a stored one is that
+    index: it only supplies the function, if one is needed."""
+    declared = {it.name: it for it in scope.indexes}
+    index, stored = declared.get(name), catalog.named(name)
+    if stored is not None:
+        index = stored.definition or _with_function(stored, index, scope)
+    if index is None:
+        names = sorted({*declared, *(it.name for it in catalog.indexes)})
         raise errors.UsageError(
-            "a transaction cannot query or check an index: do that without tx, and pass it the keys"
+            f"the bucket {scope.bucket!r} has the indexes {names}, and not {name!r}: call "
+            "create_index(), or declare it in kv.atomic(name, indexes=[...])"
+        )
+    return FoundIndex(IndexEntries(index, scope), stored)
+
+
+def _with_function(stored: StoredIndex, declared: Index | None, scope: Scope) -> Index:
+    if declared is None or declared.unique != stored.unique:
+        unique = ", unique=True" if stored.unique else ""
+        raise errors.UsageError(
+            f"the bucket {scope.bucket!r} has the index {stored.name!r} by a function, which this "
+            f"bucket object lacks, so the call was refused: declare it in kv.atomic("
+            f"{scope.bucket!r}, indexes=[Index({stored.name!r}, function{unique})])"
+        )
+    return declared
+
+
+def whole_bucket(scope: Scope) -> Scope:
+    """These settings for the keys of their bucket, also if they are those of ``ordered``."""
+    prefix = atomic_name(split_name(scope.prefix)[0], b"")
+    return scope._replace(prefix=prefix, kind=ORDINARY, key_bytes_max=KEY_BYTES_MAX, intercept=None)
+
+
+def place_of_entries(scope: Scope, name: str) -> tuple[Scope, str]:
+    """``scope`` and ``stem`` of ``IndexEntries``, which need no more of an index than its name."""
+    entries = catalogs_of(scope)._replace(prefix=atomic_name(INDEX_BUCKET, b""), indexes=())
+    return entries, sort_key(shown(split_name(scope.prefix)[0]), name)
+
+
+def check_serializer(scope: Scope, index: Index) -> None:
+    """Raise ``UsageError`` if this index could take no value of this bucket object."""
+    if index.key is None and scope.untyped().serializer is not CBOR:
+        raise errors.UsageError(f"{index} cannot read this bucket's values: {_FIELDS_NEED_CBOR}")
+
+
+def check_whole_bucket(scope: Scope) -> None:
+    """Raise ``UsageError`` for a bucket object that cannot query, check, create or drop indexes."""
+    if scope.failed_batches is not None:
+        raise errors.UsageError(
+            "a transaction cannot query, check or change an index: do that without tx, and pass it "
+            "the keys"
         )
     if scope.kind is ITEM:
         raise errors.UsageError(
             "an index covers the items of all partition keys: call this on the bucket, without "
             "ordered(). To search within one partition key, make that the index's partition key too"
         )
-    if not isinstance(name, str):
-        raise errors.UsageError(f"pass the name of an index, not {errors.repr_of(name):.60}")
-    declared = scope.intercept.indexes if scope.intercept else {}
-    if name not in declared:
-        raise errors.UsageError(
-            f"this bucket object has the indexes {[*declared]}, and not {name!r}: declare it in "
-            "kv.atomic(name, indexes=[...])"
-        )
-    return declared[name]
+
+
+def entries_named(scope: Scope, name: str) -> IndexEntries:
+    """One of the declared indexes of a bucket. Raises ``UsageError``."""
+    index_named(scope, name).close()
+    return index_in(IndexCatalog(), scope, name).entries

@@ -87,6 +87,9 @@ _LEASES: Final = bytes((_ATOMIC + len(LEASE_BUCKET),)) + LEASE_BUCKET.encode()
 INDEX_BUCKET: Final = b"dynamokv.indexes"
 """The atomic bucket with the entries of all secondary indexes."""
 
+CATALOG_BUCKET: Final = b"dynamokv.catalog"
+"""The atomic bucket with the definitions of stored indexes: one key for each indexed bucket."""
+
 BARRIER_BUCKET: Final = b"dynamokv.barriers"
 """The bucket of the keys that barriers delete (``protocol/coordinator/lost_write.py``). It holds no
 value."""

@@ -32,9 +32,9 @@ def written():
     return {
         "item": ITEM,
         "intent": INTENT.encode(),
-        "entry": BY_CITY.entry_of(ITEM, CONTENT),
-        "entry-of-long-key": BY_CITY.entry_of(USERS.name("k" * 49), CONTENT),
-        "unique-entry": UNIQUE.entry_of(ITEM, CONTENT),
+        "entry": BY_CITY.entries_of(ITEM, CONTENT).pop(),
+        "entry-of-long-key": BY_CITY.entries_of(USERS.name("k" * 49), CONTENT).pop(),
+        "unique-entry": UNIQUE.entries_of(ITEM, CONTENT).pop(),
         "entry-content": BY_CITY.pointer_to(ITEM, KeyCopy()).content,
     }
 

@@ -21,7 +21,7 @@ _EDITS = {
         "dynamokv.protocol.base.cleared:emptied", "without_values(register.content)", 'b""'
     ),
     "a write leaves its old index entry behind": Edit(
-        "dynamokv.api.atomic.indexes:IndexEntries.changes", "changes[old] = NO_ENTRY", "pass"
+        "dynamokv.api.atomic.indexes:IndexEntries.changes", "changes[entry] = NO_ENTRY", "pass"
     ),
 }
 

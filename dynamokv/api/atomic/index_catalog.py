@@ -1,0 +1,245 @@
+"""The catalog of a bucket: the definitions of its stored indexes, in one atomic key.
+
+Writers, queries and builds ``load`` it. ``create_index`` and ``drop_index`` ``change`` it by
+compare-and-set, with the steps of ``IndexCatalog``. The format is in ``docs/formats/indexes.md``. ::
+
+    with_index -> building -> with_ready -> ready -> with_dropping -> dropping -> without
+
+Rules:
+    - A step that changes what writers must do raises the version. The bucket's *fence* in the ring
+      record then refuses the writes that name a lower one.
+    - The key is never deleted, so no version is used twice. The version that created an index is
+      its identity: a slow caller cannot finish or remove a later index of the same name.
+    - Each step may be repeated, so any process can finish the work of one that died.
+    - What is read is checked. A writer that misread a definition would hide items from queries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Literal, TypeAlias
+
+from dynamokv import errors, limits
+from dynamokv.api.atomic import calls
+from dynamokv.api.atomic.index_definitions import Index
+from dynamokv.api.calls import ORDINARY, Call, Scope
+from dynamokv.api.ordered.sort_keys import sort_key
+from dynamokv.api.replies import shown
+from dynamokv.api.values import CBOR
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.durations import Duration
+from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.stored.keys import CATALOG_BUCKET, atomic_name, split_name
+
+FORMAT: Final = 1
+
+INDEXES_MAX: Final = 20
+"""Stored indexes of one bucket, as in DynamoDB. An insert holds an entry of each."""
+
+NAME_BYTES_MAX: Final = 128
+"""Of an index's name, which is part of the key of each entry."""
+
+PATHS_BYTES_MAX: Final = 1024
+"""Of all paths of one index. Each page of a query reads the catalog."""
+
+_VERSION_MAX: Final = 2**63 - 1
+
+IndexState: TypeAlias = Literal["building", "ready", "dropping"]
+
+
+class StoredIndex(NamedTuple):
+    """An index that is stored in the ring.
+
+    Attributes:
+        name, field, each, sort_by, unique: as in ``Index``. An index by a function has neither
+            ``field`` nor ``each``.
+        state: "building", "ready" or "dropping". Only a ready index answers queries.
+        created: a number that tells it from earlier and later indexes of the same name.
+    """
+
+    name: str
+    field: str | None
+    each: str | None
+    sort_by: tuple[str, ...]
+    unique: bool
+    state: IndexState
+    created: int
+
+    @property
+    def definition(self) -> Index[Any] | None:
+        """The ``Index``; None for one by a function, which is not stored."""
+        if self.field is None and self.each is None:
+            return None
+        return Index(
+            self.name, field=self.field, each=self.each, sort_by=self.sort_by, unique=self.unique
+        )
+
+
+class IndexCatalog(NamedTuple):
+    """The stored indexes of one bucket. One that never had any has version 0."""
+
+    version: int = 0
+    indexes: tuple[StoredIndex, ...] = ()
+
+    def named(self, name: str) -> StoredIndex | None:
+        """The index with this name, in any state."""
+        return next((it for it in self.indexes if it.name == name), None)
+
+    def state_of(self, index: StoredIndex) -> IndexState | None:
+        """The present state of this very index; None if it is gone."""
+        found = self.named(index.name)
+        return found.state if found and found.created == index.created else None
+
+    def with_index(self, index: Index[Any] | StoredIndex) -> IndexCatalog:
+        """With this index as building, unless an equal one is there. Raises ``UsageError``."""
+        definition = index.name, index.field, index.each, index.sort_by, index.unique
+        if (found := self.named(index.name)) is None:
+            new = StoredIndex(*definition, "building", self.version + 1)
+            return _within_limits(IndexCatalog(new.created, (*self.indexes, new)))
+        if found.state == "dropping":
+            raise errors.UsageError(
+                f"the index {index.name!r} is being dropped: let drop_index({index.name!r}) "
+                "finish, or call it again, and then create the index"
+            )
+        if found[: len(definition)] != definition:
+            stored = found.definition or f"one by a function, with unique={found.unique}"
+            raise errors.UsageError(
+                f"the bucket has another index called {index.name!r} ({stored}): choose a new "
+                "name, or call drop_index() first"
+            )
+        return self
+
+    def with_ready(self, index: StoredIndex) -> IndexCatalog:
+        """With this very index as ready, if it is still building."""
+        return self._with(index, "ready") if self.state_of(index) == "building" else self
+
+    def with_dropping(self, name: str) -> IndexCatalog:
+        """With the index of this name as dropping, if there is one."""
+        if (found := self.named(name)) is None or found.state == "dropping":
+            return self
+        return IndexCatalog(self.version + 1, self._with(found, "dropping").indexes)
+
+    def without(self, index: StoredIndex) -> IndexCatalog:
+        """Without this very index, if it is dropping."""
+        if self.state_of(index) != "dropping":
+            return self
+        return IndexCatalog(self.version, tuple(it for it in self.indexes if it.name != index.name))
+
+    def _with(self, index: StoredIndex, state: IndexState) -> IndexCatalog:
+        indexes = (it._replace(state=state) if it.name == index.name else it for it in self.indexes)
+        return IndexCatalog(self.version, tuple(indexes))
+
+    def as_value(self) -> dict[str, Any]:
+        """The value of its key."""
+        indexes = [it._asdict() | {"sort_by": [*it.sort_by]} for it in self.indexes]
+        return {"format": FORMAT, "version": self.version, "indexes": indexes}
+
+
+def catalogs_of(scope: Scope) -> Scope:
+    """The settings of the bucket of all catalogs. They keep the clock and the timeout of these."""
+    return scope._replace(
+        prefix=atomic_name(CATALOG_BUCKET, b""),
+        ttl_ms=0,
+        serializer=CBOR,
+        evict=False,
+        kind=ORDINARY,
+        key_bytes_max=limits.KEY_BYTES_MAX,
+        intercept=None,
+    )
+
+
+def catalog_key(scope: Scope) -> str:
+    """The key of a bucket's catalog. It is not the bare name, because that may be empty."""
+    return sort_key(shown(split_name(scope.prefix)[0]))
+
+
+def catalog_name(scope: Scope) -> bytes:
+    """The storage name of a bucket's catalog, by which a transaction reads it."""
+    return atomic_name(CATALOG_BUCKET, catalog_key(scope).encode())
+
+
+def load(scope: Scope, timeout: Duration | None = None) -> Call[IndexCatalog]:
+    """The present catalog of the bucket with these settings."""
+    found = yield from calls.ask(catalogs_of(scope), catalog_key(scope), timeout, Action.READ)
+    return catalog_in(scope, found.content)
+
+
+def change(
+    scope: Scope, step: Callable[[IndexCatalog], IndexCatalog], timeout: Duration | None = None
+) -> Call[IndexCatalog]:
+    """Replace a bucket's catalog by ``step(catalog)``, and return that. An attempt is lost only to
+    the step of another caller, and each index has just four."""
+    catalogs, key = catalogs_of(scope), catalog_key(scope)
+    while True:
+        found = yield from calls.ask(catalogs, key, timeout, Action.READ)
+        before = catalog_in(scope, found.content)
+        if (after := step(before)) == before:
+            return after
+        write = calls.write(catalogs, key, after.as_value(), version=found.version, timeout=timeout)
+        if (yield from write).applied:
+            return after
+
+
+def catalog_in(scope: Scope, content: bytes) -> IndexCatalog:
+    """A bucket's catalog, from the content of its key.
+
+    Raises:
+        UpgradeRequired: a later release has written it.
+        SerializationError: it is no catalog.
+    """
+    if not content:
+        return IndexCatalog()
+    try:
+        return catalog_from(calls.decode(catalogs_of(scope), content))
+    except errors.SerializationError as error:
+        raise errors.SerializationError(
+            f"the indexes of the bucket {scope.bucket!r} cannot be read ({error}): restore the key "
+            f"{catalog_key(scope)!r} of the atomic bucket {CATALOG_BUCKET.decode()!r} from a backup"
+        ) from None
+
+
+def catalog_from(value: Any) -> IndexCatalog:
+    """The inverse of ``IndexCatalog.as_value``, with the errors of ``catalog_in``."""
+    if type(value) is dict and type(value.get("format")) is int and value["format"] > FORMAT:
+        raise errors.UpgradeRequired(
+            "a later release has defined the indexes of this bucket: upgrade dynamokv here"
+        )
+    try:
+        indexes = (StoredIndex(**it | {"sort_by": (*it["sort_by"],)}) for it in value["indexes"])
+        catalog = IndexCatalog(value["version"], tuple(indexes))
+        if catalog.as_value() == value and _is_valid(catalog):
+            return _within_limits(catalog)
+    except (TypeError, LookupError, ValueError):
+        pass
+    raise errors.SerializationError("the value is no catalog of indexes")
+
+
+def _is_valid(catalog: IndexCatalog) -> bool:
+    version, indexes = catalog
+    return (
+        type(version) is int
+        and 0 <= version <= _VERSION_MAX
+        and len({it.name for it in indexes}) == len(indexes)
+        and all(
+            (type(it.name), type(it.unique), type(it.created)) == (str, bool, int)
+            and it.name
+            and it.state in ("building", "ready", "dropping")
+            and 0 < it.created <= version
+            and (it.definition or not it.sort_by)
+            for it in indexes
+        )
+    )
+
+
+def _within_limits(catalog: IndexCatalog) -> IndexCatalog:
+    if len(catalog.indexes) > INDEXES_MAX:
+        raise errors.UsageError(f"a bucket may have {INDEXES_MAX} stored indexes: drop one first")
+    for it in catalog.indexes:
+        paths = "".join([it.field or it.each or "", *it.sort_by])
+        sizes = [len(text.encode(errors="surrogatepass")) for text in (it.name, paths)]
+        if sizes[0] > NAME_BYTES_MAX or sizes[1] > PATHS_BYTES_MAX:
+            raise errors.UsageError(
+                f"the name of a stored index may have {NAME_BYTES_MAX} bytes, and its fields "
+                f"{PATHS_BYTES_MAX:,} together: shorten those of {it.name!r:.60}"
+            )
+    return catalog
