@@ -105,6 +105,10 @@ class Internals:
         scope = self.scope._replace(budget_ms=page_ms)
         return self.run(listing.bucket_prefixes(self._session, scope, keys_max))
 
+    def next_names(self, pages: listing.Pages) -> list[bytes]:
+        """The storage names in the next page of a listing."""
+        return self.run(pages.names(self._session))
+
     def hint_holders(self, patience: float) -> tuple[list[str], list[str]]:
         """The addresses of the members that hold hints, and of those that do not answer. It waits
         up to ``patience`` seconds for a rate limit."""

@@ -2,7 +2,8 @@
 
 Rules:
     - They show keys, so they connect as ``get`` does, and never as a second site.
-    - A key is printed as the arguments that name it, ready to be pasted after ``explain``.
+    - A key is printed as the arguments that name it, ready to be pasted after ``explain``. The
+      entry of an index is not, because its name contains a value.
     - A member that has not answered is named.
 """
 
@@ -22,6 +23,7 @@ from dynamokv.api.inspection.census import SAMPLE_ROWS, census
 from dynamokv.api.internals import Internals
 from dynamokv.backup.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
+from dynamokv.cli.declared_indexes import index_named
 from dynamokv.cli.keys import _add_key, _bucket, _count, _key
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import ProgressBar, duration, printable, quoted, size, table
@@ -236,6 +238,8 @@ def _add_ring(parser: argparse.ArgumentParser, limit: int, of: str) -> None:
 
 def _named(it: dict[str, Any]) -> str:
     """The arguments that name a key, or a partition key."""
+    if it.get("index_entry"):
+        return f"(in {index_named(it['partition_key'])})"
     words = [f"--bucket={quoted(it['bucket'])}"]
     words += ["--atomic"] * it.get("atomic", False) + ["--counters"] * it.get("counter", False)
     if "partition_key" in it:

@@ -36,6 +36,7 @@ from dynamokv.api.resolvers import Resolver, keep_all
 from dynamokv.api.values import Undecoded
 from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.cli import connection
+from dynamokv.cli.declared_indexes import warn_of_declared_indexes
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.sort_keys import parse_sort_key
 from dynamokv.cli.text import printable, quoted
@@ -179,6 +180,8 @@ def put(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.ring], **settings) as client:
         bucket = _bucket(client, arguments, may_be_first=True)
         bucket.put(_key(arguments), value, ttl=arguments.ttl)
+        if arguments.atomic:
+            warn_of_declared_indexes(client, fsencode(arguments.bucket))
     return 0
 
 
@@ -228,6 +231,8 @@ def delete(arguments: argparse.Namespace) -> int:
             explain_miss(
                 client, arguments, "nothing to delete: no such key", always=True, cure=cure
             )
+        elif arguments.atomic:
+            warn_of_declared_indexes(client, fsencode(arguments.bucket))
     return 0
 
 

@@ -19,7 +19,7 @@ from dynamokv.api.replies import shown
 from dynamokv.backup.exchange.entries import bucket_scope
 from dynamokv.cli.connection import Store
 from dynamokv.cli.text import printable, quoted
-from dynamokv.wire.stored.keys import atomic_name
+from dynamokv.wire.stored.keys import INDEX_BUCKET, atomic_name
 
 SAMPLE_KEYS: Final = 4096
 """Buckets are looked for among this many keys, so that a miss stays quick in a large ring."""
@@ -54,9 +54,9 @@ def explain_miss(
 
 def _other_kinds(client: Store, arguments: argparse.Namespace) -> str:
     """Says whether the bucket of the arguments has ordered items, atomic items, and counters."""
-    if not Internals(client).has_key_kinds():
-        return ""
     name, seconds, found = fsencode(arguments.bucket), PAGE_MS / 1000, []
+    if name == INDEX_BUCKET or not Internals(client).has_key_kinds():  # entries name values
+        return ""
     try:
         bucket = client.bucket(name, timeout=seconds) if name else client
         is_ordered = arguments.partition_keys or arguments.ordered is not None

@@ -15,13 +15,13 @@ from contextlib import suppress
 from typing import Any
 
 from dynamokv.api.calls import Call
-from dynamokv.api.inspection.questions import Inquiry
+from dynamokv.api.inspection.questions import Inquiry, fields_in_bucket
 from dynamokv.api.inspection.row_sizes import page_of_sizes
 from dynamokv.api.replies import shown
 from dynamokv.errors import RateLimited
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.wire.messages.inspection import InspectTopic, RowKind
-from dynamokv.wire.stored.key_kinds import ITEMS, hashed_part
+from dynamokv.wire.stored.key_kinds import SEPARATOR, hashed_part
 from dynamokv.wire.stored.keys import is_atomic_name, partition_range, split_name
 
 
@@ -53,7 +53,7 @@ class WidestKeys:
             {
                 "bucket": shown(split_name(name)[0]),
                 **({"atomic": True} if is_atomic_name(name) else {}),
-                "partition_key": shown(split_name(name)[1].removeprefix(ITEMS)),
+                **{at: it for at, it in fields_in_bucket(name + SEPARATOR).items() if at != "key"},
                 "items": items,
                 "bytes": size,
             }

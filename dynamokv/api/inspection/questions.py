@@ -14,7 +14,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.inspection import Inspect, InspectTopic
 from dynamokv.wire.stored.key_kinds import KeyKind, kind_of, own_key, split_item
-from dynamokv.wire.stored.keys import is_atomic_name, split_name
+from dynamokv.wire.stored.keys import INDEX_BUCKET, is_atomic_name, split_name
 
 ANSWER_MS: Final = 2000
 """The default wait for a member. No other can answer for it, so a frozen one costs all of it."""
@@ -111,8 +111,19 @@ def key_fields(name: bytes) -> dict[str, Any]:
 
 
 def fields_in_bucket(name: bytes) -> dict[str, Any]:
-    """``key_fields`` without the bucket. The ``key`` of an ordered item is its sort key."""
+    """``key_fields`` without the bucket. The ``key`` of an ordered item is its sort key.
+
+    The name of an index's entry contains the indexed value, and no inspection shows values. So only
+    the first two parts of its partition key are left: the bucket and the name of the index.
+    """
     kind, key = kind_of(name), {"key": shown(own_key(name))}
+    if kind is KeyKind.ITEM and is_atomic_name(name) and split_name(name)[0] == INDEX_BUCKET:
+        return {"partition_key": shown(index_stem(name)), "key": "", "index_entry": True}
     if kind is KeyKind.ITEM:
         return {"partition_key": shown(split_item(name)[0])} | key
     return {"counter": True} | key if kind is KeyKind.COUNTER else key
+
+
+def index_stem(entry: bytes) -> bytes:
+    """``sort_key(bucket, index)``, with which the partition key in an entry's name begins."""
+    return b"".join(part + b"!" for part in split_item(entry)[0].split(b"!")[:-1][:2])

@@ -1,0 +1,72 @@
+"""The warning of a command that has written to a bucket with a merely declared index.
+
+Such an index exists only in the processes that declare it, so no command can keep it. But the ring
+has its entries, by which it is found. Every command that writes atomic keys calls
+``warn_of_declared_indexes``.
+
+Rules:
+    - The warning goes to stderr, and changes no exit status, because scripts make such writes.
+    - The search follows the write, so that it can neither fail it nor use up its rate limit.
+    - It reads at most a page of each index in each partition, however many entries there are.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import Final
+
+from dynamokv import Overloaded, QuorumError, sort_key, sort_key_parts
+from dynamokv.api.inspection.questions import index_stem
+from dynamokv.api.internals import Internals
+from dynamokv.api.listing import Pages
+from dynamokv.api.ordered.sort_keys import is_sort_key
+from dynamokv.api.replies import shown
+from dynamokv.cli.connection import Store
+from dynamokv.cli.other_buckets import PAGE_MS
+from dynamokv.cli.text import printable, quoted
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored.key_kinds import ITEMS
+
+_ENTRIES: Final = row_keys.atomic_name(row_keys.INDEX_BUCKET, b"")
+
+
+def warn_of_declared_indexes(client: Store, bucket: bytes) -> None:
+    """Say so if this atomic bucket has entries of an index that is not stored in the ring."""
+    if not Internals(client).has_transactions():
+        return
+    try:
+        if (stem := _declared_index(client, bucket)) is None:
+            return
+        what = f"{index_named(stem)} is not stored in the ring, so this command has not updated it"
+    except (QuorumError, Overloaded) as error:
+        what = f"the bucket's indexes cannot be listed ({error}), and one may only be declared"
+    print(
+        printable(
+            f"dynamokv: {what}. Queries can miss what was written until the application calls "
+            "check_index(name, repair=True). Every write keeps an index that is stored: see "
+            "`dynamokv index create --help`"
+        ),
+        file=sys.stderr,
+    )
+
+
+def index_named(stem: str | bytes) -> str:
+    """The index in words, whose entries have partition keys that begin with this."""
+    if not is_sort_key(stem) or len(parts := sort_key_parts(stem)) != 2:
+        return "an index"
+    return f"the index {parts[1]!r} of --bucket={quoted(parts[0])}"
+
+
+def _declared_index(client: Store, bucket: bytes) -> bytes | None:
+    """The stem of the first such index that a listing of the bucket's entries meets."""
+    ring, own = Internals(client), sort_key(shown(bucket))
+    scope = ring.scope.atomic(b"", None, None)._replace(prefix=_ENTRIES, budget_ms=PAGE_MS)
+    pages, stored = Pages(scope, own, of_items=True), set[bytes]()
+    while not pages.over:
+        names = ring.next_names(pages)
+        if declared := {*map(index_stem, names)} - stored:
+            return min(declared)
+        last = _ENTRIES + ITEMS + index_stem(names[-1]) if names else None
+        if last and pages.start.startswith(last, row_keys.ROW_PREFIX_BYTES):
+            pages.skip_to(row_keys.prefix_range(row_keys.partition_of(pages.start), last)[1])
+    return None

@@ -1,0 +1,103 @@
+"""What commands say, and keep to themselves, of the entries of indexes."""
+
+import json
+import threading
+
+import pytest
+
+import dynamokv
+from dynamokv.api.inspection.questions import key_fields
+from dynamokv.api.internals import Internals
+from dynamokv.cli.commands import main
+from dynamokv.cli.declared_indexes import index_named
+from dynamokv.wire.stored.key_kinds import item_key
+from dynamokv.wire.stored.keys import INDEX_BUCKET, atomic_name
+
+pytestmark = [pytest.mark.usefixtures("without_settings"), pytest.mark.slow]
+
+BY_ILLNESS = dynamokv.Index("by!illness", lambda it: (it["illness"], it["drug"]))
+PATIENT = {"illness": "measles", "drug": "aspirin"}
+
+
+@pytest.fixture(scope="module")
+def kv():
+    with dynamokv.join(partitions=8, durability="os") as kv:
+        kv.atomic("ward", indexes=[BY_ILLNESS]).batch_put(dict.fromkeys("abc", PATIENT))
+        yield kv
+
+
+@pytest.fixture
+def run(kv, capsys):
+    def run(command, *words):
+        assert main([command, kv.address, *words]) == 0
+        return capsys.readouterr()
+
+    return run
+
+
+def has_value(text):
+    return "measles" in text or "aspirin" in text
+
+
+def test_buckets_names_an_index_but_none_of_its_values(run):
+    """The names of entries were printed as the largest keys and the widest partition keys."""
+    text, document = run("buckets").out, run("buckets", "--json").out
+    assert "(in the index 'by!illness' of --bucket=ward)" in text
+    assert not has_value(text + document)
+    [entries] = [it for it in json.loads(document)["buckets"] if it["kind"] == "indexes"]
+    assert entries["widest_partition_keys"][0]["items"] == 3
+
+
+def test_top_shows_no_value_of_a_hot_entry(kv, run):
+    ward, done = kv.atomic("ward", indexes=[BY_ILLNESS]), threading.Event()
+
+    def write():
+        while not done.wait(0.02):
+            ward.put("hot", PATIENT)
+            ward.delete("hot")
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    try:
+        found = run("top", "--seconds", "0.5", "--json").out
+    finally:
+        done.set()
+        writer.join()
+    assert any(it.get("index_entry") for it in json.loads(found)["writes"])
+    assert not has_value(found)
+
+
+def test_the_hint_of_a_miss_names_no_entry(run):
+    said = run("explain", "x", "--atomic", "--bucket", INDEX_BUCKET.decode())
+    assert not has_value(said.out + said.err)
+
+
+@pytest.mark.parametrize("partition_key", [b"measles", b"sward!measles", b"\xff!\xff!measles!"])
+def test_a_foreign_name_among_the_entries_shows_nothing_either(partition_key):
+    fields = key_fields(atomic_name(INDEX_BUCKET, item_key(partition_key, b"aspirin")))
+    assert not has_value(repr(fields))
+    assert index_named(fields["partition_key"]) == "an index"
+
+
+@pytest.mark.parametrize("kind", [[], ["--ordered", "room"]])
+def test_a_write_that_passes_a_declared_index_names_it_and_the_cure(run, kind):
+    """``put`` hid an item from all queries without a word."""
+    where = ["--atomic", "--bucket", "ward", *kind]
+    for said in run("put", "new", "text", *where), run("delete", "new", *where):
+        assert all(it in said.err for it in ("'by!illness'", "repair=True", "index create"))
+        assert not said.out
+        assert not has_value(said.err)
+
+
+@pytest.mark.parametrize("where", [["--atomic"], ["--atomic", "--bucket=war"], ["--bucket=ward"]])
+def test_writes_to_other_buckets_are_silent(run, where):
+    assert run("put", "new", "text", *where).err == run("delete", "new", *where).err == ""
+
+
+def test_a_write_succeeds_although_the_entries_cannot_be_listed(kv, run, monkeypatch):
+    def refuse(*_):
+        raise dynamokv.Overloaded("too busy")
+
+    monkeypatch.setattr(Internals, "next_names", refuse)
+    assert "too busy" in run("put", "k", "v", "--atomic", "--bucket=other").err
+    assert kv.atomic("other")["k"] == "v"
