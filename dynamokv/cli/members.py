@@ -127,12 +127,12 @@ def stay(arguments: argparse.Namespace) -> int:
 
 def _add_member(parser: argparse.ArgumentParser, verb: str) -> None:
     _add_change(parser)
+    # With nargs="?", Python 3.11 would refuse the member after an option.
     parser.add_argument(
         "member",
-        nargs="?",
-        metavar="MEMBER",
+        metavar="[MEMBER]",
         help=f"address or id of the member that should {verb} (default: the member at ADDRESS)",
-    )
+    ).required = False
 
 
 def _change_member(arguments: argparse.Namespace, verb: str, done: str) -> int:
@@ -204,8 +204,9 @@ def recover(arguments: argparse.Namespace) -> int:
 
 
 def drop_region_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_change(parser, nargs="?", default=connection.FROM_SETTINGS)
-    parser.add_argument("name", metavar="NAME", help="name of the region")
+    # With nargs="?" for the ring, argparse takes a ring before an option for the name.
+    _add_change(parser, metavar="[ADDRESS]")
+    parser.add_argument("name", metavar="NAME", help="name of the region").required = False
     parser.add_argument(
         "--accept-loss",
         action="store_true",
@@ -215,6 +216,10 @@ def drop_region_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def drop_region(arguments: argparse.Namespace) -> int:
+    if arguments.name is None:
+        if "site" in arguments:
+            raise dynamokv.UsageError("drop-region needs the NAME of a region")
+        arguments.address, arguments.name = connection.FROM_SETTINGS, arguments.address
     name, accept_loss = arguments.name, arguments.accept_loss
     # Another command may give the region up while this one waits.
     rest = "stop its members, move their data directories aside, and keep them"
@@ -344,9 +349,9 @@ def _has_silent_region(status: Status) -> bool:
     return any(it["cut_off"] and it["stage"] != "waiting" for it in regions)
 
 
-def _add_change(parser: argparse.ArgumentParser, **optional: Any) -> None:
+def _add_change(parser: argparse.ArgumentParser, metavar: str = "ADDRESS") -> None:
     """The arguments of all commands that make a change."""
-    parser.add_argument("address", metavar="ADDRESS", help=connection.RING, **optional)
+    parser.add_argument("address", metavar=metavar, help=connection.RING)
     connection.add_arguments(parser)
     parser.add_argument(
         "--timeout",

@@ -184,3 +184,26 @@ def test_a_ring_grows_and_shrinks_while_a_client_works(tmp_path: Path) -> None:
             written = client.written
         with dynamokv.connect(seeds[:2]) as other:
             assert other.batch_get(written) == written
+
+
+@pytest.mark.parametrize(
+    ("words", "ring", "target"),
+    [
+        ("drop-region a:1 --timeout 5 us", "a:1", "us"),
+        ("drop-region --accept-loss a:1 us", "a:1", "us"),
+        ("drop-region us --accept-loss", "-", "us"),
+        ("leave a:1 --timeout 5 b:2", "a:1", "b:2"),
+        ("stay a:1 --timeout 5 b:2", "a:1", "b:2"),
+        ("stay a:1 --timeout 5", "a:1", "a:1"),
+    ],
+)
+def test_an_option_may_stand_between_the_ring_and_what_is_changed(monkeypatch, words, ring, target):
+    """The word after the option was refused as an unrecognized argument."""
+    changes = []
+    monkeypatch.setattr(
+        "dynamokv.cli.members._change", lambda it, _, done: changes.append((it.address, done)) or 0
+    )
+    assert main(words.split()) == 0
+    [(address, done)] = changes
+    assert address == ring
+    assert target in done.replace("'", " ").split()
