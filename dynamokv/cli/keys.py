@@ -261,7 +261,12 @@ def keys_arguments(parser: argparse.ArgumentParser) -> None:
     _add_bucket(parser, counters=True).add_argument(
         "--partition-keys", action="store_true", help="list the partition keys of ordered items"
     )
-    for option, about in (("--start", "from this key on"), ("--stop", "below this key")):
+    ends = {
+        "--start": "from this key on",
+        "--stop": "below this key",
+        "--through": "up to this key",
+    }
+    for option, about in ends.items():
         parser.add_argument(option, metavar="KEY", help=f"with --ordered: only keys {about}")
     parser.add_argument(
         "--reverse", action="store_true", help="with --ordered: list the greatest key first"
@@ -270,11 +275,12 @@ def keys_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def keys(arguments: argparse.Namespace) -> int:
-    bounds = {"start": arguments.start, "stop": arguments.stop}
+    bounds = {"start": arguments.start, "stop": arguments.stop, "through": arguments.through}
     span = {name: _encoded(arguments, word) for name, word in bounds.items() if word is not None}
     if (any(span.values()) or arguments.reverse) and arguments.ordered is None:
         raise UsageError(
-            "--start, --stop and --reverse need --ordered PARTITION_KEY: other keys have no order"
+            "--start, --stop, --through and --reverse need --ordered PARTITION_KEY: other keys "
+            "have no order"
         )
     with connection.connected(arguments, [arguments.ring]) as client:
         bucket, prefix = _bucket(client, arguments, keep_all), _encoded(arguments, arguments.prefix)
@@ -285,7 +291,7 @@ def keys(arguments: argparse.Namespace) -> int:
         names = map(shown, islice(found, arguments.limit))
         count = _print_array(names) if arguments.json else _print_lines(names)
         if not count:
-            is_part = prefix or arguments.start or arguments.stop
+            is_part = prefix or any(span.values())
             explain_miss(client, arguments, "no such keys" if is_part else "no keys")
     if not count and WILDCARD in arguments.prefix:
         print(printable(f"dynamokv: {not_a_pattern(arguments.prefix, quoted)}"), file=sys.stderr)

@@ -13,7 +13,7 @@ Rules:
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncGenerator, Generator, Iterator, KeysView
+from collections.abc import AsyncGenerator, Generator, KeysView
 from contextlib import aclosing, closing
 from functools import partial
 from typing import Any, Final
@@ -23,6 +23,7 @@ from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 
 from dynamokv.api.failed_batches import FailedBatch, unwatched
 from dynamokv.api.internals import Internals
+from dynamokv.api.iterators import AsyncPagedIterator, PagedIterator
 from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.tracing import Function, TracedClass, is_background, traced_call
 from dynamokv.contrib.opentelemetry_calls import (
@@ -164,6 +165,10 @@ class TracedMethod:
                 return steps
             if self._name in self._owner.generators.split():
                 return self._run(instance, steps)
+            if isinstance(steps, PagedIterator):
+                return PagedIterator(self._list(instance, steps.pages))
+            if isinstance(steps, AsyncPagedIterator):
+                return AsyncPagedIterator(self._list_async(instance, steps.pages))
             return (self._list_async if inspect.isasyncgen(steps) else self._list)(instance, steps)
 
         if self._name in f"{self._owner.listings} {self._owner.generators}".split():
@@ -194,7 +199,7 @@ class TracedMethod:
 
         return wrapper
 
-    def _list(self, instance: Any, items: Any) -> Iterator[Any]:
+    def _list(self, instance: Any, items: Any) -> Generator[Any, None, None]:
         call = self._begin(instance)
         try:
             with closing(items):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, cast, overload
 
@@ -16,6 +16,7 @@ from dynamokv.api.calls import ITEM, Call, Items, Key, Scope, T
 from dynamokv.api.feeds.watch import AsyncWatch
 from dynamokv.api.generics import V
 from dynamokv.api.handles import BaseStore
+from dynamokv.api.iterators import AsyncPagedIterator
 from dynamokv.api.listing import Paged, Pages, PartitionKeys
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.replies import shown
@@ -27,6 +28,8 @@ from dynamokv.util.durations import Duration
 from dynamokv.wire.stored.key_kinds import split_item
 
 if TYPE_CHECKING:
+    from types import EllipsisType
+
     from dynamokv.api.atomic.index_checks import IndexReport
     from dynamokv.api.atomic.index_queries import IndexMatch
     from dynamokv.api.ordered.sort_keys import SortKeyPart
@@ -107,31 +110,39 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         index: str,
         partition_key: SortKeyPart,
         *,
+        equals: SortKeyPart | EllipsisType = ...,
         prefix: SortKeyPart | None = None,
         start: SortKeyPart | None = None,
         stop: SortKeyPart | None = None,
+        through: SortKeyPart | None = None,
         after: str | None = None,
         limit: int | None = None,
         reverse: bool = False,
         timeout: Duration | None = None,
     ) -> AsyncIterator[IndexMatch[V]]:
         """Iterate over the items that have ``partition_key`` in an index, in the order of their
-        sort keys. An index covers the whole bucket, with all its ordered items. A query is no
-        snapshot, but it has each item that matches throughout, and no value that does not match.
+        sort keys. An index covers the whole bucket, with all its ordered items.
+
+        A query is no snapshot. It has no value that does not match, and each item that matches
+        throughout. Only an item whose sort key changes meanwhile may be missed, or come twice.
+        Without asyncio, the result is false if there is no match.
 
         Args:
-            index: the name of one of this bucket's ``indexes``.
+            index: the name of an index of this bucket.
+            partition_key: the value to look up. Like all bounds, it is a plain value, without
+                ``sort_key``. One of another type than the entries logs a warning.
+            equals: only this sort key. It excludes the other bounds.
             prefix: only sort keys that begin with this text, or with the parts of this tuple.
-            start, stop: only ``start <= sort key < stop``, as the index's function returns them.
+            start, stop: only ``start <= sort key < stop``.
+            through: an included end, in place of ``stop``. It may be the first parts of a sort key.
             after: the ``cursor`` of the last match of the previous page.
             limit, reverse, timeout: as for ``keys`` of an ordered bucket.
         """
         from dynamokv.api.atomic.index_queries import QueryPages
-        from dynamokv.api.atomic.indexes import entries_named
 
-        bounds: Any = {"prefix": prefix, "start": start, "stop": stop, "after": after}
-        options: Any = {"limit": limit, "reverse": reverse, "timeout": timeout}
-        found = QueryPages(entries_named(self._scope, index), partition_key, **bounds, **options)
+        bounds = {"prefix": prefix, "start": start, "stop": stop, "through": through}
+        options = after, limit, reverse, timeout
+        found = QueryPages(self._scope, index, partition_key, equals, bounds, *options)
         return self._paged(found, QueryPages.matches)
 
     async def check_index(self, index: str, *, repair: bool = False) -> IndexReport:
@@ -440,12 +451,12 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
 
-    async def _paged(
-        self, found: P, page: Callable[[P, Access], Call[list[T]]]
-    ) -> AsyncIterator[T]:
-        while not found.over:
-            for one in await self._run(page(found, self._session)):
-                yield one
+    def _paged(self, found: P, page: Callable[[P, Access], Call[list[T]]]) -> AsyncIterator[T]:
+        async def pages() -> AsyncGenerator[list[T], None]:
+            while not found.over:
+                yield await self._run(page(found, self._session))
+
+        return AsyncPagedIterator(pages())
 
 
 @traced(others="clear estimated_count", listings="keys items")
@@ -466,6 +477,7 @@ class AsyncOrderedAtomicBucket(AsyncAtomicBucket[V]):
         *,
         start: Key | None = None,
         stop: Key | None = None,
+        through: Key | None = None,
         after: Key | None = None,
         limit: int | None = None,
         reverse: bool = False,
@@ -478,6 +490,7 @@ class AsyncOrderedAtomicBucket(AsyncAtomicBucket[V]):
         *,
         start: Key | None = None,
         stop: Key | None = None,
+        through: Key | None = None,
         after: Key | None = None,
         limit: int | None = None,
         reverse: bool = False,
@@ -490,6 +503,7 @@ class AsyncOrderedAtomicBucket(AsyncAtomicBucket[V]):
         *,
         start: Key | None = None,
         stop: Key | None = None,
+        through: Key | None = None,
         after: Key | None = None,
         limit: int | None = None,
         reverse: bool = False,
@@ -499,10 +513,8 @@ class AsyncOrderedAtomicBucket(AsyncAtomicBucket[V]):
         each key that exists throughout exactly once, and none that was deleted before. The
         arguments are those of an ordinary ordered bucket's ``keys``, and the errors those of
         ``get``."""
-        wanted = prefix, start, stop, after, limit, reverse
-        return self._paged(
-            AtomicRangePages(self._scope, *wanted, None, timeout), AtomicRangePages.keys
-        )
+        wanted = prefix, start, stop, after, limit, reverse, None, timeout, through
+        return self._paged(AtomicRangePages(self._scope, *wanted), AtomicRangePages.keys)
 
     @overload
     def items(
@@ -511,6 +523,7 @@ class AsyncOrderedAtomicBucket(AsyncAtomicBucket[V]):
         *,
         start: Key | None = None,
         stop: Key | None = None,
+        through: Key | None = None,
         after: Key | None = None,
         limit: int | None = None,
         reverse: bool = False,
@@ -523,6 +536,7 @@ class AsyncOrderedAtomicBucket(AsyncAtomicBucket[V]):
         *,
         start: Key | None = None,
         stop: Key | None = None,
+        through: Key | None = None,
         after: Key | None = None,
         limit: int | None = None,
         reverse: bool = False,
@@ -535,6 +549,7 @@ class AsyncOrderedAtomicBucket(AsyncAtomicBucket[V]):
         *,
         start: Key | None = None,
         stop: Key | None = None,
+        through: Key | None = None,
         after: Key | None = None,
         limit: int | None = None,
         reverse: bool = False,
@@ -542,10 +557,8 @@ class AsyncOrderedAtomicBucket(AsyncAtomicBucket[V]):
     ) -> AsyncIterator[tuple[Key, V]]:
         """Iterate over (key, value) pairs in the order of the keys' bytes. Arguments and errors are
         those of ``keys``."""
-        wanted = prefix, start, stop, after, limit, reverse
-        return self._paged(
-            AtomicRangePages(self._scope, *wanted, None, timeout), AtomicRangePages.items
-        )
+        wanted = prefix, start, stop, after, limit, reverse, None, timeout, through
+        return self._paged(AtomicRangePages(self._scope, *wanted), AtomicRangePages.items)
 
     async def estimated_count(self) -> int:
         """Return the number of keys under this partition key, by listing them all."""

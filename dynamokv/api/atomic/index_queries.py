@@ -1,40 +1,63 @@
-"""Queries of an index: a range of its entries, and then a read of the items that they point at."""
+"""Queries of an index: a range of its entries, and then a read of the items that they point at.
+
+Rules:
+    - The present value of an item decides whether it matches, and where. An entry only finds it.
+    - An item whose sort key has changed since the entries were listed takes its new place, if that
+      is within the page.
+    - An entry is read only if its key does not name its item. That saves a round, in which the
+      entry of a moving item could vanish.
+    - An item that cannot be indexed has no entry. It is left out with a warning, or one write
+      without the index would fail the queries for all its neighbours.
+"""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final, Generic
+from types import EllipsisType
+from typing import Any, Final, Generic, cast
 
 from dynamokv.api.atomic import calls
-from dynamokv.api.atomic.indexes import IndexEntries
+from dynamokv.api.atomic.indexes import entries_named
+from dynamokv.api.atomic.query_hints import QueryHints
 from dynamokv.api.atomic.ranges import AtomicRangePages, contents_of
-from dynamokv.api.calls import ITEM, Call, Key
+from dynamokv.api.calls import ITEM, Call, Key, Scope
 from dynamokv.api.generics import V
 from dynamokv.api.key_errors import name_key
+from dynamokv.api.ordered.plain_bounds import is_first
+from dynamokv.api.ordered.ranges import crossed_bounds
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.replies import shown
 from dynamokv.api.sessions.access import Access
 from dynamokv.errors import SerializationError, UsageError, repr_of
 from dynamokv.util.durations import Duration
+from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.ranges import ListRange
 from dynamokv.wire.stored import key_kinds
 from dynamokv.wire.stored.keys import split_name
 
 _CURSOR: Final = "ix-"
 """Begins a cursor, so that a key is not taken for one. The rest is hex, which suits a URL."""
 
+_WHOLE_KEY: Final = re.compile(rb" ((?:[0-9a-f]{2}){1,48})\Z")
+"""The end of an entry that names its item: the index is not unique, and the key is short."""
+
+_log: Final = get_logger("dynamokv.ranges")
+
 
 class IndexMatch(Generic[V]):
     """One result of ``query``.
 
     Attributes:
-        key, value: the item.
+        key, value: the item. As in ``keys()``, a key is ``bytes`` only if it is not valid UTF-8.
         partition_key: what to pass to ``ordered`` for this item; None for a plain key.
         cursor: pass it as ``after`` to go on behind this item.
     """
 
     __slots__ = ("cursor", "key", "partition_key", "value")
 
-    def __init__(self, partition_key: Key | None, key: Key, value: V, cursor: str) -> None:
+    def __init__(self, partition_key: str | None, key: str, value: V, cursor: str) -> None:
         self.partition_key, self.key, self.value, self.cursor = partition_key, key, value, cursor
 
     def __repr__(self) -> str:
@@ -43,52 +66,105 @@ class IndexMatch(Generic[V]):
 
 
 class QueryPages(AtomicRangePages):
-    """One query, and what is left of it. The arguments are those of ``AtomicBucket.query``."""
+    """One query, and what is left of it. The arguments are those of ``AtomicBucket.query``;
+    ``bounds`` has its ``prefix``, ``start``, ``stop`` and ``through``."""
 
     def __init__(
         self,
-        entries: IndexEntries,
+        bucket: Scope,
+        index: str,
         partition_key: SortKeyPart,
-        *,
-        prefix: SortKeyPart | None,
-        start: SortKeyPart | None,
-        stop: SortKeyPart | None,
+        equals: SortKeyPart | EllipsisType,
+        bounds: Mapping[str, SortKeyPart | None],
         after: str | None,
         limit: int | None,
         reverse: bool,
         timeout: Duration | None,
     ) -> None:
-        stem = "" if prefix in (None, "") else sort_key(prefix)
-        if isinstance(prefix, (str, bytes)):
+        self._index, self._entries = index, entries_named(bucket, index)
+        encoded = _encoded_bounds(equals, bounds)
+        # A space ends the sort key of an entry.
+        stem = encoded["equals"] + " " if "equals" in encoded else encoded.get("prefix", "")
+        if isinstance(bounds["prefix"], (str, bytes)) and "prefix" in encoded:
             stem = stem[:-1]  # without the end of the part, so that longer ones match
-        lower, upper = (None if it is None else sort_key(it) for it in (start, stop))
-        scope, self._entries = entries.under(partition_key), entries
-        super().__init__(
-            scope, stem, lower, upper, _entry_key(after), limit, reverse, None, timeout
-        )
+        start, stop, through = map(encoded.get, ("start", "stop", "through"))
+        scope, cursor = self._entries.under(partition_key), _entry_key(after)
+        super().__init__(scope, stem, start, stop, cursor, limit, reverse, None, timeout, through)
+        self._hints = QueryHints(index, self._entries, sort_key(partition_key), encoded)
+        self._is_unchecked = True
 
     def matches(self, session: Access) -> Call[list[IndexMatch[Any]]]:
         """The next page. It may be empty."""
-        entries, scope, page = self._entries, self._scope, list[IndexMatch[Any]]()
-        pointers = yield from self._contents(session)
-        items = {scope.name(key): entries.item_in(it) for key, it in pointers.items()}
+        entries, scope, start, stop = self._entries, self._scope, self._start, self._stop
+        keys = yield from self._listed(session)
+        if not self.over:  # the page ends where the rest begins
+            start, stop = (self._stop, stop) if self._reverse else (start, self._start)
+        items = yield from self._items_of(session, keys)
         bucket = entries.items._replace(kind=None, budget_ms=scope.budget_ms)
-        found = yield from contents_of(
-            session, bucket, [split_name(it)[1] for it in items.values()]
-        )
-        for entry, item in items.items():
+        names = dict.fromkeys(split_name(it)[1] for it in items.values())
+        found = yield from contents_of(session, bucket, [*names])
+        page: dict[bytes, tuple[bytes, bytes]] = {}
+        for listed, item in items.items():
             content = found.get(split_name(item)[1], b"")
-            if not content or len(page) == self._left:
-                continue
-            try:
-                value = calls.decode(bucket, content)
-            except SerializationError as error:
-                name_key(error, item)
-                raise
-            if entries.entry_of(item, content) == entry:
-                cursor = _CURSOR + key_kinds.own_key(entry).hex()
-                page.append(IndexMatch(*keys_of(item), value, cursor))
-        return self._take(page)
+            for entry in self._entries_of(item, content):
+                key = entry.removeprefix(scope.prefix)
+                is_here = key != entry and start <= key and (not stop or key < stop)
+                if entry == listed or (is_here and key not in page):
+                    page[key] = item, content
+        wanted = self._take(sorted(page, reverse=self._reverse))
+        return [_match(bucket, key, *page[key]) for key in wanted]
+
+    def _items_of(self, session: Access, keys: list[Key]) -> Call[dict[bytes, bytes]]:
+        """The items of these entries, both by their storage names."""
+        entries, name, items = self._entries, self._scope.name, {}
+        for entry in map(name, keys):
+            if whole := _WHOLE_KEY.search(entry):
+                items[entry] = entries.items.prefix + bytes.fromhex(whole[1].decode())
+        others = [key for key in keys if name(key) not in items]
+        for key, pointer in (yield from contents_of(session, self._scope, others)).items():
+            items[name(key)] = entries.item_in(pointer)
+        return items
+
+    def _entries_of(self, item: bytes, content: bytes) -> Iterable[bytes]:
+        try:
+            return self._entries.entries_of(item, content)
+        except UsageError as error:
+            if is_first(self._entries.items, (self._index, "odd item")):
+                _log.warning("a query leaves out an item, because %s", error)
+            return ()
+
+    def _check_bounds(self, request: ListRange, keys: list[bytes]) -> Call[None]:
+        return self._hints.check(request, keys)
+
+
+def _encoded_bounds(
+    equals: SortKeyPart | EllipsisType, bounds: Mapping[str, SortKeyPart | None]
+) -> dict[str, str]:
+    """The ``sort_key`` of each bound that is set. Raises ``UsageError`` for a contradiction."""
+    given = {name: it for name, it in bounds.items() if it is not None}
+    if given.get("prefix") == "":
+        del given["prefix"]
+    if equals is None:  # as "no bound", a missing form field would select everybody
+        raise UsageError("equals is None, which no entry has: pass a sort key, or leave equals out")
+    if equals is not ...:
+        if given:
+            raise UsageError(f"equals selects one sort key: leave out {' and '.join(given)}")
+        given["equals"] = equals
+    encoded = {name: sort_key(it) for name, it in given.items()}
+    start, stop, through = (encoded.get(it, "") for it in ("start", "stop", "through"))
+    if (stop and start > stop) or (through and start[: len(through)] > through):
+        raise UsageError(crossed_bounds(bounds["start"], bounds["stop"], bounds["through"]))
+    return encoded
+
+
+def _match(bucket: Scope, entry_key: bytes, item: bytes, content: bytes) -> IndexMatch[Any]:
+    try:
+        value = calls.decode(bucket, content)
+    except SerializationError as error:
+        name_key(error, item)
+        raise
+    partition_key, key = cast("tuple[str | None, str]", keys_of(item))
+    return IndexMatch(partition_key, key, value, _CURSOR + entry_key.hex())
 
 
 def keys_of(name: bytes) -> tuple[Key | None, Key]:

@@ -21,7 +21,8 @@ class AtomicRangePages(RangePages):
 
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of sort keys. It may be empty."""
-        return self._take([*(yield from self._contents(session))])
+        keys = yield from self._listed(session)
+        return self._take([*(yield from contents_of(session, self._scope, keys))])
 
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
         """The next page of sort keys, with their values."""
@@ -35,9 +36,6 @@ class AtomicRangePages(RangePages):
         while not self.over:
             count += yield from batches.delete_all(self._scope, (yield from self._listed(session)))
         return count
-
-    def _contents(self, session: Access) -> Call[dict[Key, bytes]]:
-        return (yield from contents_of(session, self._scope, (yield from self._listed(session))))
 
     def _listed(self, session: Access) -> Call[list[Key]]:
         session.running()  # raises within a transaction

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from functools import partial
 from typing import Any, overload
 
@@ -12,6 +12,7 @@ from dynamokv.api.calls import Key, Level, Scope, writing
 from dynamokv.api.counters import calls
 from dynamokv.api.counters.blocking import CounterBucket
 from dynamokv.api.handles import BaseStore
+from dynamokv.api.iterators import AsyncPagedIterator
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.ring_level import gated
 from dynamokv.api.sessions.access import Access
@@ -139,14 +140,11 @@ class AsyncCounterBucket(BaseStore):
     @overload
     def keys(self, prefix: bytes, *, after: Key | None = None) -> AsyncIterator[bytes]: ...
 
-    async def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
+    def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
         """Iterate over the counters whose keys start with ``prefix``, in a fixed but unsorted
         order. To resume an iteration, pass the last key that you received as ``after``. The errors
         are those of ``get``."""
-        pages = calls.pages(self._scope, prefix, after)
-        while not pages.over:
-            for key, _ in await self._run(calls.page(self._session, self._scope, pages)):
-                yield key
+        return AsyncPagedIterator([key for key, _ in it] async for it in self._pages(prefix, after))
 
     @overload
     def items(
@@ -157,15 +155,12 @@ class AsyncCounterBucket(BaseStore):
         self, prefix: bytes, *, after: Key | None = None
     ) -> AsyncIterator[tuple[bytes, int]]: ...
 
-    async def items(
+    def items(
         self, prefix: Key = "", *, after: Key | None = None
     ) -> AsyncIterator[tuple[Key, int]]:
         """Iterate over (key, count) pairs for the keys that ``keys`` yields. They are read page by
         page, so the result is not a snapshot."""
-        pages = calls.pages(self._scope, prefix, after)
-        while not pages.over:
-            for item in await self._run(calls.page(self._session, self._scope, pages)):
-                yield item
+        return AsyncPagedIterator(self._pages(prefix, after))
 
     async def estimated_count(self) -> int:
         """Return the number of counters: exact up to 4,096, and from a sample above that."""
@@ -178,3 +173,10 @@ class AsyncCounterBucket(BaseStore):
 
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
+
+    async def _pages(
+        self, prefix: Key, after: Key | None
+    ) -> AsyncGenerator[list[tuple[Key, int]], None]:
+        pages = calls.pages(self._scope, prefix, after)
+        while not pages.over:
+            yield await self._run(calls.page(self._session, self._scope, pages))

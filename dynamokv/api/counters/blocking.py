@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, overload
 
@@ -11,6 +11,7 @@ from dynamokv.api.atomic.calls import Run
 from dynamokv.api.calls import Key, Level, Scope, writing
 from dynamokv.api.counters import calls
 from dynamokv.api.handles import BaseStore
+from dynamokv.api.iterators import PagedIterator
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.ring_level import gated
 from dynamokv.api.sessions.access import Access
@@ -149,10 +150,7 @@ class CounterBucket(BaseStore):
         """Iterate over the counters whose keys start with ``prefix``, in a fixed but unsorted
         order. To resume an iteration, pass the last key that you received as ``after``. The errors
         are those of ``get``."""
-        pages = calls.pages(self._scope, prefix, after)
-        while not pages.over:
-            for key, _ in self._run(calls.page(self._session, self._scope, pages)):
-                yield key
+        return PagedIterator([key for key, _ in it] for it in self._pages(prefix, after))
 
     @overload
     def items(self, prefix: str = "", *, after: Key | None = None) -> Iterator[tuple[str, int]]: ...
@@ -162,9 +160,7 @@ class CounterBucket(BaseStore):
     def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, int]]:
         """Iterate over (key, count) pairs for the keys that ``keys`` yields. They are read page by
         page, so the result is not a snapshot."""
-        pages = calls.pages(self._scope, prefix, after)
-        while not pages.over:
-            yield from self._run(calls.page(self._session, self._scope, pages))
+        return PagedIterator(self._pages(prefix, after))
 
     def estimated_count(self) -> int:
         """Return the number of counters: exact up to 4,096, and from a sample above that."""
@@ -180,3 +176,10 @@ class CounterBucket(BaseStore):
 
     def __contains__(self, key: Key) -> bool:
         return self._run(calls.get(self._session, self._scope, key, None, None)) is not None
+
+    def _pages(
+        self, prefix: Key, after: Key | None
+    ) -> Generator[list[tuple[Key, int]], None, None]:
+        pages = calls.pages(self._scope, prefix, after)
+        while not pages.over:
+            yield self._run(calls.page(self._session, self._scope, pages))

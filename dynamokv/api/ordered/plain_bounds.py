@@ -12,6 +12,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from typing import Final
 
 from dynamokv.api.calls import Call, Scope
@@ -38,11 +39,11 @@ def warn_of_plain_bounds(
 ) -> Call[None]:
     """Compare the bounds, by the names of their arguments, with the keys of the first request."""
     plain = [name for name, bound in bounds.items() if not begins_like_sort_key(bound)]
-    if plain and not keys and _is_first(scope, "sample"):
+    if plain and not keys and is_first(scope, "sample"):
         budget_ms = min(request.budget_ms, SAMPLE_BUDGET_MS)
         reply = yield request._replace(start=b"", stop=b"", limit=SAMPLE_KEYS, budget_ms=budget_ms)
         keys = reply.sort_keys if type(reply) is RangeListed else []
-    if plain and keys and all(map(is_sort_key, keys[:SAMPLE_KEYS])) and _is_first(scope, "warning"):
+    if plain and keys and all(map(is_sort_key, keys[:SAMPLE_KEYS])) and is_first(scope, "warning"):
         _log.warning(
             "%s=%r is plain text, but keys in the bucket %r come from sort_key(), such as %r, so "
             "the range is probably wrong: pass dynamokv.sort_key(value), or give a command the "
@@ -51,7 +52,8 @@ def warn_of_plain_bounds(
         )
 
 
-def _is_first(scope: Scope, action: str) -> bool:
+def is_first(scope: Scope, action: Hashable) -> bool:
+    """Whether this process does this for the first time in this bucket."""
     # ``lookups`` tells simulated processes apart.
     if (entry := (scope.lookups, scope.cluster, scope.bucket, action)) in _done:
         return False

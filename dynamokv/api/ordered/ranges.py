@@ -19,6 +19,7 @@ from dynamokv.api import batches
 from dynamokv.api.calls import Call, Key, Level, Scope, is_shown, writing
 from dynamokv.api.key_errors import raise_for_page
 from dynamokv.api.ordered.plain_bounds import warn_of_plain_bounds
+from dynamokv.api.ordered.sort_keys import is_sort_key
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, shown
@@ -53,6 +54,7 @@ class RangePages:
         reverse: bool = False,
         consistency: Level | None = None,
         timeout: Duration | None = None,
+        through: Key | None = None,
     ) -> None:
         if type(reverse) is not bool:
             raise UsageError(f"reverse must be True or False, not {repr_of(reverse)}")
@@ -66,19 +68,27 @@ class RangePages:
         self._scope, self._reverse, self._is_text = scope, reverse, isinstance(prefix, str)
         self._left = sys.maxsize if limit is None else int(limit)
         self._page_items = FIRST_PAGE_ITEMS if limit is None else int(limit)
-        self._unchecked_bounds: dict[str, bytes] = {}
+        self._bounds: dict[str, bytes] = {}
         # Sort keys with start <= key < stop are left. An empty stop is no bound.
         self._start, self._stop = self._bound("start", start), self._bound("stop", stop)
-        if self._stop and self._start > self._stop:
+        if last := self._bound("through", through):
+            if stop is not None:
+                raise UsageError(
+                    "a range has one end: pass stop to exclude it, or through to include it"
+                )
+            # A sort_key includes the keys with further parts, as a day includes (day, id).
+            self._stop = end_of_prefix(last) if is_sort_key(last) else last + b"\0"
+        if self._stop and (self._start >= self._stop if last else self._start > self._stop):
             raise UsageError(
-                f"start={start!r} is above stop={stop!r}: start is the lower bound, also with "
-                "reverse=True. Keys sort as text; for numbers, use sort_key() or --sort-key"
+                f"{crossed_bounds(start, stop, through)}. Keys sort as text; for numbers, use "
+                "sort_key() or --sort-key"
             )
         self.over = limit == 0
         if stem := self._bound("prefix", prefix):
             self._narrow(stem, end_of_prefix(stem))
         if cursor := self._bound("after", after):
             self._pass(cursor)
+        self._is_unchecked = bool(self._bounds)
 
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of sort keys. It may be empty. Only those in doubt are read."""
@@ -133,9 +143,9 @@ class RangePages:
         reply = yield request
         if type(reply) is not RangeListed:
             raise error_of(reply)
-        if bounds := self._unchecked_bounds:
-            self._unchecked_bounds = {}
-            yield from warn_of_plain_bounds(self._scope, bounds, request, reply.sort_keys)
+        if self._is_unchecked:
+            self._is_unchecked = False
+            yield from self._check_bounds(request, reply.sort_keys)
         # Also with a limit: a stale owner may list thousands of deleted keys before the next item.
         self._page_items = max(self._page_items, 2 * len(reply.sort_keys))
         if reply.cursor:
@@ -143,6 +153,9 @@ class RangePages:
         else:
             self.over = True
         return reply
+
+    def _check_bounds(self, request: ListRange, keys: list[bytes]) -> Call[None]:
+        return warn_of_plain_bounds(self._scope, self._bounds, request, keys)
 
     def _take(self, page: list[Any]) -> list[Any]:
         del page[self._left :]
@@ -177,9 +190,17 @@ class RangePages:
                 f"{argument} must be str or bytes, not {type(key).__name__}: pass a key of the "
                 "bucket, or one from dynamokv.sort_key()"
             )
-        if not key and argument == "stop":
-            raise InvalidKey("stop is empty, and no key is below that: pass None for no bound")
+        if not key and argument in ("stop", "through"):
+            raise InvalidKey(
+                f"{argument} is empty, and no key is below that: pass None for no bound"
+            )
         if not key:
             return b""
-        bound = self._unchecked_bounds[argument] = self._scope.name(key)[len(self._scope.prefix) :]
+        bound = self._bounds[argument] = self._scope.name(key)[len(self._scope.prefix) :]
         return bound
+
+
+def crossed_bounds(start: object, stop: object, through: object) -> str:
+    """The message for a range that begins above its end."""
+    end = f"stop={stop!r}" if through is None else f"through={through!r}"
+    return f"start={start!r} is above {end}: start is the lower bound, also with reverse=True"

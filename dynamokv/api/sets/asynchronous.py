@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Hashable
+from collections.abc import AsyncGenerator, AsyncIterator, Hashable
 from functools import partial
 from typing import Any, overload
 
@@ -10,6 +10,7 @@ from dynamokv.api import waiting
 from dynamokv.api.atomic.calls import AsyncRun
 from dynamokv.api.calls import Key, Level, Scope
 from dynamokv.api.handles import BaseStore
+from dynamokv.api.iterators import AsyncPagedIterator
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import Entry
 from dynamokv.api.sessions.access import Access
@@ -17,6 +18,7 @@ from dynamokv.api.sessions.view import for_threads
 from dynamokv.api.sets import calls
 from dynamokv.api.sets.blocking import SetBucket
 from dynamokv.api.tracing import traced
+from dynamokv.causality.add_wins_set import SetState
 from dynamokv.util.durations import Duration
 
 
@@ -124,14 +126,11 @@ class AsyncSetBucket(BaseStore):
     @overload
     def keys(self, prefix: bytes, *, after: Key | None = None) -> AsyncIterator[bytes]: ...
 
-    async def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
+    def keys(self, prefix: Key = "", *, after: Key | None = None) -> AsyncIterator[Key]:
         """Iterate over the keys that start with ``prefix`` and have items, in a fixed but unsorted
         order. To resume an iteration, pass the last key that you received as ``after``. The errors
         are those of ``get``."""
-        pages = Pages(self._scope, prefix, after)
-        while not pages.over:
-            for key, _ in await self._run(calls.page(self._session, self._scope, pages)):
-                yield key
+        return AsyncPagedIterator([key for key, _ in it] async for it in self._pages(prefix, after))
 
     @overload
     def items(
@@ -142,15 +141,15 @@ class AsyncSetBucket(BaseStore):
         self, prefix: bytes, *, after: Key | None = None
     ) -> AsyncIterator[tuple[bytes, set[Any]]]: ...
 
-    async def items(
+    def items(
         self, prefix: Key = "", *, after: Key | None = None
     ) -> AsyncIterator[tuple[Key, set[Any]]]:
         """Iterate over (key, set) pairs for the keys that ``keys`` yields. Sets are read page by
         page, so the result is not a snapshot."""
-        pages = Pages(self._scope, prefix, after)
-        while not pages.over:
-            for key, state in await self._run(calls.page(self._session, self._scope, pages)):
-                yield key, calls.items_of(state, self._scope.serializer)
+        return AsyncPagedIterator(
+            [(key, calls.items_of(state, self._scope.serializer)) for key, state in page]
+            async for page in self._pages(prefix, after)
+        )
 
     async def clear(self, prefix: Key = "") -> int:
         """``delete`` each set whose key starts with ``prefix``, and return their number. Items
@@ -165,3 +164,10 @@ class AsyncSetBucket(BaseStore):
 
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
+
+    async def _pages(
+        self, prefix: Key, after: Key | None
+    ) -> AsyncGenerator[list[tuple[Key, SetState]], None]:
+        pages = Pages(self._scope, prefix, after)
+        while not pages.over:
+            yield await self._run(calls.page(self._session, self._scope, pages))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Generator, Hashable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, overload
 
@@ -10,10 +10,12 @@ from dynamokv.api import waiting
 from dynamokv.api.atomic.calls import Run
 from dynamokv.api.calls import Key, Level, Scope
 from dynamokv.api.handles import BaseStore
+from dynamokv.api.iterators import PagedIterator
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import Entry
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.tracing import traced
+from dynamokv.causality.add_wins_set import SetState
 from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
@@ -134,10 +136,7 @@ class SetBucket(BaseStore):
         """Iterate over the keys that start with ``prefix`` and have items, in a fixed but unsorted
         order. To resume an iteration, pass the last key that you received as ``after``. The errors
         are those of ``get``."""
-        pages = Pages(self._scope, prefix, after)
-        while not pages.over:
-            for key, _ in self._run(calls.page(self._session, self._scope, pages)):
-                yield key
+        return PagedIterator([key for key, _ in it] for it in self._pages(prefix, after))
 
     @overload
     def items(
@@ -153,10 +152,10 @@ class SetBucket(BaseStore):
     ) -> Iterator[tuple[Key, set[Any]]]:
         """Iterate over (key, set) pairs for the keys that ``keys`` yields. Sets are read page by
         page, so the result is not a snapshot."""
-        pages = Pages(self._scope, prefix, after)
-        while not pages.over:
-            for key, state in self._run(calls.page(self._session, self._scope, pages)):
-                yield key, calls.items_of(state, self._scope.serializer)
+        return PagedIterator(
+            [(key, calls.items_of(state, self._scope.serializer)) for key, state in page]
+            for page in self._pages(prefix, after)
+        )
 
     def clear(self, prefix: Key = "") -> int:
         """``delete`` each set whose key starts with ``prefix``, and return their number. Items
@@ -174,3 +173,10 @@ class SetBucket(BaseStore):
 
     def __contains__(self, key: Key) -> bool:
         return bool(self.get(key))
+
+    def _pages(
+        self, prefix: Key, after: Key | None
+    ) -> Generator[list[tuple[Key, SetState]], None, None]:
+        pages = Pages(self._scope, prefix, after)
+        while not pages.over:
+            yield self._run(calls.page(self._session, self._scope, pages))

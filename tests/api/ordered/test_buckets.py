@@ -326,3 +326,16 @@ def test_only_the_first_empty_range_asks_for_a_sample(bucket):
     request = ListRange(0, 0, 1000, scope.level, [scope.prefix], b"9", b"", False, 1, 0)
     polls = [warn_of_plain_bounds(scope, {"start": b"9"}, request, []) for _ in range(3)]
     assert [len([*requests]) for requests in polls] == [1, 0, 0]
+
+
+@pytest.mark.parametrize("kind", ["bucket", "atomic"])
+def test_through_is_an_included_end(client, kind):
+    words, days = map(getattr(client, kind)("through").ordered, ("words", "days"))
+    words.batch_put(dict.fromkeys(["a", "b", "b\0", "ba"], 0)).raise_for_errors()
+    days.batch_put({sort_key(it, "id"): it for it in (9, 10, 10.5, 100)}).raise_for_errors()
+    assert [*words.keys(through="b", reverse=True)] == ["b", "a"]
+    assert [*words.keys(start="b", through="b")] == ["b"]
+    assert [day for _, day in days.items(through=sort_key(10))] == [9, 10]
+    for bounds in {"stop": "b"}, {"start": "b\0"}, {"through": ""}:
+        with pytest.raises(UsageError, match="through"):
+            words.keys(**{"through": "b"} | bounds)

@@ -1,0 +1,143 @@
+"""The bounds of queries, their warnings, and items that change or cannot be indexed."""
+
+from datetime import UTC, date, datetime
+from uuid import UUID
+
+import pytest
+
+from dynamokv import Index, UsageError, sort_key
+from dynamokv.api.atomic import index_queries, query_hints
+
+PAIR = [Index("i", lambda it: (_part(it["p"]), _part(it.get("s", ()))))]
+NOON = datetime(2027, 1, 9, 12, tzinfo=UTC)
+
+
+def _part(value):
+    return tuple(value) if isinstance(value, list) else value
+
+
+@pytest.fixture
+def bucket(simulated, key):
+    return simulated[0].atomic(key, indexes=PAIR)
+
+
+def fill(bucket, **sort_keys):
+    bucket.batch_put({name: {"p": 0, "s": it} for name, it in sort_keys.items()}).raise_for_errors()
+
+
+def found(bucket, partition_key=0, **options):
+    return "".join(it.key for it in bucket.query("i", partition_key, **options))
+
+
+def test_equals_and_through(bucket, caplog):
+    fill(bucket, a=["x", 1], b=["x", 10], c=["x", 10], d=["x", 10.5], e=["xy", 0])
+    assert found(bucket, equals=("x", 10)) == "bc"
+    assert found(bucket, equals=("x", 2)) == ""
+    assert found(bucket, start=("x", 10), through=("x", 10), reverse=True) == "cb"
+    assert found(bucket, start=("x", 2), through="x") == "bcd"
+    assert found(bucket, prefix="x", through="xy") == "abcde"
+    assert "probably wrong" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("bounds", "text"),
+    [
+        ({"equals": 1, "start": 0}, "leave out start"),
+        ({"equals": None}, "None"),
+        ({"stop": 1, "through": 1}, "one end"),
+        ({"start": 10, "through": 9}, "start=10 is above through=9"),
+        ({"start": 10, "stop": 9}, "start=10 is above stop=9"),
+    ],
+)
+def test_contradictory_bounds_are_refused(bucket, bounds, text):
+    with pytest.raises(UsageError, match=text):
+        bucket.query("i", 0, **bounds)
+
+
+@pytest.mark.parametrize(
+    ("stored", "bounds", "text"),
+    [
+        ("5", {"start": 20}, "start= is (number), and entries have the sort key (text)"),
+        ("5", {"through": 20}, "through= is (number)"),
+        (5, {"equals": "5"}, "equals= is (text)"),
+        (5, {"prefix": "5"}, "prefix= is (text)"),
+        (["a", 5], {"stop": ("a", "9")}, "(text, number)"),
+        (["a", 5], {"equals": "a"}, "prefix=(part,)"),
+        ([], {"start": 1}, "no sort key"),
+        (8, {"start": sort_key(7), "stop": sort_key(9) + "\0"}, "without sort_key()"),
+        ("b", {"stop": sort_key("c") + "\0"}, "without sort_key()"),
+        (NOON, {"through": NOON.date()}, "through= is (date)"),
+        (NOON, {"start": NOON.date(), "stop": date(2028, 1, 1)}, None),
+        (sort_key(8), {"start": sort_key(7)}, None),
+        (5, {"start": 5.5}, None),
+    ],
+)
+def test_a_bound_of_another_type_warns_once(bucket, caplog, stored, bounds, text):
+    """``start=20`` selected all the totals of a CSV file, without a word."""
+    assert found(bucket, **bounds) == ""  # an empty index does not end the checks
+    fill(bucket, a=stored)
+    assert found(bucket, **bounds) == found(bucket, **bounds)
+    assert caplog.text.count("probably wrong") == bool(text)
+    assert (text or "") in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("stored", "given", "text"),
+    [
+        ("acme", ("acme", "secret"), "equals="),
+        ("7", 7, "is (number), but the index has it as (text)"),
+        (["acme", 7], ("acme", "7"), "(text, number)"),
+        (UUID(int=1), str(UUID(int=1)), "(UUID)"),
+        ("2027-01-09", NOON.date(), "is (date)"),
+        ("secret", b"secret", "is (bytes)"),
+    ],
+)
+def test_a_partition_key_of_another_shape_warns(bucket, caplog, stored, given, text):
+    bucket["a"] = {"p": stored, "s": "secret"}
+    assert found(bucket, "nan") == ""
+    assert "probably wrong" not in caplog.text
+    assert found(bucket, given) == ""
+    assert text in caplog.text
+    assert "secret" not in caplog.text.partition("probably wrong")[2]
+
+
+def test_misses_are_examined_only_a_few_times(bucket, monkeypatch):
+    looks = []
+    monkeypatch.setattr(query_hints, "_lookalikes", lambda it: looks.append(it) or [])
+    fill(bucket, a=1)
+    assert [found(bucket, it) for it in (0, 1, *"abcdefghijkl")] == ["a"] + [""] * 13
+    assert looks == [(it,) for it in "abcdefghijkl"[: query_hints.LOOKS]]
+
+
+def test_an_odd_item_is_left_out_with_a_warning(simulated, bucket, key, caplog):
+    """The function raised for one stale entry, and that failed the whole query."""
+    fill(bucket, a=1, b=2, c=3)
+    simulated[0].atomic(key)["b"] = {}
+    assert found(bucket) == found(bucket, limit=2) == "ac"
+    assert caplog.text.count("leaves out an item") == 1
+
+
+@pytest.mark.parametrize(
+    ("moved_to", "options", "keys"),
+    [
+        (9, {}, "acb"),
+        (0, {"reverse": True}, "cab"),
+        (9, {"through": 5}, "ac"),
+        (9, {"limit": 2}, "ac"),
+        (0, {"limit": 2, "reverse": True}, "ca"),
+    ],
+)
+def test_an_item_that_moves_during_a_page_takes_its_new_place(
+    bucket, monkeypatch, moved_to, options, keys
+):
+    """A job whose heartbeat was its sort key was missing from the running jobs."""
+    fill(bucket, a=1, b=2, c=3)
+    read, moves = index_queries.contents_of, [moved_to]
+
+    def after_a_move(*arguments):
+        if moves:
+            bucket["b"] = {"p": 0, "s": moves.pop()}
+        return read(*arguments)
+
+    monkeypatch.setattr(index_queries, "contents_of", after_a_move)
+    assert found(bucket, **options) == keys
