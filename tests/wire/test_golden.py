@@ -283,7 +283,7 @@ def test_every_message_has_one_tag() -> None:
                 "NO_COPY": 10,
             },
         ),
-        (pages.Content, {"FINGERPRINTS": 1, "HEADS": 2, "RECORDS": 3}),
+        (pages.Content, {"FINGERPRINTS": 1, "HEADS": 2, "RECORDS": 3, "UNANIMOUS": 4}),
         (polls.Feed, {"KEYS": 1, "REPLICAS": 2, "CHANNELS": 3, "OWNED_CHANNELS": 4}),
         (
             m.Management,

@@ -7,6 +7,9 @@ valid whatever happens to the members. A request asks for one page, with one of 
 - ``ReadPage`` of ``RECORDS`` or ``HEADS``: rows with or without their values, and the *fingerprint*
   of each partition, a hash of its Merkle root. The reply is a ``Page``.
 - ``ReadPage`` of ``FINGERPRINTS``: no rows. A backup uses it to skip unchanged partitions.
+- ``ReadPage`` of ``UNANIMOUS``, for the build of an index: a merge of *all* owners' rows, because a
+  Paxos proposal that has reached only one may still be chosen. Rows on which they agree keep their
+  values.
 
 One owner may have missed writes, so each *attempt* at a page asks a quorum, in one of two ways:
 
@@ -45,6 +48,7 @@ From its neighbours:
 from __future__ import annotations
 
 import math
+from functools import partial
 from typing import Final
 
 from dynamokv import limits
@@ -64,7 +68,13 @@ from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.replica import eligibility
-from dynamokv.protocol.replica.requests import LISTINGS, SKIPPED_PER_ROW, read_rows, serve_scan
+from dynamokv.protocol.replica.requests import (
+    LISTINGS,
+    SKIPPED_PER_ROW,
+    may_miss_proposals,
+    read_rows,
+    serve_scan,
+)
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import FailedCode, Message, Page, ReadPage, Scan, Scanned, scan_of
 from dynamokv.wire.messages.pages import UNKNOWN, Content
@@ -98,7 +108,8 @@ class _Page:
         origin: who waits for the reply: a peer, or the application in this process (``LOCAL``).
         scan: the range of the page, as the request that asks an owner for its own rows.
         content: what a ``ReadPage`` asks for; None for a ``Scan``.
-        may_compare: no attempt has been made yet.
+        is_unanimous: all owners have to answer.
+        may_compare: no attempt has been made yet, and the page may come from one copy.
         has_waited: it has paused for missing owners, so it keeps trying until its deadline.
         is_cold: all others have answered, and this node's own rows are being fetched.
         comparison: the Merkle roots that this attempt compares; None if it asks for rows.
@@ -118,7 +129,8 @@ class _Page:
         self.request = request
         self.scan = scan
         self.content = request.content if isinstance(request, ReadPage) else None
-        self.may_compare = True
+        self.is_unanimous = self.content == Content.UNANIMOUS
+        self.may_compare = not self.is_unanimous
         self.has_waited = self.is_cold = False
         self.comparison: Comparison | None = None
         self.deadline = deadline
@@ -211,7 +223,8 @@ class Scans(Mechanism):
             return []
         firsts = [partition_range(partition)[0] for partition in scan.partitions]
         page.id, page.version = state.new_id(), state.ring.version
-        page.quorum = quorum = quorum_of(state, Consistency.QUORUM, *state.ring.owner_sets(firsts))
+        level = Consistency.ALL if page.is_unanimous else Consistency.QUORUM
+        page.quorum = quorum = quorum_of(state, level, *state.ring.owner_sets(firsts))
         reachable = self._reachable(page)
         if quorum.result is QuorumResult.LOST:
             return self._pause(page)
@@ -323,6 +336,9 @@ class Scans(Mechanism):
             found = page.comparison.fingerprints() if page.comparison else unknown
             nothing = Scanned(0, following=partition_range(page.scan.until)[0], keys=[], records=[])
             return self._reply(page, nothing, found, cost=0)
+        if page.is_unanimous and may_miss_proposals(state, page.scan, page.version):
+            self._retry(page, state.node_id)
+            return []
         try:
             return self._read_local(page, page.comparison) if page.comparison else self._merge(page)
         except WouldBlock:
@@ -364,18 +380,22 @@ class Scans(Mechanism):
     def _merge(self, page: _Page) -> list[Effect]:
         """Add this node's own rows to those of the others, and reply."""
         state, me, rows = self._state, self._state.node_id, dict[bytes, bytes]()
-        here, answers = me in page.waiting, dict(page.answers)
+        here, answers, whole = me in page.waiting, dict(page.answers), dict[bytes, bytes]()
         # ``following`` is where the next page begins. This one ends where the shortest answer ends.
         following = min([it.following for it in page.answers.values()], default=b"\xff")
         # The local rows are read last, so that they are current for ``believe``. It drops from the
         # other answers the versions that were deleted here, and whose tombstones are collected.
         if here:
             try:
-                own = answers[me] = state.reader.working_set.attempt(read_rows, state, page.scan)
+                read = partial(read_rows, with_values=page.is_unanimous)
+                own = state.reader.working_set.attempt(read, state, page.scan)
             except StorageError:
                 self._retry(page, me)
                 return []
-            rows = dict(zip(own.keys, own.records, strict=True))
+            if page.is_unanimous:
+                whole = dict(zip(own.keys, own.records, strict=True))
+                own = own._replace(records=[*map(records.without_values, own.records)])
+            answers[me], rows = own, dict(zip(own.keys, own.records, strict=True))
             following = min(following, own.following)
         merged = {key: record for key, record in rows.items() if key < following}
         for owner, answered in page.answers.items():
@@ -392,11 +412,15 @@ class Scans(Mechanism):
                 state.counters["poison_records"] += 1
                 self._retry(page, owner)
                 return []
-        self._end(page)
         merged |= undecided_rows.marked(state, merged, answers, for_backup=page.content is not None)
         keys = sorted(merged)
-        self._correct_charge(min(PAGE_BYTES, _cost_of(len(keys) + len(page.scan.partitions))))
+        cost = min(PAGE_BYTES, _cost_of(len(keys) + len(page.scan.partitions)))
+        merged |= {key: it for key, it in whole.items() if merged.get(key) == rows[key]}
         reply = Scanned(page.origin.id, following, keys, [merged[key] for key in keys])
+        if page.is_unanimous:
+            return self._reply(page, reply, [], cost + sum(map(len, whole.values())))
+        self._end(page)
+        self._correct_charge(cost)
         return self._clients.deliver(page.origin, page.request, reply)
 
     def _correct_charge(self, cost: int) -> None:

@@ -93,7 +93,13 @@ from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.counters import is_counter_row, may_change_expiry
-from dynamokv.wire.stored.keys import is_atomic_row, partition_of, partition_range, prefix_range
+from dynamokv.wire.stored.keys import (
+    atomic_name,
+    is_atomic_row,
+    partition_of,
+    partition_range,
+    prefix_range,
+)
 from dynamokv.wire.stored.record import is_passing, last_expiry_ms, time_over
 from dynamokv.wire.stored.registers import EMPTIED_BYTES_MAX, is_emptied
 
@@ -384,6 +390,9 @@ def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
     if state.ring.clears and state.has_outdated_caches():
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
+    if may_miss_proposals(state, message, message.version):
+        text = "proposals from before the present topology are still on their way to the disk"
+        return refuse(peer, message.id, RefusedReason.NOT_READY, text)
     try:
         page = state.reader.working_set.attempt(read_rows, state, message, "listings of peers")
         return state.read_budget.paced("listings of peers", [Send(peer, page)])
@@ -391,15 +400,26 @@ def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
 
 
-def read_rows(state: NodeState, message: Scan, task: str = LISTINGS) -> Scanned:
-    """One page of the requested rows that this node has a copy of, without their values: as many as
-    it reads in a millisecond or two.
+def may_miss_proposals(state: NodeState, scan: Scan, version: int) -> bool:
+    """Whether a scan of an atomic bucket may lack a proposal that this member has accepted before
+    the ring had this version. A scan shows only durable rows, and the topology reaches the disk
+    behind all earlier writes. The build of an index must see each such proposal."""
+    if state.ring.stored_epoch >= version or scan.prefix < atomic_name(b"", b""):
+        return False
+    return any(state.reader.is_changing(*prefix_range(it, scan.prefix)) for it in scan.partitions)
+
+
+def read_rows(
+    state: NodeState, message: Scan, task: str = LISTINGS, *, with_values: bool = False
+) -> Scanned:
+    """One page of the requested rows that this node has a copy of, by default without their values:
+    as many as it reads in a millisecond or two.
 
     Raises:
         StorageError: a partition cannot be read.
     """
     held = (it for it in message.partitions if state.node_id in state.ring.replicas(it))
-    return read_partitions(state, message, held, 1, task=task)[0]
+    return read_partitions(state, message, held, 1, with_values=with_values, task=task)[0]
 
 
 def read_partitions(

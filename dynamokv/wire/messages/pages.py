@@ -36,6 +36,10 @@ class Content(IntEnum):
     RECORDS = 3
     """Rows with their values."""
 
+    UNANIMOUS = 4
+    """The merged rows of all owners, with the values that they all have, as far as the coordinator
+    is one of them. The answer is always a ``Page``. Needs ``Feature.RELEASE_0_8``."""
+
 
 _ContentNumber: TypeAlias = Annotated[int, Bounds(min(Content).value, max(Content).value)]
 
