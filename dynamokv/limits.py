@@ -78,6 +78,9 @@ MEMBERS_MAX: Final = 1024
 CLEAR_MARKS_MAX: Final = 64
 """Caches that are cleared and not yet swept. Each is in the ring record, which all members get."""
 
+INDEXED_BUCKETS_MAX: Final = 256
+"""Buckets with stored indexes. Each has a fence in the ring record, which all members get."""
+
 CLEAR_LENGTHS_MAX: Final = 4
 """Key lengths that a clear mark selects. The keys of a cached function have two."""
 

@@ -72,7 +72,7 @@ def ask(
             if action is Action.READ:
                 if reply.code in _UNCERTAIN:
                     reply = reply._replace(code=m.FailedCode.READ_FAILED)
-            elif again:
+            elif again and m.Cause.INDEXED not in reply.cause:
                 reply = reply._replace(code=m.FailedCode.INDETERMINATE)
             raise error_of(reply)
 

@@ -105,7 +105,7 @@ def _found_ring_with(stores: list[LSMEngine], directory: Path) -> dynamokv.NodeC
         epoch = old.epoch + 1
         record = replace(record, epoch=epoch, versions=(epoch,) * old.partitions)
         # A cleared cache may not have been swept yet.
-        record = replace(record, clears=old.clears)
+        record = replace(record, clears=old.clears, fences=old.fences)
         batch: list[Row] = [(row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))]
         # The stored Merkle trees describe an empty store.
         batch += [(key, None) for key, _ in copy.scan(row_keys.TREE_ROWS, row_keys.END_OF_TREES)]

@@ -66,12 +66,13 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.features import ASKS_FEATURES, RaiseLevel
+from dynamokv.wire.messages.fences import FenceRequest
 from dynamokv.wire.messages.inspection import Inspect, SampleReads
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_regional, is_sloppy
 
 _CALLS: Final = having(Trait.CALL)
 
-_SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS | {ClearRequest, Inspect, RaiseLevel}
+_SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS | {ClearRequest, Inspect, RaiseLevel, FenceRequest}
 """Requests that are not simply forwarded. All others pay for one check of this set."""
 
 LINK_SECONDS: Final = 1.0

@@ -46,6 +46,7 @@ from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.dispatch import FastPath
+from dynamokv.protocol.membership.agreeing.fences import Fences
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
 from dynamokv.protocol.membership.failure_detector.disk_watch import DiskWatch
@@ -103,6 +104,7 @@ class MemberNode:
         life: founds, joins and leaves the ring, and agrees on its topology.
         reach: the failure detector.
         ring_level: keeps out releases that are too old for the ring.
+        fences: raises and lifts the fences of buckets with stored indexes.
         stale_disk: detects a stale disk, by asking peers what they remember of this member.
         catching_up: lets a replica that has lost writes count again, once it is repaired.
         feeds: watches of keys, and publish/subscribe channels.
@@ -131,6 +133,7 @@ class MemberNode:
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)
         self.health_log, self.fault_reports = HealthLog(life), FaultReports(life)
         self.ring_level = RingLevel(state, life.changes, self._on_peer_down, self._on_peer_up)
+        self.fences = Fences(state, life.changes)
         self.builder = TreeBuilder(state)
         self.older_clients = OlderClients(state)
         self.scans = Scans(state, self.older_clients)
@@ -187,7 +190,12 @@ class MemberNode:
         recovery = self.catching_up, self.stale_disk
         calls = self.scans, self.older_clients, self.feeds, self.retransmission, self.read_leases
         caches = self.eviction, self.clearing
-        to_leader = self.life.changes.hint_reports, self.ring_level, self.life.regrouping
+        to_leader = (
+            self.life.changes.hint_reports,
+            self.ring_level,
+            self.fences,
+            self.life.regrouping,
+        )
         return (
             *ring,
             *repair,

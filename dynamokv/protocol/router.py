@@ -72,6 +72,7 @@ from dynamokv.wire.messages import blocks
 from dynamokv.wire.messages.atomic import READ
 from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.features import RaiseLevel
+from dynamokv.wire.messages.fences import FenceRequest
 from dynamokv.wire.messages.probes import PROBES
 from dynamokv.wire.messages.regions import write_of
 from dynamokv.wire.messages.submissions import Submit, SubmittedAccept, accept_of, request_of
@@ -169,6 +170,7 @@ class RequestRouter:
             ClearRequest: node.clearing.calls.begin,
             m.Inspect: partial(inspect, node.pending),
             RaiseLevel: node.ring_level.on_request,
+            FenceRequest: node.fences.on_request,
         }
         # The gate lets a request pass only if its sender and this member agree on the owners.
         gated = node.gate.serve

@@ -426,7 +426,7 @@ class WorkerNode:
 
     def _reply(self, id: int, call: _Call, message: Any) -> list[Effect]:
         del self._calls[id]
-        if call.is_uncertain and type(message) is m.Failed:
+        if call.is_uncertain and type(message) is m.Failed and m.Cause.INDEXED not in message.cause:
             # Whatever this member says, the lost one may have applied the write.
             message = message._replace(code=code_if_applied(call.request, message.code))
         return [e.Reply(call.ticket, message._replace(id=call.ticket))]

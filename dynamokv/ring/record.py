@@ -320,6 +320,9 @@ CHANGE_OF_N_LEVEL: Final = 18
 """From this level on, ``n`` can change. Earlier releases refuse a record with more owners than
 ``n``, and a member whose setting differs from it."""
 
+FENCES_LEVEL: Final = 18
+"""From this level on, buckets can have fences. Earlier releases would let any writer pass."""
+
 VOTERS_MAX: Final = 5
 """Two of five voters may be down. More voters would make each change slower."""
 
@@ -358,6 +361,8 @@ class RingRecord:
         level: the feature level that members need for what the ring has stored; 0 for any.
         regrouping_held: an upgrade has taken the level past that of regrouping, but no operator has
             asked for regrouping yet.
+        fences: each bucket with stored indexes, in ascending order, and the lowest version of its
+            catalog that a writer must know; none in a copy for a client.
         region_of: the region of each member.
 
     Raises:
@@ -381,6 +386,7 @@ class RingRecord:
     regions: tuple[str, ...] = ()
     level: int = 0
     regrouping_held: bool = False
+    fences: tuple[tuple[bytes, int], ...] = ()
     region_of: Mapping[NodeId, str] = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -410,6 +416,16 @@ class RingRecord:
         self._check_partitions()
         for mark in check_row("clears", self.clears, 0, limits.CLEAR_MARKS_MAX):
             check_integer("the epoch of a clear mark", mark.epoch, 1, min(self.versions))
+        self._check_fences()
+
+    def _check_fences(self) -> None:
+        most = limits.INDEXED_BUCKETS_MAX if self.level >= FENCES_LEVEL else 0
+        for bucket, version in check_row("fences", self.fences, 0, most):
+            check_type("the bucket of a fence", bucket, bytes)
+            check_integer("the length of a bucket", len(bucket), 0, limits.BUCKET_NAME_BYTES_MAX)
+            check_integer("a fence", version, 1, U64_MAX)
+        if self.fences != tuple(sorted(dict(self.fences).items())):
+            raise ValueError("fences must be of distinct buckets, and in ascending order")
 
     def _check_regions(self) -> None:
         names, regions = set(self.region_of.values()), self.regions
@@ -681,6 +697,11 @@ class RingRecord:
     def swept(self) -> RingRecord:
         """The marks are removed, because no cleared value is left."""
         return self._next(clears=())
+
+    def fenced(self, fences: Mapping[bytes, int]) -> RingRecord:
+        """These are the fences, and all partitions get a new version. Not for ``batched``."""
+        versions = (self.epoch + 1,) * self.partitions
+        return self._next(fences=tuple(sorted(fences.items())), versions=versions)
 
     def needing(self, level: int) -> RingRecord:
         """Members need this feature level, and all partitions get a new version. Not for

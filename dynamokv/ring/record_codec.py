@@ -50,7 +50,7 @@ FORMAT_WITH_TRANSACTIONS: Final = 6
 """Likewise for levels above ``FORMAT_5_LEVEL_MAX``: a member of 0.6.0 would overwrite intents."""
 FORMAT_WITH_CHANGING_N: Final = 7
 """For levels above ``FORMAT_6_LEVEL_MAX``: a member of 0.7.0 takes ``n`` for a constant. It has
-``regrouping_held`` after the level."""
+``regrouping_held`` and the fences after the level."""
 NEWEST_FORMAT: Final = FORMAT_WITH_CHANGING_N
 
 FORMAT_4_LEVEL_MAX: Final = 14
@@ -73,6 +73,7 @@ _ADDED: Final = (
     (FORMAT_WITH_REGIONS, ()),
     (FORMAT_WITH_LEVEL, 0),
     (FORMAT_WITH_CHANGING_N, False),
+    (FORMAT_WITH_CHANGING_N, ()),
 )
 """The fields after those of format 1, in their order: the first format that has each, and its value
 in earlier formats."""
@@ -101,7 +102,8 @@ def encode(record: RingRecord) -> list[Any]:
     number = FORMAT_WITH_REGIONS if record.regions else FORMAT_WITH_CLEARS if clears else FORMAT
     if record.level:
         number = max(it for it, (lowest, _) in _LEVELS.items() if lowest <= record.level)
-    added = [clears, [*record.regions], record.level, record.regrouping_held]
+    fences = [[*it] for it in record.fences]
+    added = [clears, [*record.regions], record.level, record.regrouping_held, fences]
     return [
         number,
         record.cluster_id,
@@ -145,6 +147,7 @@ def decode(fields: object) -> RingRecord:
     clears = check_row("clears", row[14], int(number == FORMAT_WITH_CLEARS), limits.CLEAR_MARKS_MAX)
     regions = check_row("regions", row[15], int(number == FORMAT_WITH_REGIONS), limits.REPLICAS_MAX)
     level = check_integer("level", row[16], *_LEVELS.get(number, (0, 0)))
+    fences = check_row("fences", row[18], 0, limits.INDEXED_BUCKETS_MAX)
     epoch = check_integer("epoch", row[3], 1, U64_MAX)
     partitions = check_integer("partitions", row[4], 1, limits.PARTITIONS_MAX)
     rows = check_row("members", row[9], 1, limits.MEMBERS_MAX)
@@ -169,6 +172,7 @@ def decode(fields: object) -> RingRecord:
         regions=tuple(regions),
         level=level,
         regrouping_held=row[17],
+        fences=tuple([tuple(check_row("fence", it, 2, 2)) for it in fences]),
     )
 
 

@@ -38,6 +38,8 @@ _DETAILS: Final = {
     Cause.MAYBE_APPLIED: "cannot tell whether the first attempt of this write was applied, because "
     "the key has had too many writes since: read the key to find out",
     Cause.SUPERSEDED: "this recovery was superseded by another recovery call",
+    Cause.INDEXED: "the bucket has stored indexes that this writer does not know, so nothing was "
+    "written: upgrade this process to dynamokv 0.8 or later",
 }
 """Earlier releases compare the whole detail with these."""
 

@@ -372,18 +372,45 @@ def test_a_level_with_transactions_has_the_sixth_format() -> None:
 
 
 def test_a_level_at_which_n_can_change_has_the_seventh_format() -> None:
-    held = replace(EXAMPLE.needing(18), regrouping_held=True)
+    held = replace(EXAMPLE.needing(18), regrouping_held=True, fences=((b"users", 3),))
     golden = (ROOT / "tests" / "golden" / "record-ring-v7.bin").read_bytes()
     assert codec.encode(encode(held)) == golden
     for record in (held, CLEARED.needing(18), IN_REGIONS.needing(19)):
-        number, *fields, level, is_held = encode(record)
+        number, *fields, level, is_held, fences = encode(record)
         assert number == 7
         assert decode(encode(record)) == record
         assert is_known(encode(record), record)
-        assert decode([6, *fields, level]) == replace(record, regrouping_held=False)
+        assert decode([6, *fields, level]) == replace(record, regrouping_held=False, fences=())
         for added, wrong in (([17, is_held], "level"), ([level, 1], "held"), ([level], "list")):
             with pytest.raises(ValueError, match=wrong):
-                decode([7, *fields, *added])
+                decode([7, *fields, *added, fences])
+
+
+@pytest.mark.parametrize(
+    "fences",
+    [
+        7,
+        [[b"a"]],
+        [["a", 1]],
+        [[b"a" * 200, 1]],
+        [[b"a", 0]],
+        [[b"a", True]],
+        [[b"b", 1], [b"a", 1]],
+        [[b"a", 1], [b"a", 2]],
+        [[b"%03d" % it, 1] for it in range(257)],
+    ],
+)
+def test_malformed_fences_are_refused(fences) -> None:
+    with pytest.raises(ValueError, match=r"fence|bucket"):
+        decode([*encode(EXAMPLE.needing(18))[:-1], fences])
+
+
+def test_a_fence_needs_its_level_ends_all_ballots_and_outlives_a_recovery() -> None:
+    with pytest.raises(ValueError, match="fences"):
+        EXAMPLE.needing(17).fenced({b"users": 1})
+    record = EXAMPLE.needing(18).fenced({b"users": 1, b"": 2})
+    assert set(record.versions) == {record.epoch}
+    assert record.recovered(5, record.voters).fences == ((b"", 2), (b"users", 1))
 
 
 def test_a_stored_record_of_a_later_release_does_not_count_as_damage() -> None:

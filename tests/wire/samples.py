@@ -34,6 +34,7 @@ from dynamokv.wire.messages import (
     votes,
 )
 from dynamokv.wire.messages.features import LevelWanted, RaiseLevel, WantLevel
+from dynamokv.wire.messages.fences import FenceReply, FenceRequest, WantFence
 from dynamokv.wire.messages.probes import BOOT_MS_MAX, COUNTER_MAX
 from dynamokv.wire.stored.keys import atomic_name, name_of, row_key
 
@@ -221,6 +222,9 @@ MESSAGES: tuple[Message, ...] = (
     vitals.StoreRoom(900, 1000, [0, 3], [5], [5, 6], [200, 400]),
     vitals.OwnFault("is in doubt", True),
     stops.QuorumThen(b"d" * 16, 4),
+    FenceRequest(1, 2, 3, b"users", 4, False),
+    FenceReply(1, True),
+    WantFence(5, b"users", 4, True),
 )
 
 MODEST: tuple[Message, ...] = (

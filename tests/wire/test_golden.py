@@ -225,6 +225,9 @@ TAGS = [
     (162, "WantN", "id n since"),
     (165, "OwnFault", "text in_doubt"),
     (166, "QuorumThen", "member holders"),
+    (170, "FenceRequest", "id version budget_ms bucket catalog_version lifts"),
+    (171, "FenceReply", "id is_done"),
+    (172, "WantFence", "epoch bucket catalog_version lifts"),
 ]
 
 

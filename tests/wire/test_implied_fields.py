@@ -71,12 +71,13 @@ WITH_CAUSE = {
     "SUPERSEDED": failed(m.FailedCode.USAGE, m.Cause.SUPERSEDED),
     "TOO_OLD": m.JoinAnswer(1, m.JoinReason.REFUSED, "any words", m.Cause.TOO_OLD),
     "OWNERS_LOST": failed(m.FailedCode.UNAVAILABLE, m.Cause.OWNERS_LOST),
+    "INDEXED": failed(m.FailedCode.USAGE, m.Cause.INDEXED),
 }
 
 
 @pytest.mark.parametrize("cause", m.Cause, ids=lambda it: it.name)
 def test_each_cause_has_its_golden_bytes_whatever_the_wording(cause):
-    """Release 0.7.0 has written these frames. It also passes on what it reads from them."""
+    """Release 0.7.0 has written the frames of its causes. It also passes on what it reads."""
     lines = (Path(__file__).parents[1] / "golden/causes-v1.txt").read_text().splitlines()
     golden = bytes.fromhex(dict(map(str.split, lines))[cause.name])
     assert pack(WITH_CAUSE[cause.name]) == golden

@@ -405,6 +405,7 @@ def test_only_the_reserved_tags_are_skipped() -> None:
         109,
         110,
         111,
+        *{*range(159, 170)} - {162, 165, 166},
     }
 
 
@@ -479,6 +480,7 @@ def test_every_request_with_a_time_budget_is_answered_at_close():
         m.ManageRequest,
         m.Inspect,
         m.RaiseLevel,
+        m.FenceRequest,
     }
 
 

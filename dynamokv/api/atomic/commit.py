@@ -38,6 +38,7 @@ from dynamokv.util import gil
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 from dynamokv.wire.messages.causes import Cause
 from dynamokv.wire.stored.intents import Release, WriteIntent
+from dynamokv.wire.stored.keys import split_name
 
 T = TypeVar("T")
 
@@ -202,6 +203,7 @@ class Commit:
             new=None if after.version == before.version else after.content,
             new_expires_ms=after.expires_ms,
             old_expires_ms=before.expires_ms,
+            catalog_version=self._space.catalog_versions.get(split_name(name)[0], 0),
         ).encode()
         if len(content) + len(before.content) > limits.VALUE_BYTES_MAX:
             raise errors.ValueTooLarge(TOO_LARGE)

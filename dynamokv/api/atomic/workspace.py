@@ -51,6 +51,8 @@ class Workspace:
     Attributes:
         named: the keys that its function has asked for. Indexes use further ones.
         versions: after the commit, the real version of each new value.
+        catalog_versions: by the name of a bucket, the version of the stored indexes that its writes
+            keep. Their holds name it, and fail with ``Cause.INDEXED`` unless the fence allows it.
     """
 
     def __init__(self, keys: HeldKeys) -> None:
@@ -59,6 +61,7 @@ class Workspace:
         self.reads: dict[bytes, KeyCopy] = {}
         self.writes: dict[bytes, KeyCopy] = {}
         self.versions: dict[bytes, int] = {}
+        self.catalog_versions: dict[bytes, int] = {}
 
     def __getitem__(self, name: bytes) -> KeyCopy:
         """What this attempt sees of a key. Only a step of ``run`` may ask."""

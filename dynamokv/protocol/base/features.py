@@ -35,6 +35,7 @@ from dynamokv.wire.messages.features import (
     RaiseLevel,
     release_with,
 )
+from dynamokv.wire.messages.fences import FenceRequest
 
 EARLIER_RELEASE: Final = "a member may run an earlier release"
 
@@ -43,6 +44,7 @@ LATER_REQUESTS: Final[dict[type[object], tuple[Feature, str]]] = {
     ClearRequest: (Feature.CLEARS, EARLIER_RELEASE),
     Inspect: (Feature.INSPECTION, EARLIER_RELEASE),
     RaiseLevel: (Feature.KEY_KINDS, f"a member {NOT_UPGRADED}"),
+    FenceRequest: (Feature.STORED_INDEXES, f"a member {NOT_UPGRADED}"),
 }
 """Requests that a member of an earlier release does not know, each with the feature that it needs,
 and the text of its failure."""

@@ -32,6 +32,7 @@ class RingMap:
         version: the latest epoch that changed which members count in some partition's quorums.
             Requests carry it, so that an owner can refuse those of an outdated topology.
         clears: the caches that were cleared, and whose keys are still being deleted.
+        fences: by bucket, the lowest version of its stored indexes that a writer must know.
         owners: those of each partition, the primary first; none before there is a ring.
         member_ids: the members, without lost ones.
         departing: the leaving members that own nothing any more, and only hand their hints on.
@@ -66,6 +67,7 @@ class RingMap:
         self.owners: tuple[tuple[NodeId, ...], ...] = ()
         self.member_ids: tuple[NodeId, ...] = ()
         self.clears: tuple[ClearMark, ...] = ()
+        self.fences: dict[bytes, int] = {}
         self.copying: dict[int, int] = {}
         self.owns_data = self.owns_all = self.wants_level = False
         self.far = self.abroad = self.departing = self.in_memory = frozenset[NodeId]()
@@ -92,7 +94,7 @@ class RingMap:
         self.topology = topology
         self.epoch, self.owners = topology.epoch, topology.owners
         self.version = max(topology.versions)
-        self.clears = topology.clears
+        self.clears, self.fences = topology.clears, dict(topology.fences)
         # The wish ends once the ring has raised its level.
         self.wants_level &= topology.level < Feature.RING_LEVELS
         member_ids = tuple([m.node_id for m in topology.members if m.state is not MemberState.LOST])

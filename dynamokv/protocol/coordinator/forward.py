@@ -438,7 +438,9 @@ class ForwardOp(PendingOperation[ProcessState]):
     ) -> list[Effect]:
         self.done = self.has_failed = True
         request = self.request
-        if is_repeated_write(request) or (self.has_lost_attempt and is_write(request)):
+        is_certain = refusal is not None and m.Cause.INDEXED in refusal.cause
+        is_repeat = is_repeated_write(request) or (self.has_lost_attempt and is_write(request))
+        if is_repeat and not is_certain:
             # An earlier attempt may have been applied, so this must not say "not applied".
             code = code_if_applied(request, code)
         lines = [f"{state.ring.address_of(owner)} ({why})" for owner, why in self.failures]

@@ -30,6 +30,7 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.features import RaiseLevel
+from dynamokv.wire.messages.fences import FenceRequest
 from dynamokv.wire.stored.keys import partition_of
 
 PAUSE_SECONDS: Final = 0.05
@@ -101,8 +102,9 @@ def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:
     """The partitions that a request of any type reads or writes."""
     if type(request) in (m.Scan, m.ReadPage):
         return range(partition_of(request.start), min(request.until, len(state.ring.owners)))
-    if type(request) is RaiseLevel:
-        return request.partitions
+    if type(request) in (RaiseLevel, FenceRequest):
+        partitions: Iterable[int] = request.partitions
+        return partitions
     names = [request.name] if type(request) is m.Touch else getattr(request, "names", ())
     return [partition_of(state.ring.locate(name)[0]) for name in names]
 

@@ -322,7 +322,8 @@ class WriteOrder:
             write.waiter.set_result(reply)
         elif isinstance(reply, Exception):
             write.waiter.set_exception(reply)
-        elif write.request.again:  # an earlier attempt may have been applied
+        elif write.request.again and m.Cause.INDEXED not in reply.cause:
+            # An earlier attempt may have been applied.
             write.waiter.set_result(reply._replace(code=m.FailedCode(reply.code).if_uncertain))
         else:
             write.waiter.set_result(reply)

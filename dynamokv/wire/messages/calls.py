@@ -29,6 +29,7 @@ from dynamokv.wire.messages.causes import NO_CAUSE, NO_ROOM, Cause
 from dynamokv.wire.messages.channels import Publish
 from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.features import RaiseLevel
+from dynamokv.wire.messages.fences import FenceRequest
 from dynamokv.wire.messages.inspection import Inspect
 from dynamokv.wire.messages.membership import ManageRequest
 from dynamokv.wire.messages.pages import ReadPage
@@ -289,6 +290,7 @@ CallRequest: TypeAlias = (
     | Inspect
     | ManageRequest
     | RaiseLevel
+    | FenceRequest
     | AtomicRequest
     | AtomicBatch
     | Poll

@@ -31,6 +31,9 @@ class Cause(IntFlag):
     """The ring needs a higher feature level than the newcomer has named."""
     OWNERS_LOST = 256
     """Most owners are down, and not expected back. The detail has the advice to recover."""
+    INDEXED = 512
+    """The writer does not know the stored indexes of the bucket. The write is certainly not
+    applied, whatever became of its earlier attempts. The caller loads the indexes."""
 
 
 NO_CAUSE: Final = Cause(0)

@@ -35,6 +35,7 @@ def written():
         "entry": BY_CITY.entries_of(ITEM, CONTENT).pop(),
         "entry-of-long-key": BY_CITY.entries_of(USERS.name("k" * 49), CONTENT).pop(),
         "unique-entry": UNIQUE.entries_of(ITEM, CONTENT).pop(),
+        "intent-with-catalog-version": INTENT._replace(catalog_version=3).encode(),
         "entry-content": BY_CITY.pointer_to(ITEM, KeyCopy()).content,
     }
 

@@ -48,6 +48,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages import Failed, FailedCode, KnownEpoch, Message
 from dynamokv.wire.messages import clears as wire
 from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored.keys import split_name
 
 POLL_SECONDS: Final = 0.005
 """Time between two checks of a call's progress."""
@@ -193,6 +194,8 @@ class ClearCalls:
                 return f"{state.ring.address_of(peer)} may run an earlier release"
         if not (self._are_majorities(fit) and is_majority(fit, (state.ring.record.voters,))):
             return "too few members can store a change of the ring"
+        if split_name(request.prefix)[0] in state.ring.fences:
+            return "the bucket has stored indexes, whose entries a mark would leave behind"
         if len(state.ring.clears) >= limits.CLEAR_MARKS_MAX and not self._mark_for(request):
             return f"{len(state.ring.clears)} other caches are still being swept"
         return ""

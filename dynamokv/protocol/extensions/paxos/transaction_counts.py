@@ -35,13 +35,18 @@ class TransactionCounts:
         self._counted: OrderedDict[bytes, None] = OrderedDict()
 
     def decide(
-        self, found: Register | None, request: AtomicRequest, version: int, wall_ms: int
+        self,
+        found: Register | None,
+        request: AtomicRequest,
+        version: int,
+        wall_ms: int,
+        fence: int = 0,
     ) -> Decision:
         """Apply a step to the register ``found`` by ``decision.decide``, and count the attempt if
         the step ends it. ``request.content`` is the intent in a hold, and else the attempt's id."""
         try:
             # ``after`` is the new register; None if the step changes nothing.
-            outcome, after = decision = decide(found, request, version, wall_ms)
+            outcome, after = decision = decide(found, request, version, wall_ms, fence)
         except KeyHeld:
             self._count_if_primary(CONFLICTS, request, request.content)
             raise

@@ -75,7 +75,8 @@ class TopologyGossip:
         # With the level, a client passes over the members that the ring refuses.
         needed = min(needed_level(topology)[0], level) if level >= Feature.RING_LEVELS else 0
         n = topology.n if needed >= Feature.CHANGE_OF_N else topology.widest
-        return encode(replace(topology, n=n, context_key=b"", clears=(), level=int(needed)))
+        shown = replace(topology, n=n, context_key=b"", clears=(), fences=(), level=int(needed))
+        return encode(shown)
 
     def on_known_epoch(self, peer: bytes, message: KnownEpoch) -> list[Effect]:
         """A member names the epoch that it knows."""

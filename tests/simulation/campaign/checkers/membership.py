@@ -279,5 +279,5 @@ def _public(fields: list[Any]) -> list[Any]:
     """What members and clients know alike of a record. Clients are told a level for clear marks,
     and earlier ones an ``n`` that no partition exceeds."""
     record = decode(fields)
-    hidden = {"context_key": b"", "clears": (), "level": 0, "regrouping_held": False}
+    hidden = {"context_key": b"", "clears": (), "level": 0, "regrouping_held": False, "fences": ()}
     return encode(replace(record, n=record.widest, **hidden))

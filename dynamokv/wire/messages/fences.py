@@ -1,0 +1,51 @@
+"""The messages that raise or lift the fence of a bucket with stored indexes. They need
+``Feature.STORED_INDEXES``, and are served by ``protocol/membership/agreeing/fences.py``.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, TypeAlias
+
+from dynamokv import limits
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Trait, message
+from dynamokv.wire.fields import Duration
+
+_Bucket: TypeAlias = Annotated[bytes, Bounds(most=limits.BUCKET_NAME_BYTES_MAX, is_data=False)]
+
+
+@message(170, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
+class FenceRequest(NamedTuple):
+    """Raise the fence of an atomic bucket to this version of its catalog. If it ``lifts``, remove a
+    fence that is not above that version. The sender repeats the request until it is done."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    bucket: _Bucket
+    catalog_version: int
+    lifts: bool
+
+    @property
+    def partitions(self) -> tuple[int]:
+        """A fence gives each partition a new version. So a client that names one is told to fetch
+        that topology, and has it when the request is done."""
+        return (0,)
+
+
+@message(171, Trait.CALL_ANSWER)
+class FenceReply(NamedTuple):
+    """Whether the sender's topology has what was asked for."""
+
+    id: int
+    is_done: bool
+
+
+@message(172)
+class WantFence(NamedTuple):
+    """Passes a ``FenceRequest`` to the leader, for the record that follows this epoch."""
+
+    epoch: int
+    bucket: _Bucket
+    catalog_version: int
+    lifts: bool
