@@ -64,6 +64,14 @@ class Internals:
             return self._session.running().state.ring.topology if self.is_open() else None
         return None
 
+    # --- for any handle; awaited for one of asyncio -----------------------------------------------
+
+    def stored_indexes(self) -> Any:
+        """``index_listing.stored_indexes`` of the handle's ring."""
+        from dynamokv.api.atomic.index_listing import stored_indexes  # few programs need it
+
+        return self._handle._run(stored_indexes(self._session, self.scope))
+
     # --- for blocking handles ---------------------------------------------------------------------
 
     def topology(self) -> RingRecord:

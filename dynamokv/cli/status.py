@@ -509,3 +509,7 @@ class WholeRing:
     def ring(self) -> dict[str, Any]:
         """The owners of each partition."""
         return self._client.ring()
+
+    def indexes(self) -> Any:
+        """The stored indexes of all buckets."""
+        return Internals(self._client).stored_indexes()

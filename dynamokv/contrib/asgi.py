@@ -99,10 +99,10 @@ class Monitor:
 
 async def _ask(store: Any, name: str) -> Any:
     if isinstance(store, BlockingStore):
-        return await asyncio.to_thread(getattr(store, name))
+        return await asyncio.to_thread(web.question(store, name))
     if isinstance(store, AsyncNode):
         await refresh(store)
-    found = getattr(store, name)()
+    found = web.question(store, name)()
     return await found if inspect.isawaitable(found) else found
 
 

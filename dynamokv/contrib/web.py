@@ -5,24 +5,28 @@
 ``/readyz``     200 while this host should get requests; else 503, and the reason as JSON
 ``/metrics``    for Prometheus (needs the extra ``metrics``)
 ``/status.json``  ``status()``, ``metrics()`` and ``ring()``
+``/indexes.json``  the definitions and states of the stored indexes
 ``/``           a page that shows all this
 ==============  ==============================================================================
 
 ``/readyz`` judges by the default consistency level of the store. A service whose buckets have
 another level names it, as in ``/readyz?consistency=ANY``.
 
-All paths are read-only and need no login. They show addresses and sizes, but no keys or values.
+All paths are read-only and need no login. They show addresses, sizes, and the names of indexed
+buckets and fields, but no keys or values.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from importlib.resources import files
-from typing import Any, Final
+from typing import Any, Final, cast
 from urllib.parse import parse_qs, quote
 
 from dynamokv.api.background import join_error
+from dynamokv.api.handles import BaseStore
+from dynamokv.api.internals import Internals
 from dynamokv.errors import UsageError
 from dynamokv.runtime.reports.status import with_degraded
 from dynamokv.types import Consistency
@@ -42,9 +46,11 @@ SHOWN: Final[Mapping[str, tuple[str, ...]]] = {
     "/readyz": ("status",),
     "/metrics": ("status", "metrics"),
     "/status.json": ("status", "metrics", "ring"),
+    "/indexes.json": ("indexes",),
     "/": (),
 }
-"""Each path, and the methods of the member whose results it shows."""
+"""Each path, and the questions whose answers it shows. Indexes have their own, because reading them
+takes a majority of owners, and the status has to work without one."""
 
 
 class Response(NamedTuple):
@@ -58,6 +64,13 @@ class Response(NamedTuple):
     def headers(self) -> list[tuple[str, str]]:
         """The HTTP headers, which forbid caching."""
         return [("Content-Type", self.kind), ("Cache-Control", "no-store")]
+
+
+def question(store: Any, name: str) -> Callable[[], Any]:
+    """What answers a question of ``SHOWN``: as a rule, the store's method of that name."""
+    if name == "indexes" and not hasattr(store, name):
+        return Internals(store).stored_indexes if isinstance(store, BaseStore) else list
+    return cast("Callable[[], Any]", getattr(store, name))
 
 
 def liveness(store: object) -> Response:
@@ -106,6 +119,8 @@ def answer(
     if path == "/status.json":
         # Members of earlier releases do not report whether the ring is degraded.
         return _json(200, {**found, "status": with_degraded(found["status"])})
+    if path == "/indexes.json":
+        return _json(200, found["indexes"])
     page = files(__package__).joinpath(PAGE_FILE).read_bytes()
     return Response(200, "text/html; charset=utf-8", page)
 
@@ -116,12 +131,11 @@ def failure(path: str, error: Exception) -> Response:
 
 
 def page_without_slash(mount: bytes) -> Response:
-    """The page at its mount point without the slash, where its link needs the mount's last segment.
-    The link stays relative, because a proxy may have cut a prefix off the path."""
+    """The page at its mount point without the slash, where links need the mount's last segment.
+    They stay relative, because a proxy may have cut a prefix off the path."""
     page = answer("/", {})
     segment = quote(mount.rpartition(b"/")[2])
-    link = f'fetch("./{segment}/status.json"'
-    return page._replace(body=page.body.replace(b'fetch("status.json"', link.encode()))
+    return page._replace(body=page.body.replace(b'fetch("', f'fetch("./{segment}/'.encode()))
 
 
 def absent(path: str) -> Response:

@@ -59,7 +59,7 @@ class Monitor:
                 if name == "metrics" and is_client(self._store):
                     found[name] = self._ring.read(self._store, found["status"])
                 else:
-                    found[name] = getattr(self._store, name)()
+                    found[name] = web.question(self._store, name)()
         except DynamoKVError as error:
             return web.failure(path, error)
         return web.answer(path, found, query, self._level)

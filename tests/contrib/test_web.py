@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import html
 import re
 import shutil
 import subprocess
@@ -21,6 +22,8 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 import dynamokv
+from dynamokv.api.atomic import index_catalog
+from dynamokv.api.internals import Internals
 from dynamokv.contrib import asgi, wsgi
 from dynamokv.contrib.prometheus import Collector, exposition
 from dynamokv.contrib.ring_metrics import RingMetrics
@@ -277,6 +280,7 @@ def test_a_browser_shows_the_ring_and_no_markup_of_others(kv: dynamokv.Node) -> 
     places = [shown.index(f"<h2>{title}<") for title in titles]
     assert places == sorted(places)
     assert 'hidden=""><h2>Read leases<' in shown
+    assert 'hidden=""><h2>Stored indexes<' in shown
     assert 'hidden=""><h2>Calls of this process<' in shown
     # Another test may have used this member as a cache.
     is_cache = any(map(kv.metrics().get, ("cache_hits", "cache_misses")))
@@ -414,3 +418,48 @@ def test_a_worker_is_judged_by_its_own_level_or_by_that_of_the_probe(tmp_path: P
         assert first.get("/readyz?consistency=TWO").status_code == 503
         assert second.get("/ring/readyz").status_code == 503
         assert second.get("/ring/readyz?consistency=ANY").status_code == 200
+
+
+def store_index(kv: dynamokv.Node, bucket: str | bytes, index: dynamokv.Index[Any]) -> None:
+    """Leave an index as building, as a creator does that dies at once."""
+    ring = Internals(kv)
+    ring.run(
+        index_catalog.change(Internals(kv.atomic(bucket)).scope, lambda it: it.with_index(index))
+    )
+
+
+@pytest.fixture(scope="module")
+def indexed() -> Iterator[dynamokv.Node]:
+    with dynamokv.join(durability="os", partitions=8) as node:
+        pairs = node.atomic("pairs")
+        node.transact(lambda tx: tx[pairs].batch_put({"a": 1, "b": 2}))
+        store_index(node, "<i>", dynamokv.Index("<b>", each="<u>", sort_by=["x", "y"], unique=True))
+        store_index(node, "", dynamokv.Index("size", len))
+        store_index(node, b"\xff", dynamokv.Index("city", field="address.city"))
+        yield node
+
+
+@pytest.mark.slow
+def test_every_kind_of_store_serves_the_stored_indexes(indexed: dynamokv.Node) -> None:
+    with over_wsgi(indexed) as http:
+        found = http.get("/indexes.json").json()
+    assert [(it["name"], it["field"], it["state"]) for it in found] == [
+        ("city", "address.city", "building"),
+        ("size", None, "building"),
+        ("<b>", None, "building"),
+    ]
+    for store in (indexed, indexed.asyncio):
+        with Requests(asgi.Monitor(store)) as http:
+            assert http.get("/indexes.json").json() == found
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium here")
+def test_a_browser_shows_indexes_as_text_and_counts_commits(indexed: dynamokv.Node) -> None:
+    shown = html.unescape(in_browser(indexed).replace("<td>", "|").replace("</td>", ""))
+    assert '|<i>|<b>|each of <u>; sorted by x, y; unique<td class="wait">building' in shown
+    assert "|(none)|size|a function<" in shown
+    assert "</i>" not in shown
+    for title, curve in (("Stored indexes", "definition"), ("Transactions", "conflicts a second")):
+        assert f'"wide"><h2>{title}<' in shown
+        assert curve in shown
