@@ -1,8 +1,7 @@
-"""The warning of a command that has written to a bucket with a merely declared index.
+"""What commands that write atomic keys say of the indexes that only an application can keep.
 
-Such an index exists only in the processes that declare it, so no command can keep it. But the ring
-has its entries, by which it is found. Every command that writes atomic keys calls
-``warn_of_declared_indexes``.
+An index that is merely declared exists only in the processes that declare it. But the ring has its
+entries, by which a command finds it, and warns. A stored index by a function refuses the write.
 
 Rules:
     - The warning goes to stderr, and changes no exit status, because scripts make such writes.
@@ -13,9 +12,12 @@ Rules:
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
-from dynamokv import Overloaded, QuorumError, sort_key, sort_key_parts
+from dynamokv import Overloaded, QuorumError, UsageError, sort_key, sort_key_parts
+from dynamokv.api.atomic.index_catalog import StoredIndex, load
 from dynamokv.api.inspection.questions import index_stem
 from dynamokv.api.internals import Internals
 from dynamokv.api.listing import Pages
@@ -28,6 +30,28 @@ from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored.key_kinds import ITEMS
 
 _ENTRIES: Final = row_keys.atomic_name(row_keys.INDEX_BUCKET, b"")
+
+
+@contextmanager
+def advice_on_functions(client: Store, bucket: bytes) -> Iterator[None]:
+    """Add a command's cure to the refusal of a write, whose own cure is to declare a function."""
+    try:
+        yield
+    except UsageError as error:
+        with suppress(QuorumError, Overloaded):
+            for it in _stored_indexes(client, bucket):
+                if it.definition is None and it.state != "dropping":
+                    error.args = (f"{error}. {no_function(it.name)}",)
+                    break
+        raise
+
+
+def no_function(index: str) -> str:
+    """Why a command cannot use an index, and the cure."""
+    return (
+        f"No command has the function of the index {index!r}: do this in the application, or "
+        "replace the index by one with --field"
+    )
 
 
 def warn_of_declared_indexes(client: Store, bucket: bytes) -> None:
@@ -44,7 +68,7 @@ def warn_of_declared_indexes(client: Store, bucket: bytes) -> None:
         printable(
             f"dynamokv: {what}. Queries can miss what was written until the application calls "
             "check_index(name, repair=True). Every write keeps an index that is stored: see "
-            "`dynamokv index create --help`"
+            "`python -m dynamokv index --help`"
         ),
         file=sys.stderr,
     )
@@ -57,11 +81,17 @@ def index_named(stem: str | bytes) -> str:
     return f"the index {parts[1]!r} of --bucket={quoted(parts[0])}"
 
 
+def _stored_indexes(client: Store, bucket: bytes) -> tuple[StoredIndex, ...]:
+    ring = Internals(client)
+    return ring.run(load(ring.scope.atomic(bucket, None, None), PAGE_MS / 1000)).indexes
+
+
 def _declared_index(client: Store, bucket: bytes) -> bytes | None:
     """The stem of the first such index that a listing of the bucket's entries meets."""
     ring, own = Internals(client), sort_key(shown(bucket))
     scope = ring.scope.atomic(b"", None, None)._replace(prefix=_ENTRIES, budget_ms=PAGE_MS)
-    pages, stored = Pages(scope, own, of_items=True), set[bytes]()
+    pages = Pages(scope, own, of_items=True)
+    stored = {(own + sort_key(it.name)).encode() for it in _stored_indexes(client, bucket)}
     while not pages.over:
         names = ring.next_names(pages)
         if declared := {*map(index_stem, names)} - stored:

@@ -19,8 +19,8 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from itertools import islice
 from os import fsencode
 from typing import Any
@@ -36,7 +36,7 @@ from dynamokv.api.resolvers import Resolver, keep_all
 from dynamokv.api.values import Undecoded
 from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.cli import connection
-from dynamokv.cli.declared_indexes import warn_of_declared_indexes
+from dynamokv.cli.declared_indexes import advice_on_functions, warn_of_declared_indexes
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.sort_keys import parse_sort_key
 from dynamokv.cli.text import printable, quoted
@@ -179,10 +179,20 @@ def put(arguments: argparse.Namespace) -> int:
         value = arguments.stored_value(value)
     with connection.connected(arguments, [arguments.ring], **settings) as client:
         bucket = _bucket(client, arguments, may_be_first=True)
-        bucket.put(_key(arguments), value, ttl=arguments.ttl)
-        if arguments.atomic:
-            warn_of_declared_indexes(client, fsencode(arguments.bucket))
+        with _minding_indexes(client, arguments):
+            bucket.put(_key(arguments), value, ttl=arguments.ttl)
     return 0
+
+
+@contextmanager
+def _minding_indexes(client: connection.Store, arguments: argparse.Namespace) -> Iterator[None]:
+    """Surrounds a write. Only atomic buckets have indexes."""
+    if not arguments.atomic:
+        yield
+        return
+    with advice_on_functions(client, fsencode(arguments.bucket)):
+        yield
+    warn_of_declared_indexes(client, fsencode(arguments.bucket))
 
 
 def _text(word: str) -> str:
@@ -222,7 +232,8 @@ def delete(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.ring]) as client:
         bucket, key = _bucket(client, arguments, keep_all), _key(arguments)
         if arguments.atomic:
-            is_missing = not bucket.delete(key)
+            with _minding_indexes(client, arguments):
+                is_missing = not bucket.delete(key)
         else:
             is_missing = key not in bucket if arguments.counters else _is_missing(bucket, key)
             bucket.delete(key)  # one owner may have a value that the read has not seen
@@ -231,8 +242,6 @@ def delete(arguments: argparse.Namespace) -> int:
             explain_miss(
                 client, arguments, "nothing to delete: no such key", always=True, cure=cure
             )
-        elif arguments.atomic:
-            warn_of_declared_indexes(client, fsencode(arguments.bucket))
     return 0
 
 

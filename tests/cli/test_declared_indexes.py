@@ -84,7 +84,7 @@ def test_a_write_that_passes_a_declared_index_names_it_and_the_cure(run, kind):
     """``put`` hid an item from all queries without a word."""
     where = ["--atomic", "--bucket", "ward", *kind]
     for said in run("put", "new", "text", *where), run("delete", "new", *where):
-        assert all(it in said.err for it in ("'by!illness'", "repair=True", "index create"))
+        assert all(it in said.err for it in ("'by!illness'", "repair=True", "index --help"))
         assert not said.out
         assert not has_value(said.err)
 
