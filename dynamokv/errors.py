@@ -213,6 +213,11 @@ class RateLimited(Overloaded):
         return f"rate limit reached, retry after {self.retry_after:.3f} s"
 
 
+class IndexNotReady(DynamoKVError):
+    """A query has met a stored index that is still building at its timeout, or has been dropped.
+    Such an index would give only a part of the matches."""
+
+
 class UniqueViolation(DynamoKVError):
     """Another item has the same keys in a unique index. Nothing was written.
 

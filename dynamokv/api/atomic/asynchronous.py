@@ -128,7 +128,7 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         Without asyncio, the result is false if there is no match.
 
         Args:
-            index: the name of an index of this bucket.
+            index: the name of a stored or declared index.
             partition_key: the value to look up. Like all bounds, it is a plain value, without
                 ``sort_key``. One of another type than the entries logs a warning.
             equals: only this sort key. It excludes the other bounds.
@@ -137,6 +137,11 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
             through: an included end, in place of ``stop``. It may be the first parts of a sort key.
             after: the ``cursor`` of the last match of the previous page.
             limit, reverse, timeout: as for ``keys`` of an ordered bucket.
+
+        Raises:
+            IndexNotReady: a stored index is still building after ``timeout``, or has been dropped.
+            UsageError: bounds contradict each other, the index is unknown, or this bucket object
+                lacks its function.
         """
         from dynamokv.api.atomic.index_queries import QueryPages
 

@@ -8,6 +8,9 @@ Rules:
       entry of a moving item could vanish.
     - An item that cannot be indexed has no entry. It is left out with a warning, or one write
       without the index would fail the queries for all its neighbours.
+    - A page of a stored index counts only if the catalog shows the same index as ready before and
+      after it. Otherwise a build or a drop could leave a part of the matches. The first look may
+      be that of an earlier query. An index that is only declared needs only the second.
 """
 
 from __future__ import annotations
@@ -19,7 +22,8 @@ from types import EllipsisType
 from typing import Any, Final, Generic, cast
 
 from dynamokv.api.atomic import calls
-from dynamokv.api.atomic.indexes import entries_named
+from dynamokv.api.atomic.index_catalog import IndexCatalog, StoredIndex, load
+from dynamokv.api.atomic.indexes import IndexEntries, index_in, index_named, place_of_entries
 from dynamokv.api.atomic.query_hints import QueryHints
 from dynamokv.api.atomic.ranges import AtomicRangePages, contents_of
 from dynamokv.api.calls import ITEM, Call, Key, Scope
@@ -30,7 +34,7 @@ from dynamokv.api.ordered.ranges import crossed_bounds
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.replies import shown
 from dynamokv.api.sessions.access import Access
-from dynamokv.errors import SerializationError, UsageError, repr_of
+from dynamokv.errors import IndexNotReady, SerializationError, UsageError, repr_of
 from dynamokv.util.durations import Duration
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages.ranges import ListRange
@@ -42,6 +46,12 @@ _CURSOR: Final = "ix-"
 
 _WHOLE_KEY: Final = re.compile(rb" ((?:[0-9a-f]{2}){1,48})\Z")
 """The end of an entry that names its item: the index is not unique, and the key is short."""
+
+PAUSE_SECONDS: Final = 0.1
+"""Between two looks at an index that is building."""
+
+SEEN_MAX: Final = 1024
+"""Catalogs that a process remembers for its queries. With more, all are forgotten."""
 
 _log: Final = get_logger("dynamokv.ranges")
 
@@ -65,6 +75,10 @@ class IndexMatch(Generic[V]):
         return f"IndexMatch({under}key={self.key!r}, value={self.value!r})"
 
 
+class SeenCatalogs(dict[bytes, IndexCatalog]):
+    """The catalogs that the queries of one process have last read, by their buckets' prefixes."""
+
+
 class QueryPages(AtomicRangePages):
     """One query, and what is left of it. The arguments are those of ``AtomicBucket.query``;
     ``bounds`` has its ``prefix``, ``start``, ``stop`` and ``through``."""
@@ -81,42 +95,107 @@ class QueryPages(AtomicRangePages):
         reverse: bool,
         timeout: Duration | None,
     ) -> None:
-        self._index, self._entries = index, entries_named(bucket, index)
+        index_named(bucket, index).close()  # checks these arguments
+        self._bucket, self._index = bucket._replace(budget_ms=bucket.budget_of(timeout)), index
+        self._catalog = IndexCatalog()  # the last one that was read
+        self._has_begun = False
         encoded = _encoded_bounds(equals, bounds)
         # A space ends the sort key of an entry.
         stem = encoded["equals"] + " " if "equals" in encoded else encoded.get("prefix", "")
         if isinstance(bounds["prefix"], (str, bytes)) and "prefix" in encoded:
             stem = stem[:-1]  # without the end of the part, so that longer ones match
         start, stop, through = map(encoded.get, ("start", "stop", "through"))
-        scope, cursor = self._entries.under(partition_key), _entry_key(after)
+        place, index_stem = place_of_entries(bucket, index)
+        scope, cursor = place.ordered(index_stem + sort_key(partition_key)), _entry_key(after)
         super().__init__(scope, stem, start, stop, cursor, limit, reverse, None, timeout, through)
-        self._hints = QueryHints(index, self._entries, sort_key(partition_key), encoded)
+        self._hints = QueryHints(bucket, index, sort_key(partition_key), encoded)
         self._is_unchecked = True
 
     def matches(self, session: Access) -> Call[list[IndexMatch[Any]]]:
         """The next page. It may be empty."""
-        entries, scope, start, stop = self._entries, self._scope, self._start, self._stop
+        session.running()  # raises within a transaction
+        seen: SeenCatalogs = session.parts().setdefault(SeenCatalogs, SeenCatalogs())
+        if not self._has_begun:
+            self._catalog = seen.get(self._bucket.prefix, self._catalog)
+            if not self._is_usable():
+                yield from self._look_up()
+        while True:
+            before, rest = self._stored, (self._start, self._stop, self.over)
+            entries = index_in(self._catalog, self._bucket, self._index).entries
+            page = yield from self._page(session, entries)
+            yield from self._look_up()
+            if len(seen) >= SEEN_MAX:
+                seen.clear()
+            if self._catalog.version:
+                seen[self._bucket.prefix] = self._catalog
+            if self._stored == before:
+                self._has_begun = True
+                wanted = self._take(sorted(page, reverse=self._reverse))
+                return [_match(entries.items, key, *page[key]) for key in wanted]
+            self._start, self._stop, self.over = rest  # it was not the index we thought
+
+    @property
+    def _stored(self) -> StoredIndex | None:
+        return self._catalog.named(self._index)
+
+    def _is_usable(self) -> bool:
+        """Whether the last catalog would allow the query. It may be too old to refuse one."""
+        try:
+            stored = index_in(self._catalog, self._bucket, self._index).stored
+        except UsageError:
+            return False
+        return stored is None or stored.state == "ready"
+
+    def _look_up(self) -> Call[None]:
+        """Read the catalog, and wait for a build. Raises ``IndexNotReady``."""
+        bucket, now = self._bucket, self._bucket.clock.monotonic
+        deadline, name = now() + bucket.budget_ms / 1000, self._index
+        begun = self._stored if self._has_begun else None
+        while True:
+            self._catalog = yield from load(bucket)
+            state = self._stored.state if self._stored else None
+            if state == "dropping" or (begun and not self._catalog.state_of(begun)):
+                raise IndexNotReady(
+                    f"the index {name!r} of the bucket {bucket.bucket!r} has been dropped: query "
+                    "another one, or let drop_index() finish and call create_index()"
+                )
+            if state != "building":
+                return
+            if now() >= deadline:
+                raise IndexNotReady(
+                    f"the index {name!r} of the bucket {bucket.bucket!r} is still building: pass a "
+                    "longer timeout, or call create_index(), which finishes the build or says what "
+                    "stops it"
+                )
+            yield PAUSE_SECONDS
+
+    def _page(
+        self, session: Access, entries: IndexEntries
+    ) -> Call[dict[bytes, tuple[bytes, bytes]]]:
+        """The storage name and the content of each match, by the key of its entry."""
+        scope, start, stop = self._scope, self._start, self._stop
         keys = yield from self._listed(session)
         if not self.over:  # the page ends where the rest begins
             start, stop = (self._stop, stop) if self._reverse else (start, self._start)
-        items = yield from self._items_of(session, keys)
+        items = yield from self._items_of(session, entries, keys)
         bucket = entries.items._replace(kind=None, budget_ms=scope.budget_ms)
         names = dict.fromkeys(split_name(it)[1] for it in items.values())
         found = yield from contents_of(session, bucket, [*names])
         page: dict[bytes, tuple[bytes, bytes]] = {}
         for listed, item in items.items():
             content = found.get(split_name(item)[1], b"")
-            for entry in self._entries_of(item, content):
+            for entry in self._entries_of(entries, item, content):
                 key = entry.removeprefix(scope.prefix)
                 is_here = key != entry and start <= key and (not stop or key < stop)
                 if entry == listed or (is_here and key not in page):
                     page[key] = item, content
-        wanted = self._take(sorted(page, reverse=self._reverse))
-        return [_match(bucket, key, *page[key]) for key in wanted]
+        return page
 
-    def _items_of(self, session: Access, keys: list[Key]) -> Call[dict[bytes, bytes]]:
+    def _items_of(
+        self, session: Access, entries: IndexEntries, keys: list[Key]
+    ) -> Call[dict[bytes, bytes]]:
         """The items of these entries, both by their storage names."""
-        entries, name, items = self._entries, self._scope.name, {}
+        name, items = self._scope.name, {}
         for entry in map(name, keys):
             if whole := _WHOLE_KEY.search(entry):
                 items[entry] = entries.items.prefix + bytes.fromhex(whole[1].decode())
@@ -125,11 +204,11 @@ class QueryPages(AtomicRangePages):
             items[name(key)] = entries.item_in(pointer)
         return items
 
-    def _entries_of(self, item: bytes, content: bytes) -> Iterable[bytes]:
+    def _entries_of(self, entries: IndexEntries, item: bytes, content: bytes) -> Iterable[bytes]:
         try:
-            return self._entries.entries_of(item, content)
+            return entries.entries_of(item, content)
         except UsageError as error:
-            if is_first(self._entries.items, (self._index, "odd item")):
+            if is_first(self._bucket, (self._index, "odd item")):
                 _log.warning("a query leaves out an item, because %s", error)
             return ()
 

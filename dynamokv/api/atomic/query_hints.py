@@ -22,8 +22,8 @@ from decimal import Decimal
 from itertools import islice
 from typing import Any, Final
 
-from dynamokv.api.atomic.indexes import IndexEntries
-from dynamokv.api.calls import Call
+from dynamokv.api.atomic.indexes import place_of_entries
+from dynamokv.api.calls import Call, Scope
 from dynamokv.api.ordered.plain_bounds import SAMPLE_BUDGET_MS, SAMPLE_KEYS, is_first
 from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key, sort_key_parts
 from dynamokv.util.interrupts import raise_interrupt
@@ -46,16 +46,16 @@ class QueryHints:
     """The check of one query. ``bounds`` has encoded sort keys, by the names of their arguments."""
 
     def __init__(
-        self, index: str, entries: IndexEntries, partition_key: str, bounds: dict[str, str]
+        self, bucket: Scope, index: str, partition_key: str, bounds: dict[str, str]
     ) -> None:
-        self._index, self._entries = index, entries
+        self._bucket, self._index = bucket, index
         self._partition_key, self._bounds = partition_key, bounds
         types = [(name, *_types(bound)) for name, bound in bounds.items()]
-        self._shape = (entries.stem, *_types(partition_key), *types)
+        self._shape = (index, *_types(partition_key), *types)
 
     def check(self, request: ListRange, keys: list[bytes]) -> Call[None]:
         """Log what is wrong, given the first request and the entries that it has listed."""
-        scope = self._entries.items
+        scope = self._bucket
         if keys:
             if is_first(scope, (self._shape, "listed")):
                 self._has_looks(LOOKS)
@@ -72,7 +72,7 @@ class QueryHints:
 
     def _has_looks(self, count: int) -> bool:
         """Use up this many of the ``LOOKS``. False if none was left."""
-        unused = (it for it in range(LOOKS) if is_first(self._entries.items, (self._shape, it)))
+        unused = (it for it in range(LOOKS) if is_first(self._bucket, (self._shape, it)))
         return bool([*islice(unused, count)])
 
     def _look_around(self, request: ListRange) -> Call[str]:
@@ -80,9 +80,10 @@ class QueryHints:
         sample = request._replace(start=b"", stop=b"", limit=SAMPLE_KEYS, budget_ms=budget_ms)
         given = sort_key_parts(self._partition_key)
         names = {given: request.names[0]} if self._bounds else {}
+        place, stem = place_of_entries(self._bucket, self._index)
         for other in islice(_lookalikes(given), LOOKALIKES_MAX):
             with suppress(ValueError):  # no valid key
-                names[other] = self._entries.under(other).prefix
+                names[other] = place.ordered(stem + sort_key(other)).prefix
         replies = (yield [sample._replace(names=[it]) for it in names.values()]) if names else []
         for parts, reply in zip(names, replies, strict=True):
             if type(reply) is not RangeListed or not reply.sort_keys:

@@ -27,12 +27,14 @@ from types import AsyncGeneratorType, FunctionType, GeneratorType, MethodType
 from typing import Any, Final, Self
 
 from dynamokv import limits
+from dynamokv.api.iterators import AsyncPagedIterator, PagedIterator
 from dynamokv.errors import UsageError
 from dynamokv.util.logs import warn_once
 
 _SCALARS: Final = frozenset({str, bytes, int, float, bool, type(None)})
 _CONTAINERS: Final = (list, dict, set, deque)
 _GENERATORS: Final = (GeneratorType, AsyncGeneratorType)
+_PAGED: Final = (PagedIterator, AsyncPagedIterator)
 _OTHER_USES: Final = ("__len__", "__getitem__", "__call__", "__enter__", "__aenter__")
 
 _remembered: Final[Callable[[Callable[[type], bool]], Callable[[type], bool]]] = lru_cache
@@ -127,7 +129,9 @@ class Rerunnable:
         kind = type(thing)
         if not _can_run_out(kind):
             return
-        if issubclass(kind, IOBase):
+        if kind in _PAGED:
+            self._watch(thing.pages, must_last=must_last)
+        elif issubclass(kind, IOBase):
             if (position := _position_of(thing)) is not None:
                 self._restorers.append(partial(_compare_position, thing, position, must_last))
         elif issubclass(kind, _CONTAINERS + _GENERATORS) or hasattr(kind, "__length_hint__"):
@@ -199,14 +203,16 @@ def _is_iterator(kind: type) -> bool:
 
 @_remembered
 def _can_run_out(kind: type) -> bool:
-    """Whether it is a container, a file, or an iterator that is written in C."""
+    """Whether it is a container, a file, a listing, or an iterator that is written in C."""
     is_native = not kind.__dictoffset__ and not hasattr(kind, "__slots__")
-    return issubclass(kind, (*_CONTAINERS, IOBase)) or (is_native and _is_iterator(kind))
+    return issubclass(kind, (*_CONTAINERS, *_PAGED, IOBase)) or (is_native and _is_iterator(kind))
 
 
 def _only_iterates(kind: type) -> bool:
     """Whether another iterator can stand for one of this class."""
-    return kind.__module__ in ("builtins", "itertools") or not any(
+    if kind in _PAGED or kind.__module__ in ("builtins", "itertools"):
+        return True
+    return not any(
         callable(getattr(kind, name, None))
         for name in dir(kind)
         if name in _OTHER_USES or (not name.startswith("_") and name not in ("close", "aclose"))

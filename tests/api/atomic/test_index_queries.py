@@ -5,8 +5,9 @@ from uuid import UUID
 
 import pytest
 
-from dynamokv import Index, UsageError, sort_key
-from dynamokv.api.atomic import index_queries, query_hints
+from dynamokv import Index, IndexNotReady, UsageError, sort_key
+from dynamokv.api.atomic import index_catalog, index_queries, query_hints
+from dynamokv.api.internals import Internals
 
 PAIR = [Index("i", lambda it: (_part(it["p"]), _part(it.get("s", ()))))]
 NOON = datetime(2027, 1, 9, 12, tzinfo=UTC)
@@ -141,3 +142,87 @@ def test_an_item_that_moves_during_a_page_takes_its_new_place(
 
     monkeypatch.setattr(index_queries, "contents_of", after_a_move)
     assert found(bucket, **options) == keys
+
+
+TAGS = Index("i", each="tags", sort_by="rank")
+
+
+def step(bucket, *steps):
+    """Change the catalog alone, as a caller does that dies afterwards."""
+    for one in steps:
+        bucket._run(index_catalog.change(Internals(bucket).scope, one))
+
+
+def begin(catalog):
+    return catalog.with_index(TAGS)
+
+
+def finish(catalog):
+    return catalog.with_ready(catalog.named("i"))
+
+
+def begin_to_drop(catalog):
+    return catalog.with_dropping("i")
+
+
+def remove(catalog):
+    return catalog.without(catalog.named("i"))
+
+
+@pytest.fixture
+def tagged(simulated, key):
+    """A bucket object without declarations, whose items have their entries."""
+    items = {name: {"tags": [0, 0.0, name], "rank": 1} for name in ("a", "b", "c" * 49)}
+    simulated[0].atomic(key, indexes=[TAGS]).batch_put(items).raise_for_errors()
+    return simulated[1].atomic(key)
+
+
+def test_a_stored_index_needs_no_declaration(tagged):
+    step(tagged, begin, finish)
+    assert found(tagged) == "ab" + "c" * 49
+    assert found(tagged, "b") == "b"
+
+
+@pytest.mark.parametrize("declared", [[], [TAGS]])
+def test_a_query_waits_for_a_build(simulated, tagged, key, monkeypatch, declared):
+    bucket = simulated[1].atomic(key, indexes=declared)
+    step(tagged, begin)
+    with pytest.raises(IndexNotReady, match=r"building.*create_index"):
+        found(bucket, timeout=0.3)
+    looks = []
+
+    def load(scope):
+        looks.append(scope)
+        if len(looks) == 3:
+            step(tagged, finish)
+        return index_catalog.load(scope)
+
+    monkeypatch.setattr(index_queries, "load", load)
+    assert found(bucket, "a") == "a"
+    assert len(looks) == 4
+    assert found(bucket, "b") == "b"
+    assert len(looks) == 5, "the next query looks only after its page"
+
+
+@pytest.mark.parametrize("count", [1, 2, 4])
+def test_a_query_ends_with_an_error_if_its_index_is_dropped(tagged, monkeypatch, count):
+    monkeypatch.setattr("dynamokv.api.ordered.ranges.FIRST_PAGE_ITEMS", 1)
+    step(tagged, begin, finish)
+    matches = tagged.query("i", 0)
+    assert next(matches).key == "a"
+    step(tagged, *[begin_to_drop, remove, begin, finish][:count])
+    with pytest.raises(IndexNotReady, match="dropped"):
+        next(matches)
+
+
+def test_a_remembered_catalog_neither_allows_nor_refuses_a_query(tagged):
+    step(tagged, begin, finish)
+    assert found(tagged, "a") == "a"
+    step(tagged, begin_to_drop, remove)
+    with pytest.raises(UsageError, match="create_index"):
+        found(tagged, "a")
+    step(tagged, lambda it: it.with_index(PAIR[0]), finish)
+    with pytest.raises(UsageError, match="function"):
+        found(tagged, "a")
+    step(tagged, begin_to_drop, remove, begin, finish)
+    assert found(tagged, "a") == "a"
