@@ -69,12 +69,14 @@ class HeldKeys:
         self._is_admitted = False
         self._refusal: errors.RateLimited | None = None
 
-    def send(self, name: bytes, action: Action, *options: Any) -> Call[AtomicDone]:
-        """One request, which does not wait for a transaction."""
+    def send(
+        self, name: bytes, action: Action, *options: Any, waits: bool = False
+    ) -> Call[AtomicDone]:
+        """One request. If it ``waits``, it outlasts a transaction that holds the key."""
         while (left := self.until - self.now()) > 0:
             # Only requests with equal timeouts share a message.
             seconds = max(round(left, 0 if left > 4 else 1), REQUEST_SECONDS_MIN)
-            request = self._ask(self.scope, name, seconds, action, *options, waits=False)
+            request = self._ask(self.scope, name, seconds, action, *options, waits=waits)
             try:
                 done = yield from request
             except errors.RateLimited as error:

@@ -154,7 +154,7 @@ def test_any_mix_of_forms_is_read_as_by_cbor2(seed):
 
 
 def test_a_content_has_its_limit_in_the_fixed_form():
-    done = m.AtomicDone(1, True, 2, bytes(limits.VALUE_BYTES_MAX + 1), 3)
+    done = m.AtomicDone(1, True, 2, bytes(limits.INTENT_BYTES_MAX), 3)
     assert unpack(pack(done)) == [done]
     with pytest.raises(ValueError, match=rf"AtomicDone.content .* to {len(done.content)}"):
         unpack(pack(done._replace(content=done.content + b"x")))

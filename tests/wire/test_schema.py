@@ -308,7 +308,7 @@ BEYOND: list[tuple[str, dict[str, Any]]] = [
     ("AtomicBatch", {"names": NAMES[:1]}),
     ("AtomicBatch", {"calls": [b"", CALL]}),
     ("AtomicBatch", {"calls": [CALL, b"\7" + CALL[1:]]}),
-    ("AtomicBatch", {"calls": [CALL, CALL + bytes(limits.VALUE_BYTES_MAX)]}),
+    ("AtomicBatch", {"calls": [CALL, CALL + bytes(limits.INTENT_BYTES_MAX)]}),
     ("AtomicBatchDone", {"outcomes": [b"\1"]}),
     ("PrepareAll", {"ballots": [bytes(23)]}),
     ("PrepareAll", {"keys": ROWS[:1]}),

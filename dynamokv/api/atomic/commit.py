@@ -16,6 +16,8 @@ Rules:
       state that never existed. Even a single read is checked, because it may be the guard of
       what the function has read without the transaction.
     - Nobody waits while holding, so there is no deadlock. A loser undoes its holds, and backs off.
+    - An attempt that uses one key holds and commits in one write. That needs the level of release
+      0.8, as do intents above 1 MiB. Neither raises the level: both ways give the same results.
     - Each attempt has its own id, or a late release would end the next attempt.
 """
 
@@ -33,6 +35,7 @@ from dynamokv.api.atomic_request import ask
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.held_keys import HeldKeys, is_held
+from dynamokv.api.ring_level import has_release_0_8
 from dynamokv.protocol.extensions.paxos.holding import TOO_LARGE
 from dynamokv.util import gil
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
@@ -83,7 +86,7 @@ def run_transaction(
         if error is not None:
             space.writes.clear()
         began, commit = now(), Commit(keys, space, patience_ms)
-        if (yield from commit.run()):
+        if (yield from commit.run(is_upgraded=bool(turn and has_release_0_8(turn.session)))):
             if error is not None:
                 raise error
             return result
@@ -140,9 +143,11 @@ class Commit:
         self.blocked: list[bytes] = []
         self.lost_at: bytes | None = None
         self._maybe_held: list[bytes] = []
+        self._intent_bytes_max = limits.VALUE_BYTES_MAX
 
-    def run(self) -> Call[bool]:
-        """Whether the attempt has taken effect. After a conflict, nothing has changed."""
+    def run(self, *, is_upgraded: bool = False) -> Call[bool]:
+        """Whether the attempt has taken effect. After a conflict, nothing has changed.
+        ``is_upgraded``: the ring is known to have the level of release 0.8."""
         reads, writes = self._space.reads, self._space.writes
         self._space.check_size()
         if len(reads) <= 1 and not writes:
@@ -151,6 +156,10 @@ class Commit:
         checked = [name for name in reads if name not in held]
         if not held:
             return (yield from self._are_unchanged(checked))
+        if is_upgraded:
+            self._intent_bytes_max = limits.INTENT_BYTES_MAX
+            if len(held) == 1 and not checked:
+                return (yield from self._commit_alone(held.pop()))
         first, *others = self._in_order(held)
         primary = WriteIntent(gil.urandom(16), first, others, self._patience_ms)
         if (yield from self._prepare(primary, checked)):
@@ -164,12 +173,24 @@ class Commit:
         yield from self._undo(primary.id, Release.UNDO_AFTER_CONFLICT)
         return False
 
+    def _commit_alone(self, name: bytes) -> Call[bool]:
+        """Hold and commit in one write, whose outcome may be unknown. It may wait for another
+        transaction, because it holds nothing."""
+        intent = WriteIntent(gil.urandom(16), name, [], self._patience_ms, is_committed=True)
+        options = self._hold_options(name, intent)
+        done = yield from self._keys.send(name, Action.HOLD, *options, waits=True)
+        if done.applied:
+            self._space.versions[name] = done.version
+        else:
+            self.lost_at = name
+        return done.applied
+
     def _in_order(self, held: set[bytes]) -> list[bytes]:
         """The keys to hold. The first is the primary, which needs room for the names of all."""
         reads, writes = self._space.reads, self._space.writes
         # Rivals then meet at their first hold, at a key that can have a conflict.
         names = [*sorted(held & reads.keys()), *sorted(held - reads.keys())]
-        room = limits.VALUE_BYTES_MAX - sum(map(len, names)) - _NAME_OVERHEAD * len(names)
+        room = self._intent_bytes_max - sum(map(len, names)) - _NAME_OVERHEAD * len(names)
         for at, name in enumerate(names):
             old, new = reads.get(name, _NO_COPY), writes.get(name, _NO_COPY)
             if len(old.content) + len(new.content) + len(name) + _INTENT_OVERHEAD <= room:
@@ -203,9 +224,10 @@ class Commit:
             new=None if after.version == before.version else after.content,
             new_expires_ms=after.expires_ms,
             old_expires_ms=before.expires_ms,
+            is_committed=primary.is_committed,
             catalog_version=self._space.catalog_versions.get(split_name(name)[0], 0),
         ).encode()
-        if len(content) + len(before.content) > limits.VALUE_BYTES_MAX:
+        if len(content) + len(before.content) > self._intent_bytes_max:
             raise errors.ValueTooLarge(TOO_LARGE)
         return content, before.version, after.ttl_ms
 

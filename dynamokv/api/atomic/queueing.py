@@ -33,14 +33,14 @@ class TransactionTurn:
     def __init__(
         self, session: Access, timeout: Duration | None, name: bytes | None = None
     ) -> None:
-        self._session, self._timeout, self._name = session, timeout, name
+        self.session, self._timeout, self._name = session, timeout, name
         self._turn: Turn | None = None
 
     def enter(self, name: bytes | None = None) -> bool:
         """Join a queue, unless that is done. Returns whether it has joined behind other callers."""
         if self._turn is not None or (name := name or self._name) is None:
             return False
-        self._turn = Turn((self._session.connection, TransactionTurn), name)
+        self._turn = Turn((self.session.connection, TransactionTurn), name)
         return not self._turn.enter()
 
     def wait(self, scope: Scope, until: float) -> Call[float]:

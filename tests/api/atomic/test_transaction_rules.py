@@ -323,7 +323,7 @@ def test_a_listing_reads_the_held_keys(kv, key, is_ordered, stop, listed):
 
 def test_a_loser_holds_nothing_while_it_waits(kv, bank, transfer):
     loser = transfer().before(HOLD)
-    winner = SteppedCaller(kv, lambda tx: tx[bank].incr("b")).before(COMMIT)
+    winner = SteppedCaller(kv, lambda tx: tx[bank].incr("b") + tx[bank].get("c", 0)).before(COMMIT)
     while type(loser.step) is not float:
         loser.advance()
     assert is_free(bank, "a")

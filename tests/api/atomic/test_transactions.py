@@ -8,8 +8,9 @@ import pytest
 
 from dynamokv import Index, Overloaded, UsageError, ValueTooLarge
 from dynamokv.api.held_keys import HeldKeys
-from dynamokv.wire.messages.atomic import Action
-from tests.api.atomic.callers import elsewhere
+from dynamokv.testing import Ring
+from dynamokv.wire.messages.atomic import COMMIT, Action
+from tests.api.atomic.callers import SteppedCaller, elsewhere
 
 CALLS = (
     lambda b, k: b.get(k),
@@ -88,12 +89,10 @@ def test_endless_conflicts_end_at_the_timeout(store, key):
         (lambda b: b.batch_put({str(n): n for n in range(101)}), UsageError),
         (lambda b: [b.get(str(n)) for n in range(1000)], UsageError),
         (lambda b: b.batch_put({str(n): bytes(900_000) for n in range(5)}), ValueTooLarge),
-        (lambda b: (b.incr("a"), b.update("large", lambda it: it)), ValueTooLarge),
     ],
 )
 def test_limits_are_refused_before_any_hold(node, key, monkeypatch, fn, error):
     bucket, send, actions = node.atomic(key), HeldKeys.send, set()
-    bucket["large"] = bytes(600_000)
     monkeypatch.setattr(HeldKeys, "send", lambda *it: actions.add(it[2]) or send(*it))
     with pytest.raises(error, match="nothing was written"):
         node.transact(lambda tx: fn(tx[bucket]))
@@ -122,12 +121,38 @@ def test_the_names_of_index_entries_leave_room_for_a_large_value(node, key):
     assert files["a"] == value
 
 
-def test_a_large_old_value_that_was_not_read_is_refused_too(node, key):
-    bucket = node.atomic(key)
-    version = bucket.put("large", bytes(600_000))
-    with pytest.raises(ValueTooLarge):
-        node.transact(lambda tx: tx[bucket].batch_put({"a": 1, "large": bytes(600_000)}))
-    assert ([*bucket], bucket.read("large").version) == (["large"], version)
+@pytest.mark.slow
+def test_a_value_that_can_be_stored_can_be_changed(node, key):
+    """Its old and new value had to fit into 1 MiB together."""
+    reports = node.atomic(key, indexes=[Index("state", lambda it: it[0])])
+    for state in ("new", "new", "old"):
+        reports["march"] = [state, bytes(2**20 - 11)]
+    assert [it.key for it in reports.query("state", "old")] == ["march"]
+    assert reports.delete("march")
+
+
+@pytest.mark.slow
+def test_a_ring_that_admits_0_7_takes_neither_large_intents_nor_one_write_commits():
+    with Ring(1, partitions=2, rollback_to="0.7.0") as ring:
+        kv, bucket = ring[0], ring[0].atomic("b")
+        version = bucket.put("large", bytes(600_000))
+        for fn in (
+            lambda tx: tx[bucket].batch_put({"a": 1, "large": bytes(600_000)}),
+            lambda tx: tx[bucket].update("large", lambda it: it),
+        ):
+            with pytest.raises(ValueTooLarge):
+                kv.transact(fn)
+        assert ([*bucket], bucket.read("large").version) == (["large"], version)
+        assert SteppedCaller(kv, lambda tx: tx[bucket].incr("a")).before(COMMIT).finish() == 1
+
+
+def test_one_key_takes_one_write(node, key, monkeypatch):
+    bucket, send, actions = node.atomic(key), HeldKeys.send, []
+    monkeypatch.setattr(
+        HeldKeys, "send", lambda *it, **more: actions.append(it[2]) or send(*it, **more)
+    )
+    assert node.transact(lambda tx: tx[bucket].incr("a")) == bucket["a"] == 1
+    assert actions == [Action.READ, Action.HOLD]
 
 
 async def coroutine(tx, kv):

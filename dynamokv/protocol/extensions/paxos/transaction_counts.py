@@ -18,7 +18,7 @@ from typing import Final
 from dynamokv.protocol.extensions.paxos.decision import Decision, decide
 from dynamokv.protocol.extensions.paxos.holding import KeyHeld
 from dynamokv.wire.messages.atomic import COMMIT, HOLD, AtomicRequest
-from dynamokv.wire.stored.intents import Release, intent_in
+from dynamokv.wire.stored.intents import INTENT, Release, intent_in
 from dynamokv.wire.stored.registers import Register
 
 COMMITS, CONFLICTS, ABORTS = "transaction_commits", "transaction_conflicts", "transaction_aborts"
@@ -53,6 +53,8 @@ class TransactionCounts:
         if request.action == HOLD:
             if not outcome.applied:
                 self._count_if_primary(CONFLICTS, request, request.content)
+            elif after and not after.content.startswith(INTENT):  # it has committed too
+                self._count(COMMITS, request.token)
         elif request.action == COMMIT:
             if outcome.applied and after:
                 self._count(COMMITS, request.content)

@@ -73,7 +73,7 @@ def test_bad_requests_are_refused():
     for text, request in {
         "no intent": atomic_request(Action.HOLD, b"\0value"),
         "as a value": write(hold().content),
-        "1 MiB": hold(bytes(limits.VALUE_BYTES_MAX)),
+        "1 MiB": hold(bytes(limits.VALUE_BYTES_MAX + 2)),
         "99": release(99),
     }.items():
         with pytest.raises(ValueError, match=text):
@@ -172,3 +172,48 @@ def test_a_held_primary_is_a_conflict_and_old_attempts_are_forgotten(monkeypatch
         with pytest.raises(KeyHeld):
             counts.decide(after(hold()), hold(id=id), 3, NOW_MS)
     assert counters == {CONFLICTS: 3}
+
+
+def alone(**fields):
+    """A hold that commits too."""
+    request = hold()._replace(**fields)
+    return request._replace(content=changed(request, is_committed=True, old_expires_ms=9000))
+
+
+def changed(request, **fields):
+    return intent_in(request.content)._replace(**fields).encode()
+
+
+def test_a_committed_hold_is_the_whole_transaction_and_is_counted_once():
+    request, counters = alone(expected=1), Counter()
+    counts = TransactionCounts(counters)
+    outcome, register = counts.decide(OLD, request, 2, NOW_MS)
+    assert outcome.applied
+    assert state(register) == (2, b"\0new", 0)
+    assert counts.decide(register, request._replace(again=True), 3, NOW_MS).outcome.version == 2
+    assert counters == {COMMITS: 1}
+
+
+def test_a_repeated_one_is_refused_only_if_the_key_shows_that_it_was_not_applied():
+    with pytest.raises(Uncertain):
+        decide(None, alone(expected=2, again=True), 9, NOW_MS)
+    first = alone(expected=2)
+    register = after(write(), write(), first._replace(again=True))
+    late = decide(register._replace(version=2, expires_ms=9000), first, 9, NOW_MS)
+    assert (late.outcome.applied, late.register) == (False, None)
+
+
+def test_an_intent_takes_two_whole_values_and_shows_earlier_clients_only_the_old_one():
+    old, new = b"\0" * 600_000, b"\0" * (limits.VALUE_BYTES_MAX + 1)
+    request = hold()._replace(content=changed(hold(), new=new))
+    held = after(request, found=OLD._replace(content=old))
+    shown = decide(held, release(Release.UNDO_IF_LATE), 3, NOW_MS).outcome.content
+    assert intent_in(shown).old == old
+    assert len(shown) < limits.VALUE_BYTES_MAX
+    assert after(commit(), found=held).content == new
+    many = [NAME + b"x" * 1000] * 3200
+    for content in (changed(request, new=new + b"!"), changed(request, others=many)):
+        with pytest.raises(ValueError, match="1 MiB"):
+            decide(OLD, request._replace(content=content), 2, NOW_MS)
+    with pytest.raises(ValueError, match="1 MiB"):
+        decide(OLD, write(new + b"!"), 2, NOW_MS)
