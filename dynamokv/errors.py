@@ -215,7 +215,8 @@ class RateLimited(Overloaded):
 
 class IndexNotReady(DynamoKVError):
     """A query has met a stored index that is still building at its timeout, or has been dropped.
-    Such an index would give only a part of the matches."""
+    Such an index would give only a part of the matches. ``create_index`` and ``drop_index`` also
+    raise it, if their timeout passes."""
 
 
 class UniqueViolation(DynamoKVError):
@@ -224,7 +225,12 @@ class UniqueViolation(DynamoKVError):
     Attributes:
         index: the name of the index.
         key, bucket: the other item.
+        duplicates: if ``create_index`` has raised it, up to 100 items that the index leaves out, as
+            in ``IndexReport``.
     """
+
+    duplicates: Sequence[tuple[str | bytes | None, str | bytes]] = ()
+    detail = ""
 
     def __init__(self, index: str, key: str | bytes = "", bucket: str | bytes = "") -> None:
         super().__init__(index, key, bucket)
@@ -233,7 +239,7 @@ class UniqueViolation(DynamoKVError):
         self.bucket = bucket
 
     def __str__(self) -> str:
-        return (
+        return self.detail or (
             f"{key_phrase(self.key, self.bucket)} has the same value in the unique index "
             f"{self.index!r}, so nothing was written: choose another value, or change that item"
         )

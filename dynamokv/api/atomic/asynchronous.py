@@ -30,7 +30,9 @@ from dynamokv.wire.stored.key_kinds import split_item
 if TYPE_CHECKING:
     from types import EllipsisType
 
+    from dynamokv.api.atomic.index_catalog import StoredIndex
     from dynamokv.api.atomic.index_checks import IndexReport
+    from dynamokv.api.atomic.index_definitions import Index
     from dynamokv.api.atomic.index_queries import IndexMatch
     from dynamokv.api.ordered.sort_keys import SortKeyPart
 
@@ -40,7 +42,7 @@ P = TypeVar("P", bound=Paged)
 @traced(
     reads="get read batch_get",
     others="put delete update touch batch_put batch_delete wait estimated_count add "
-    "compare_and_set pop incr decr expire clear check_index",
+    "compare_and_set pop incr decr expire clear create_index drop_index indexes check_index",
     listings="keys items partition_keys query",
 )
 class AsyncAtomicBucket(BaseStore, Generic[V]):
@@ -150,16 +152,76 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         found = QueryPages(self._scope, index, partition_key, equals, bounds, *options)
         return self._paged(found, QueryPages.matches)
 
-    async def check_index(self, index: str, *, repair: bool = False) -> IndexReport:
-        """Compare an index with all items of the bucket, and return what differs. With ``repair``,
-        also rebuild it. Do that for a new or changed index once all writers have it, after an
-        import or a restore, and after writes without it. Writers may go on meanwhile. After an
-        error, call it again. The bucket's ``timeout`` applies to each item."""
-        from dynamokv.api.atomic.index_checks import IndexCheck
-        from dynamokv.api.atomic.indexes import entries_named
+    async def create_index(
+        self,
+        index: Index[V],
+        *,
+        timeout: Duration | None = None,
+        progress: Callable[[IndexReport], object] | None = None,
+    ) -> IndexReport:
+        """Store an index in the ring, build it, and return once it is ready. From its start, every
+        write of any process keeps the index or is refused, also one through this object if the
+        index is by a function that ``indexes=`` lacks. Writers may go on meanwhile. This closes
+        the way back to release 0.7.
 
-        entries = entries_named(self._scope, index)
-        return await self._run(IndexCheck(self._session, entries, repair).run())
+        The call is safe at the start of many hosts at once. It returns an empty report at once if
+        an equal index is ready. Otherwise one caller builds while the others wait, and any caller
+        goes on where one has died. A declared index of the same name keeps its entries. An item
+        whose value cannot be indexed is left out, and named in the report.
+
+        Args:
+            timeout: seconds for the whole call; by default, no limit. A build obeys rate limits,
+                outlasts faults of the ring, and waits for any owner that is down.
+            progress: a plain function, which gets the report so far after each step.
+
+        Raises:
+            UsageError: the bucket has another index of this name, or this one was dropped.
+            UniqueViolation: items have the same value in a unique index, which stays unfinished.
+                Change its ``duplicates``, and call again.
+            IndexNotReady: the timeout has passed. The text says why. Call again to go on.
+            UpgradeRequired: a member runs a release before 0.8.
+        """
+        from dynamokv.api.atomic.index_lifecycle import create_index
+
+        return await self._run(create_index(self._session, self._scope, index, timeout, progress))
+
+    async def drop_index(
+        self,
+        name: str,
+        *,
+        timeout: Duration | None = None,
+        progress: Callable[[int], object] | None = None,
+    ) -> bool:
+        """Remove a stored index and its entries, and return whether there was one. Queries of it
+        fail from the start, and writers may go on. Remove it from ``indexes=`` first, or it goes on
+        as a declared index without entries. Any caller can finish the drop of one that died.
+        ``progress`` gets the number of deleted entries; ``timeout`` is that of ``create_index``."""
+        from dynamokv.api.atomic.index_lifecycle import drop_index
+
+        return await self._run(drop_index(self._session, self._scope, name, timeout, progress))
+
+    async def indexes(self, *, timeout: Duration | None = None) -> list[StoredIndex]:
+        """Return the stored indexes of this bucket with their states, the oldest first. Those that
+        are only declared are not among them. Errors are those of ``get``."""
+        from dynamokv.api.atomic.index_lifecycle import stored_indexes
+
+        return await self._run(stored_indexes(self._scope, timeout))
+
+    async def check_index(
+        self,
+        index: str,
+        *,
+        repair: bool = False,
+        progress: Callable[[IndexReport], object] | None = None,
+    ) -> IndexReport:
+        """Compare an index with all items of the bucket, and return what differs. With ``repair``,
+        also mend it. An index that is only declared needs that once all writers have it, after it
+        has changed, after an import or a restore, and after writes without it. Writers may go on
+        meanwhile. After an error, call it again. The bucket's ``timeout`` applies to each item.
+        ``progress`` is that of ``create_index``."""
+        from dynamokv.api.atomic.index_checks import check_index
+
+        return await self._run(check_index(self._session, self._scope, index, repair, progress))
 
     async def estimated_count(self) -> int:
         """Return the number of keys in this bucket. The count is exact up to about 4,000 keys;

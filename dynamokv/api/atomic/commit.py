@@ -41,7 +41,7 @@ from dynamokv.util import gil
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 from dynamokv.wire.messages.causes import Cause
 from dynamokv.wire.stored.intents import Release, WriteIntent
-from dynamokv.wire.stored.keys import split_name
+from dynamokv.wire.stored.keys import CATALOG_BUCKET, atomic_name, split_name
 
 T = TypeVar("T")
 
@@ -58,6 +58,10 @@ _NAME_OVERHEAD: Final = 3
 """The most bytes that an intent needs beside its names and values, and beside each name."""
 
 _NO_COPY: Final = KeyCopy()
+
+_CATALOGS: Final = atomic_name(CATALOG_BUCKET, b"")
+"""A catalog of indexes is never deleted, so a missing one needs no hold. Repairs would compete for
+that."""
 
 _NO_VERDICT: Final = (errors.QuorumError, errors.Overloaded, errors.HandleError)
 """Exceptions of the function that say nothing about what it has read."""
@@ -152,7 +156,8 @@ class Commit:
         self._space.check_size()
         if len(reads) <= 1 and not writes:
             return (yield from self._are_unchanged([*reads]))
-        held = writes.keys() | {name for name, found in reads.items() if not found.content}
+        missing = {name for name, found in reads.items() if not found.content}
+        held = writes.keys() | {it for it in missing if not it.startswith(_CATALOGS)}
         checked = [name for name in reads if name not in held]
         if not held:
             return (yield from self._are_unchanged(checked))

@@ -1,19 +1,33 @@
-"""Pacing under a rate limit, for calls that consist of many transactions.
+"""Pacing and retries, for calls that consist of many requests or transactions.
 
-They run their transactions concurrently, and then repeat the refused ones one at a time. Repeated
-together, these would share the allowance, and none might get enough to commit.
+They run those concurrently, and then repeat the refused ones one at a time. Repeated together,
+these would share the allowance of a rate limit, and none might get enough to commit.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import inf
-from typing import TypeVar
+from typing import Any, Final, TypeVar
 
+from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Scope
-from dynamokv.errors import RateLimited
+from dynamokv.errors import HandleError, IndexNotReady, Overloaded, QuorumError, RateLimited
+from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
+
+PAUSE_SECONDS_MIN: Final = 0.02
+PAUSE_SECONDS_MAX: Final = 1.0
+"""The range of the pause after an error, which doubles."""
+
+WARNING_SECONDS: Final = 30.0
+"""How often a call that makes no progress logs why. It may have no deadline."""
+
+REQUEST_MS_MIN: Final = 1000
+"""The least timeout of a request. With less, its error would blame healthy owners."""
+
+_FAILED: Final = object()
 
 
 def paced(scope: Scope, start: Callable[[], Call[T]], until: float = inf) -> Call[T]:
@@ -28,3 +42,72 @@ def paced(scope: Scope, start: Callable[[], Call[T]], until: float = inf) -> Cal
             if allowed_at >= until:
                 raise
             yield error.retry_after
+
+
+def each_of(
+    starts: Sequence[Callable[[], Call[T]]],
+    at_once: int,
+    persist: Callable[[Callable[[], Call[T]]], Call[T]],
+) -> Call[list[T]]:
+    """The results of calls that may be repeated. They run ``at_once`` together, and ``persist``
+    then repeats each one that the ring has refused or failed."""
+
+    def attempt(start: Callable[[], Call[T]]) -> Call[Any]:
+        try:
+            return (yield from start())
+        except (QuorumError, Overloaded):
+            return _FAILED
+
+    results: list[T] = []
+    for first in range(0, len(starts), at_once):
+        group = starts[first : first + at_once]
+        found = yield from together([*map(attempt, group)])
+        for start, result in zip(group, found, strict=True):
+            results.append((yield from persist(start)) if result is _FAILED else result)
+    return results
+
+
+class Persistence:
+    """The retries of a call that creates or drops an index, which outlasts faults of the ring.
+
+    Args:
+        unfinished: begins its errors and warnings.
+        seconds: its timeout; None for no limit.
+
+    Attributes:
+        scope: the settings for its requests.
+    """
+
+    def __init__(self, scope: Scope, unfinished: str, seconds: float | None) -> None:
+        self._now, self._unfinished = scope.clock.monotonic, unfinished
+        self._seconds = inf if seconds is None else seconds
+        self._until = self._now() + self._seconds
+        budget_ms = min(scope.budget_ms, max(self._seconds * 1000, REQUEST_MS_MIN))
+        self.scope = scope._replace(budget_ms=round(budget_ms))
+
+    def __call__(self, start: Callable[[], Call[T]]) -> Call[T]:
+        """Repeat a call until it succeeds. Raises ``IndexNotReady`` if there is no time left."""
+        pause, warn_at = PAUSE_SECONDS_MIN, self._now() + WARNING_SECONDS
+        while True:
+            try:
+                return (yield from start())
+            except RateLimited as error:
+                yield from self.wait(error.retry_after, str(error))
+            except (QuorumError, Overloaded) as error:
+                if error.no_room or isinstance(error, HandleError):
+                    raise
+                if self._now() >= warn_at:
+                    warn_at = self._now() + WARNING_SECONDS
+                    get_logger("dynamokv.indexes").warning("%s: %s", self._unfinished, error)
+                yield from self.wait(pause, str(error))
+                pause = min(2 * pause, PAUSE_SECONDS_MAX)
+
+    def wait(self, seconds: float, reason: str) -> Call[None]:
+        """Pause. Raises ``IndexNotReady``, with this reason, if the timeout passes."""
+        left = self._until - self._now()
+        yield max(0.0, min(seconds, left))
+        if left <= seconds:
+            raise IndexNotReady(
+                f"{self._unfinished} after the timeout of {self._seconds:g} s ({reason}): repeat "
+                "the call to go on"
+            )

@@ -90,6 +90,9 @@ INDEX_BUCKET: Final = b"dynamokv.indexes"
 CATALOG_BUCKET: Final = b"dynamokv.catalog"
 """The atomic bucket with the definitions of stored indexes: one key for each indexed bucket."""
 
+BUILD_BUCKET: Final = b"dynamokv.builds"
+"""The atomic bucket of the checkpoints of indexes that are being built."""
+
 BARRIER_BUCKET: Final = b"dynamokv.barriers"
 """The bucket of the keys that barriers delete (``protocol/coordinator/lost_write.py``). It holds no
 value."""

@@ -118,8 +118,7 @@ def test_a_value_that_the_function_cannot_take_is_refused_and_can_be_replaced(st
     with pytest.raises(UsageError, match=r"index 'city' fails for the key 'ada'.*KeyError"):
         users["ada"] = {}
     assert store.atomic(key).add("ada", {})
-    with pytest.raises(UsageError, match="'ada'"):
-        users.check_index("city")
+    assert [*users.check_index("city").left_out] == [(None, "ada")]
     users["ada"] = user()
     assert is_exact(users)
 

@@ -1,0 +1,223 @@
+"""Creates and drops stored indexes: the order of the steps in the catalog and at the fence. ::
+
+    create:  building -> raise the fence -> backfill (``index_builds``) -> ready
+    drop:    dropping -> raise the fence -> delete the entries -> remove -> lift the fence
+
+Rules:
+    - Each step may be repeated, so any caller finishes the work of one that died.
+    - The fence is lifted once the bucket has no index, so that it takes plain writes again.
+    - A drop first waits for the items that are held. Their transactions may still write entries.
+    - Entries are deleted in transactions that read the catalog. Otherwise a frozen caller could
+      damage a later index of the same name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from dynamokv import errors
+from dynamokv.api.atomic import index_catalog as catalogs
+from dynamokv.api.atomic.commit import run_step
+from dynamokv.api.atomic.index_builds import IndexBuild
+from dynamokv.api.atomic.index_catalog import IndexCatalog, IndexState, StoredIndex
+from dynamokv.api.atomic.index_checkpoints import SharedCheckpoint
+from dynamokv.api.atomic.index_checks import IndexReport, IndexTally, Progress, check_progress
+from dynamokv.api.atomic.index_definitions import Index
+from dynamokv.api.atomic.indexes import (
+    NO_ENTRY,
+    FoundIndex,
+    IndexEntries,
+    check_serializer,
+    check_whole_bucket,
+    place_of_entries,
+    whole_bucket,
+)
+from dynamokv.api.atomic.pacing import Persistence
+from dynamokv.api.atomic.workspace import Workspace
+from dynamokv.api.calls import Call, Scope
+from dynamokv.api.listing import Pages
+from dynamokv.api.ring_level import lift_fence, raise_fence, require_stored_indexes
+from dynamokv.api.sessions.access import Access
+from dynamokv.api.waiting import seconds_to_wait
+from dynamokv.util.durations import Duration
+from dynamokv.util.logs import get_logger
+
+DELETES_AT_ONCE: Final = 128
+"""Entries that one transaction deletes. It is halved after each failure, as under a rate limit."""
+
+_RESERVED: Final = "dynamokv."
+
+
+def stored_indexes(scope: Scope, timeout: Duration | None) -> Call[list[StoredIndex]]:
+    """``AtomicBucket.indexes``."""
+    check_whole_bucket(scope)
+    return [*(yield from catalogs.load(scope, timeout)).indexes]
+
+
+def create_index(
+    session: Access, scope: Scope, index: Index[Any], timeout: Duration | None, progress: Progress
+) -> Call[IndexReport]:
+    """``AtomicBucket.create_index``."""
+    if not isinstance(index, Index):
+        raise errors.UsageError(
+            "create_index() takes an Index, as in create_index(Index('email', field='email')), not "
+            f"{errors.repr_of(index):.60}"
+        )
+    if scope.evict:
+        raise errors.UsageError("an eviction would leave entries behind: drop evict or the index")
+    if scope.bucket.startswith(_RESERVED):
+        raise errors.UsageError(f"names that begin with {_RESERVED!r} are reserved: use another")
+    check_serializer(scope, index)
+    change = _IndexChange(session, scope, index.name, "is not ready", timeout, progress)
+    return change.create(index, progress)
+
+
+def drop_index(
+    session: Access,
+    scope: Scope,
+    name: str,
+    timeout: Duration | None,
+    progress: Callable[[int], object] | None,
+) -> Call[bool]:
+    """``AtomicBucket.drop_index``."""
+    if not isinstance(name, str):
+        raise errors.UsageError(f"pass the name of an index, not {errors.repr_of(name):.60}")
+    return _IndexChange(session, scope, name, "is not dropped", timeout, progress).drop(progress)
+
+
+class _IndexChange:
+    """One call that creates or drops the index of this name."""
+
+    def __init__(
+        self,
+        session: Access,
+        scope: Scope,
+        name: str,
+        unfinished: str,
+        timeout: Duration | None,
+        progress: object,
+    ) -> None:
+        check_whole_bucket(scope)
+        check_progress(progress)
+        self._subject = f"the index {name!r} of the bucket {scope.bucket!r}"
+        seconds, scope = seconds_to_wait(timeout), whole_bucket(scope)
+        self._persist = Persistence(scope, f"{self._subject} {unfinished}", seconds)
+        self._session, self._scope, self._name = session, self._persist.scope, name
+        self._deleted, self._at_once = 0, DELETES_AT_ONCE
+
+    def create(self, index: Index[Any], progress: Progress) -> Call[IndexReport]:
+        """Return once this index is ready."""
+        catalog = yield from self._change(lambda it: it)
+        while (stored := catalog.named(self._name)) is None or stored.state == "dropping":
+            if stored is not None:
+                catalog = yield from self._finish_drop(catalog, stored, None)
+                continue
+            catalog.with_index(index)  # an index beyond the limits does not end an upgrade
+            yield from self._persist(partial(require_stored_indexes, self._session, self._scope))
+            catalog = yield from self._change(
+                lambda it: it if it.named(self._name) else it.with_index(index)
+            )
+        catalog.with_index(index)  # refuses another definition
+        if stored.state == "ready":
+            return IndexTally().report()
+        found = FoundIndex(IndexEntries(index, self._scope), stored)
+        build = IndexBuild(self._session, found, progress, self._persist)
+        yield from self._raise_fence(catalog, stored)
+        try:
+            report = yield from build.run()
+        except errors.UsageError:  # if it was dropped, this call may have come after the drop
+            with suppress(errors.DynamoKVError):
+                yield from self._delete(build.last_entries, (None, "dropping"), None)
+                yield from self._lift_unused((yield from catalogs.load(self._scope)))
+            raise
+        if report.left_out:
+            get_logger("dynamokv.indexes").warning(
+                "%s leaves out %d items, which the report of create_index() or check_index() names",
+                *(self._subject, report.left_out_count),
+            )
+        return report
+
+    def drop(self, progress: Callable[[int], object] | None) -> Call[bool]:
+        """Return once the index is gone: whether there was one."""
+        catalog = yield from self._change(lambda it: it.with_dropping(self._name))
+        if (stored := catalog.named(self._name)) is not None:
+            catalog = yield from self._finish_drop(catalog, stored, progress)
+        yield from self._persist(partial(self._lift_unused, catalog))
+        return stored is not None
+
+    def _change(self, step: Callable[[IndexCatalog], IndexCatalog]) -> Call[IndexCatalog]:
+        return self._persist(partial(catalogs.change, self._scope, step))
+
+    def _raise_fence(self, catalog: IndexCatalog, index: StoredIndex) -> Call[None]:
+        """If the ring has no room for the bucket's fence, no writer has ever kept this index. So it
+        is removed, and the entries of a declared one stay."""
+
+        def undo(it: IndexCatalog) -> IndexCatalog:
+            is_same = it.state_of(index) == "building"
+            return it.with_dropping(index.name).without(index) if is_same else it
+
+        try:
+            yield from self._persist(
+                partial(raise_fence, self._session, self._scope, catalog.version)
+            )
+        except errors.UpgradeRequired:
+            raise
+        except errors.UsageError:
+            if index.state != "dropping":
+                yield from self._change(undo)
+                raise
+
+    def _lift_unused(self, catalog: IndexCatalog) -> Call[None]:
+        if catalog.version and not catalog.indexes:
+            yield from lift_fence(self._session, self._scope, catalog.version)
+
+    def _finish_drop(
+        self, catalog: IndexCatalog, index: StoredIndex, progress: Callable[[int], object] | None
+    ) -> Call[IndexCatalog]:
+        yield from self._raise_fence(catalog, index)
+        items = Pages(self._scope.of_any_kind())
+        while not items.over:  # a listing waits for held keys
+            yield from self._persist(partial(items.names, self._session))
+        scope, stem = place_of_entries(self._scope, index.name)
+        entries = Pages(scope, stem, of_items=True)
+        while not entries.over:
+            names = yield from self._persist(partial(entries.names, self._session))
+            if not (yield from self._delete(names, ("dropping",), progress)):
+                break  # another caller has finished
+        yield from self._persist(SharedCheckpoint(self._scope, index.name).delete)
+        return (yield from self._change(lambda it: it.without(index)))
+
+    def _delete(
+        self,
+        entries: list[bytes],
+        states: tuple[IndexState | None, ...],
+        progress: Callable[[int], object] | None,
+    ) -> Call[bool]:
+        """Delete entries while the index of this name has one of these states, of which None
+        stands for no index. Returns whether all are deleted."""
+        scope = self._scope
+
+        def step(space: Workspace) -> int:
+            catalog = catalogs.catalog_in(scope, space[catalogs.catalog_name(scope)].content)
+            found = catalog.named(self._name)
+            if (found.state if found else None) in states:
+                space.writes |= dict.fromkeys(entries[: self._at_once], NO_ENTRY)
+            return len(space.writes)
+
+        def attempt() -> Call[int]:
+            try:
+                return (yield from run_step(scope, scope.budget_ms, step))
+            except errors.DynamoKVError:
+                self._at_once = max(1, self._at_once // 2)
+                raise
+
+        while entries and (count := (yield from self._persist(attempt))):
+            entries, self._at_once = entries[count:], min(self._at_once + 1, DELETES_AT_ONCE)
+            self._deleted += count
+            if progress is not None:
+                progress(self._deleted)
+            yield from self._persist.wait(0.0, f"{self._deleted:,} entries are deleted")
+        return not entries
