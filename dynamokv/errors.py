@@ -53,11 +53,13 @@ def repr_of(value: object) -> str:
         return f"a {type(value).__name__} with an oversized integer"
 
 
-def key_phrase(key: str | bytes, bucket: str | bytes) -> str:
+def key_phrase(
+    key: str | bytes, bucket: str | bytes, partition_key: str | bytes | None = None
+) -> str:
     """How a message names a key: "the key 'ada' in the bucket 'carts'"."""
-    return (
-        "the key" + (f" {key!r}" if key else "") + (f" in the bucket {bucket!r}" if bucket else "")
-    )
+    phrase = "the key" + (f" {key!r}" if key else "")
+    phrase += f" in the bucket {bucket!r}" if bucket else ""
+    return phrase + (f" under the partition key {partition_key!r}" if partition_key else "")
 
 
 class DynamoKVError(Exception):
@@ -225,6 +227,7 @@ class UniqueViolation(DynamoKVError):
     Attributes:
         index: the name of the index.
         key, bucket: the other item.
+        partition_key: what to pass to ``ordered`` for it; None for a plain key.
         duplicates: if ``create_index`` has raised it, up to 100 items that the index leaves out, as
             in ``IndexReport``.
     """
@@ -232,16 +235,24 @@ class UniqueViolation(DynamoKVError):
     duplicates: Sequence[tuple[str | bytes | None, str | bytes]] = ()
     detail = ""
 
-    def __init__(self, index: str, key: str | bytes = "", bucket: str | bytes = "") -> None:
+    def __init__(
+        self,
+        index: str,
+        key: str | bytes = "",
+        bucket: str | bytes = "",
+        partition_key: str | bytes | None = None,
+    ) -> None:
         super().__init__(index, key, bucket)
         self.index = index
+        self.partition_key = partition_key
         self.key = key
         self.bucket = bucket
 
     def __str__(self) -> str:
         return self.detail or (
-            f"{key_phrase(self.key, self.bucket)} has the same value in the unique index "
-            f"{self.index!r}, so nothing was written: choose another value, or change that item"
+            f"{key_phrase(self.key, self.bucket, self.partition_key)} has the same value in the "
+            f"unique index {self.index!r}, so nothing was written: choose another value, or change "
+            "that item"
         )
 
 
@@ -254,21 +265,28 @@ class SiblingsError(DynamoKVError):
         context: the token that makes ``put`` replace these values.
         key: the key, as ``keys()`` lists it.
         bucket: its bucket's name.
+        partition_key: what to pass to ``ordered`` for it; None for a plain key.
     """
 
     def __init__(
-        self, values: Sequence[Any], context: bytes, key: str | bytes = "", bucket: str | bytes = ""
+        self,
+        values: Sequence[Any],
+        context: bytes,
+        key: str | bytes = "",
+        bucket: str | bytes = "",
+        partition_key: str | bytes | None = None,
     ) -> None:
         super().__init__(tuple(values), context)
         self.key = key
         self.bucket = bucket
+        self.partition_key = partition_key
         self.values = list(values)
         self.context = context
 
     def __str__(self) -> str:
         return (
-            f"{key_phrase(self.key, self.bucket)} has {len(self.values)} siblings: merge .values, "
-            "and put() with .context"
+            f"{key_phrase(self.key, self.bucket, self.partition_key)} has {len(self.values)} "
+            "siblings: merge .values, and put() with .context"
         )
 
 

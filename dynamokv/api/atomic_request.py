@@ -1,13 +1,18 @@
-"""One request for an atomic key, with its retries and its idempotency token."""
+"""One request for an atomic key, with its retries and its idempotency token.
+
+A write is sent as it is, unless its bucket is known to have indexes, or the bucket's fence refuses
+it. ``atomic/indexed_writes.py`` then makes it a transaction. So no caller has to know of indexes.
+"""
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from xxhash import xxh3_128_digest
 
 from dynamokv import errors
 from dynamokv.api.calls import Call, Key, Scope
+from dynamokv.api.pending_writes import PendingWrite
 from dynamokv.api.replies import error_of
 from dynamokv.util import gil
 from dynamokv.util.durations import Duration
@@ -15,11 +20,28 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import ANY_VERSION, NO_TOKEN, Action
 
+if TYPE_CHECKING:
+    from dynamokv.api.atomic.indexed_writes import IndexedWrite
+
+_CHANGES: Final = (Action.WRITE, Action.INCREMENT, Action.TOUCH)
+
+_REPEAT: Final = m.FailedCode.REPEAT
+
+TO_PREFIX_BYTES: Final = 127
+"""The first byte of an atomic name, less this, is the length of its bucket's prefix."""
+
 _HARMLESS: Final = (Action.READ, Action.TOUCH, Action.RELEASE)
 """Requests that may be applied twice, and need no token."""
 
 _UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
 """Codes of a batch that had writes as well."""
+
+
+class FenceRefusal(errors.UsageError):
+    """A hold was refused, because its transaction does not keep the stored indexes of a bucket.
+    That transaction has changed nothing. ``name`` is the storage name of the key."""
+
+    name, cause = b"", m.Cause.INDEXED
 
 
 def ask(
@@ -31,6 +53,7 @@ def ask(
     expected: int = ANY_VERSION,
     ttl_ms: int = 0,
     keeps_expiry: bool = False,
+    token: bytes = b"",
     *,
     request: Key | None = None,
     again: bool = False,
@@ -38,43 +61,95 @@ def ask(
 ) -> Call[m.AtomicDone]:
     """One request. It is sent again if the key has got other owners meanwhile. No copy answers a
     read that is made ``again``. If it ``waits``, it outlasts a transaction that holds the key."""
-    names, clock = [scope.name(key)], scope.clock
-    budget_ms = scope.budget_of(timeout)
-    until = clock.monotonic() + budget_ms / 1000
-    token = NO_TOKEN if action in _HARMLESS else _token_of(scope, request)
-    while True:
-        message = tuple.__new__(  # saves a call in a local hit
-            m.AtomicRequest,
-            (0, 0, budget_ms, names, action, content, expected, ttl_ms, keeps_expiry, token, again),
-        )
-        if scope.intercept is not None and (call := scope.intercept(message, timeout)):
-            return (yield from call)
-        reply = yield message
-        if type(reply) is m.AtomicDone:
-            return reply
-        if m.Cause.HELD in reply.cause and waits:
-            from dynamokv.api.held_keys import HeldKeys  # few applications need it
+    names, now, budget_ms = (
+        [name := scope.name(key)],
+        scope.clock.monotonic,
+        scope.budget_of(timeout),
+    )
+    until = now() + budget_ms / 1000
+    token = token or (NO_TOKEN if action in _HARMLESS else _token_of(scope, request))
+    pending, indexed, was_refused = None, None, False
+    try:
+        if action in _CHANGES and scope.intercept is None:
+            latest, pending = scope.pending.latest, PendingWrite()
+            earlier = pending.earlier = latest[name] if name in latest else None  # noqa: SIM401
+            latest[name] = pending
+            is_known = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs
+            if scope.indexes or is_known or (earlier and earlier.is_indexed):
+                indexed = _indexed_write(scope, name, pending, timeout, until)
+        while True:
+            fields = 0, 0, budget_ms, names, action, content, expected, ttl_ms, keeps_expiry
+            message = tuple.__new__(m.AtomicRequest, fields + (token, again))  # noqa: RUF005
+            if scope.intercept is not None:
+                return (yield from scope.intercept(message))
+            if indexed and (was_refused or not indexed.has_run):
+                if (done := (yield from indexed.run(message, was_refused))) is not None:
+                    return done
+                until, was_refused = indexed.until, False
+                message = message._replace(budget_ms=max(1, round((until - now()) * 1000)))
+            reply = yield message
+            if type(reply) is m.AtomicDone:
+                return reply
+            if m.Cause.INDEXED in reply.cause:
+                if pending is None:
+                    raise _refusal_of(name, reply)
+                indexed = indexed or _indexed_write(scope, name, pending, timeout, until)
+                was_refused, again = True, False  # it rules out the earlier attempts too
+                continue
+            if m.Cause.HELD in reply.cause and waits:
+                again = again or reply.code in _UNCERTAIN
+                reply = yield from _outlast(scope, message, reply, until)
+                if type(reply) is m.AtomicDone:
+                    return reply
+            budget_ms, again = round((until - now()) * 1000), again or reply.code == _REPEAT
+            if reply.code not in (m.FailedCode.REGROUP, _REPEAT) or budget_ms <= 0:
+                raise _error_of(reply, action, again)
+    finally:
+        if pending is not None:
+            pending.earlier, pending.is_over = None, True
+            if name in latest and latest[name] is pending:
+                del latest[name]
+            if pending.turn is not None:
+                pending.leave_queue()
 
-            is_write, again = action is not Action.READ, again or reply.code in _UNCERTAIN
-            try:
-                found = yield from HeldKeys(ask, scope, until).wait_for(
-                    names[0], until_free=is_write
-                )
-            except errors.Overloaded as error:
-                reply = reply._replace(detail=str(error), cause=reply.cause & m.NO_ROOM)
-            else:
-                if not is_write:
-                    return found
-                reply = reply._replace(code=m.FailedCode.REGROUP)
-        budget_ms = round((until - clock.monotonic()) * 1000)
-        again = again or reply.code == m.FailedCode.REPEAT
-        if reply.code not in (m.FailedCode.REGROUP, m.FailedCode.REPEAT) or budget_ms <= 0:
-            if action is Action.READ:
-                if reply.code in _UNCERTAIN:
-                    reply = reply._replace(code=m.FailedCode.READ_FAILED)
-            elif again and m.Cause.INDEXED not in reply.cause:
-                reply = reply._replace(code=m.FailedCode.INDETERMINATE)
-            raise error_of(reply)
+
+def _indexed_write(
+    scope: Scope, name: bytes, pending: PendingWrite, timeout: Duration | None, until: float
+) -> IndexedWrite:
+    from dynamokv.api.atomic.indexed_writes import IndexedWrite  # few applications need it
+
+    if not scope.prefix:  # its keys are storage names
+        scope = scope._replace(prefix=name[: name[0] - TO_PREFIX_BYTES])
+    return IndexedWrite(scope, pending, timeout, until)
+
+
+def _outlast(
+    scope: Scope, request: m.AtomicRequest, refusal: m.Failed, until: float
+) -> Call[m.AtomicDone | m.Failed]:
+    """Wait for the transaction that holds the key. Returns the answer to a read, or a failure."""
+    from dynamokv.api.held_keys import HeldKeys  # few applications need it
+
+    keys, is_write = HeldKeys(ask, scope, until), request.action != Action.READ
+    try:
+        found = yield from keys.wait_for(request.names[0], until_free=is_write)
+    except errors.Overloaded as error:
+        return refusal._replace(detail=str(error), cause=refusal.cause & m.NO_ROOM)
+    return refusal._replace(code=m.FailedCode.REGROUP) if is_write else found
+
+
+def _error_of(reply: m.Failed, action: Action, again: bool) -> errors.DynamoKVError:
+    if action is Action.READ:
+        if reply.code in _UNCERTAIN:
+            reply = reply._replace(code=m.FailedCode.READ_FAILED)
+    elif again:
+        reply = reply._replace(code=m.FailedCode.INDETERMINATE)
+    return error_of(reply)
+
+
+def _refusal_of(name: bytes, reply: m.Failed) -> FenceRefusal:
+    refusal = FenceRefusal(reply.detail)
+    refusal.name = name
+    return refusal
 
 
 def _token_of(scope: Scope, request: Key | None) -> bytes:
@@ -87,7 +162,7 @@ def _token_of(scope: Scope, request: Key | None) -> bytes:
         )
     if scope.intercept is not None:
         raise errors.UsageError(
-            "a write in a transaction, or with indexes, takes no request id: add() the id to "
-            "another bucket in the same kv.transact(), and write only if that returns True"
+            "a write in a transaction takes no request id: add() the id to another bucket in the "
+            "same kv.transact(), and write only if that returns True"
         )
     return xxh3_128_digest(request.encode() if isinstance(request, str) else request)

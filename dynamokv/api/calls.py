@@ -18,8 +18,9 @@ from weakref import ref
 from dynamokv import errors, limits
 from dynamokv.api.generics import V
 from dynamokv.api.key_errors import name_key
+from dynamokv.api.pending_writes import PendingWrites
 from dynamokv.api.receipts import REPLACE_NOTHING, Entry, Receipt
-from dynamokv.api.replies import error_of, hex_of, key_and_bucket, receipt_in
+from dynamokv.api.replies import error_of, hex_of, receipt_in, whole_key
 from dynamokv.api.resolvers import Resolver, ResolverName, keep_all, latest, resolve, resolver_of
 from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value, evictable_value
 from dynamokv.config import ClientConfig, NodeConfig
@@ -123,6 +124,9 @@ class Lookups:
 _PROCESS_LOOKUPS: Final = Lookups()
 forks.in_child(vars(_PROCESS_LOOKUPS).clear)
 
+_DEFAULT_CATALOGS: Final[dict[bytes, Any]] = {}
+"""For a scope that is made without ``scope_of``, and so belongs to no handle."""
+
 
 class Scope(NamedTuple):
     """The settings of a bucket: the prefix of its names, its defaults, and the clock that decides
@@ -139,10 +143,11 @@ class Scope(NamedTuple):
         copy_limits: the most copies of one handle, and their most bytes.
         lookups: shared by all handles of the process, because adapters open handles of their own.
         cluster: the name of the ring in the settings, which is known before the handle is open.
-        intercept: gets the requests of a bucket with indexes, or within a transaction, and their
-            callers' timeouts. It returns the call that answers one, or None to have it sent.
+        intercept: within a transaction, returns the call that answers an atomic request.
         failed_batches: within a transaction, collects the results of batches with failed keys.
-        indexes: each ``Index`` that the bucket object has declared.
+        indexes: the ``DeclaredIndexes`` of the bucket object, if it has any.
+        catalogs: what the handle knows of stored indexes: a ``KnownCatalog`` by bucket prefix.
+        pending: the handle's atomic writes that are under way.
     """
 
     prefix: bytes = row_keys.name_of(b"", b"")
@@ -160,9 +165,11 @@ class Scope(NamedTuple):
     copy_limits: tuple[int, int] = (limits.LOCAL_COPIES_MAX, limits.LOCAL_COPIES_BYTES_MAX)
     lookups: Lookups = _PROCESS_LOOKUPS
     cluster: str = ""
-    intercept: Callable[[m.AtomicRequest, Duration | None], Call[m.AtomicDone] | None] | None = None
+    intercept: Callable[[m.AtomicRequest], Call[m.AtomicDone]] | None = None
     failed_batches: list[Any] | None = None
-    indexes: tuple[Any, ...] = ()
+    indexes: Any = ()
+    catalogs: dict[bytes, Any] = _DEFAULT_CATALOGS
+    pending: PendingWrites = PendingWrites()
 
     def name(self, key: Key) -> bytes:
         """The storage name of a key, which includes the bucket.
@@ -218,7 +225,7 @@ class Scope(NamedTuple):
         if len(values) == 1:
             return values[0]
         if self.resolver is keep_all:
-            raise errors.SiblingsError(values, context, *key_and_bucket(name))
+            raise errors.SiblingsError(values, context, *whole_key(name))
         try:
             return resolve(self.resolver, values, self.serializer, name, context)
         except Exception as error:  # a resolver of the application may raise anything
@@ -268,6 +275,7 @@ class Scope(NamedTuple):
             level=Consistency.QUORUM,
             budget_ms=self.budget_of(timeout),
             evict=False,
+            indexes=(),
         )
 
     def ordered(self, partition_key: Key) -> Scope:
@@ -331,6 +339,8 @@ def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> 
         copy_limits=(config.local_copies_max, config.local_copies_bytes_max),
         lookups=_PROCESS_LOOKUPS if clock is SYSTEM_CLOCK else Lookups(),
         cluster=config.cluster,
+        catalogs={},
+        pending=PendingWrites(),
     )
 
 

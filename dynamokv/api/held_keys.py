@@ -63,7 +63,7 @@ class HeldKeys:
 
     def __init__(self, ask: Callable[..., Call[AtomicDone]], scope: Scope, until: float) -> None:
         self.scope = scope._replace(
-            prefix=b"", kind=None, key_bytes_max=_NAME_BYTES_MAX, intercept=None
+            prefix=b"", kind=None, key_bytes_max=_NAME_BYTES_MAX, intercept=None, indexes=()
         )
         self._ask, self.until, self.now = ask, until, scope.clock.monotonic
         self._is_admitted = False

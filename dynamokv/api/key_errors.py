@@ -9,17 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from dynamokv import errors
-from dynamokv.api.replies import key_and_bucket, shown
+from dynamokv.api.replies import whole_key
 from dynamokv.util.interrupts import ignoring
-from dynamokv.wire.stored import key_kinds
 
 
 def describe_key(name: bytes) -> str:
     """How a message names the key, bucket and partition key of a storage name."""
-    phrase = errors.key_phrase(*key_and_bucket(name))
-    if key_kinds.kind_of(name) is not key_kinds.KeyKind.ITEM:
-        return phrase
-    return f"{phrase} under the partition key {shown(key_kinds.split_item(name)[0])!r}"
+    return errors.key_phrase(*whole_key(name))
 
 
 def name_key(error: Exception, name: bytes, activity: str = "reading") -> None:

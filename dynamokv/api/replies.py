@@ -10,7 +10,7 @@ from dynamokv.api.receipts import Receipt
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import code_without_answer
 from dynamokv.wire.stored.context import NOTHING_SEEN
-from dynamokv.wire.stored.key_kinds import own_key
+from dynamokv.wire.stored.key_kinds import KeyKind, kind_of, own_key, split_item
 from dynamokv.wire.stored.keys import split_name
 
 _blank: Final = object.__new__
@@ -57,9 +57,10 @@ def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoK
     return error_of(m.Failed(0, code_without_answer(*requests), 1, 0, [], detail))
 
 
-def key_and_bucket(name: bytes) -> tuple[str | bytes, str | bytes]:
-    """The two parts of a storage name, as listings show them."""
-    return shown(own_key(name)), shown(split_name(name)[0])
+def whole_key(name: bytes) -> tuple[str | bytes, str | bytes, str | bytes | None]:
+    """The key, the bucket and any partition key of a storage name, as listings show them."""
+    partition_key = shown(split_item(name)[0]) if kind_of(name) is KeyKind.ITEM else None
+    return shown(own_key(name)), shown(split_name(name)[0]), partition_key
 
 
 def shown(key: bytes) -> str | bytes:
@@ -74,7 +75,7 @@ def put_error(code: int, name: bytes = b"", context: bytes = b"") -> errors.Usag
     """The exception for a refused name of a write, which was sent with this context."""
     if code == m.PutError.SIBLINGS:
         return errors.TooManySiblings(
-            f"{errors.key_phrase(*key_and_bucket(name))} has too many concurrent values "
+            f"{errors.key_phrase(*whole_key(name))} has too many concurrent values "
             "(siblings), so nothing was written: read() the key, merge .values, and put() the "
             "result with the new .context"
         )

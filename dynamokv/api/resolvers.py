@@ -13,7 +13,7 @@ from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Any, Final, Literal, TypeAlias
 
-from dynamokv.api.replies import key_and_bucket
+from dynamokv.api.replies import whole_key
 from dynamokv.api.values import CBOR, TypedSerializer
 from dynamokv.errors import UsageError, key_phrase, repr_of
 from dynamokv.ports import Serializer
@@ -107,7 +107,7 @@ def _warn_once(name: bytes, versions: object, resolver: Resolver, problem: str) 
         "newest sibling, and the next write drops the rest, which read().values still has: give "
         "the bucket a resolver function of your own",
         resolver.__name__,
-        key_phrase(*key_and_bucket(name)),
+        key_phrase(*whole_key(name)),
         problem,
     )
 

@@ -34,7 +34,7 @@ from dynamokv.api import calls
 from dynamokv.api.calls import Call, Key, Level, Scope, Writing
 from dynamokv.api.markers import apply_to_marker, changeable
 from dynamokv.api.receipts import Entry, Receipt
-from dynamokv.api.replies import error_of, is_shed, key_and_bucket
+from dynamokv.api.replies import error_of, is_shed, whole_key
 from dynamokv.api.resolvers import latest, log
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.turns import TURN_SECONDS, Turn
@@ -158,7 +158,7 @@ def _warn_of_discard(scope: Scope, key: Key) -> None:
     # ``lookups`` tells simulated processes apart. Of several threads, only one sets its mark.
     mark = object()
     if _warned.setdefault((scope.lookups, scope.cluster, scope.bucket), mark) is mark:
-        _, bucket = key_and_bucket(scope.name(key))
+        _, bucket, _ = whole_key(scope.name(key))
         log.warning(
             "update() discards a concurrent value (a sibling) %s, because the default resolver "
             "takes only the newest. To keep such values, pass the same resolver in every process, "

@@ -54,7 +54,7 @@ CALLS_MAX = {
     "ring with leases: atomic read": 54,
     "members: atomic put": 302,
     "members: put of an atomic item": 312,
-    "members: transaction of two keys": 1950,
+    "members: transaction of two keys": 1960,
     "members: put that keeps its index entry": 845,
     "members: put that moves its index entry": 3090,
 }

@@ -6,7 +6,7 @@ has the default timeout. With one, keys whose part was not sent by then fail wit
 
 A part of writes has as many keys as one of an ordinary batch, so that no later write of these keys
 overtakes it. Most of them wait in the call queue, so the default timeout counts once for each
-window of calls.
+window of calls. In a bucket with indexes, it begins with each group of transactions.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from dynamokv.api import batches
 from dynamokv.api.arguments import pairs_of
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.pacing import paced
+from dynamokv.api.atomic_request import TO_PREFIX_BYTES
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.failed_batches import watched
@@ -117,7 +118,7 @@ def batch_put(
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     values = pairs_of(items)
 
-    def put(key: Key, content: bytes, seconds: float) -> Call[int]:
+    def put(key: Key, content: bytes, seconds: float | None) -> Call[int]:
         options = (Action.WRITE, content, ANY_VERSION, ttl_ms)
         return (yield from atomic_calls.ask(scope, key, seconds, *options)).version
 
@@ -136,7 +137,7 @@ def batch_delete(
 ) -> Call[BatchResult[bool]]:
     """Delete many keys; for each, whether it had a value."""
 
-    def delete(key: Key, _: bytes, seconds: float) -> Call[bool]:
+    def delete(key: Key, _: bytes, seconds: float | None) -> Call[bool]:
         return atomic_calls.delete(scope, key, timeout=seconds)
 
     return _batch("batch_delete", scope, keys, delete, timeout)
@@ -173,7 +174,7 @@ def _batch(
     method: str,
     scope: Scope,
     keys: Iterable[Key],
-    call_of: Callable[[Key, bytes, float], Call[T]],
+    call_of: Callable[[Key, bytes, float | None], Call[T]],
     timeout: Duration | None,
     content_of: Callable[[Key], bytes] = lambda _: b"",
 ) -> Call[BatchResult[T]]:
@@ -187,16 +188,20 @@ def _batch(
     result: BatchResult[T] = BatchResult()
     names = batches.names_of(scope, keys, result)
     most = limits.TRANSACTIONS_AT_ONCE if scope.intercept else limits.BATCH_ITEMS_MAX
+    prefix = scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES] if scope.prefix else b""
     for part in _parts(names, content_of, result, most):
         left = None if timeout is None else deadline - scope.clock.monotonic()
         if left is not None and left <= 0:
             break
-        calls = []
+        calls, is_indexed = [], bool(scope.indexes) or prefix in scope.catalogs
         for at, (key, content) in enumerate(part.items()):
             seconds = left or budget * (1 + at // limits.CALLS_AT_ONCE)
-            calls.append(_noted(key, call_of(key, content, seconds), result))
+            calls.append(
+                _noted(key, call_of(key, content, left if is_indexed else seconds), result)
+            )
         yield from together(calls)
-        for key, content in part.items() if scope.intercept else ():
+        has_transactions = scope.intercept or is_indexed or prefix in scope.catalogs
+        for key, content in part.items() if has_transactions else ():
             is_refused = type(result.errors.get(key)) is errors.RateLimited
             if is_refused and scope.clock.monotonic() < deadline:
                 del result.errors[key]

@@ -35,7 +35,6 @@ from dynamokv.api.atomic_request import ask
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.held_keys import HeldKeys, is_held
-from dynamokv.api.ring_level import has_release_0_8
 from dynamokv.protocol.extensions.paxos.holding import TOO_LARGE
 from dynamokv.util import gil
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
@@ -71,14 +70,19 @@ Body: TypeAlias = Callable[[Workspace], Call[tuple[Any, Exception | None]]]
 
 
 def run_transaction(
-    scope: Scope, budget_ms: int, body: Body, turn: TransactionTurn | None = None
+    scope: Scope,
+    budget_ms: int,
+    body: Body,
+    turn: TransactionTurn | None = None,
+    *,
+    is_upgraded: bool = False,
+    until: float | None = None,
 ) -> Call[Any]:
-    """Repeat the body until an attempt commits, and return its result."""
+    """Repeat the body until an attempt commits, and return its result. ``until`` is the deadline,
+    if part of the budget is spent; for ``is_upgraded``, see ``Commit.run``."""
     now, patience_ms, lost = scope.clock.monotonic, PATIENCE_MS, 0
-    until = now() + budget_ms / 1000
+    until = now() + budget_ms / 1000 if until is None else until
     keys = HeldKeys(ask, scope, until)
-    if turn and turn.enter():
-        keys.until = until = yield from turn.wait(scope, until)
     while now() < until:
         space = Workspace(keys)
         try:
@@ -90,7 +94,7 @@ def run_transaction(
         if error is not None:
             space.writes.clear()
         began, commit = now(), Commit(keys, space, patience_ms)
-        if (yield from commit.run(is_upgraded=bool(turn and has_release_0_8(turn.session)))):
+        if (yield from commit.run(is_upgraded=is_upgraded)):
             if error is not None:
                 raise error
             return result
@@ -111,13 +115,13 @@ def run_transaction(
     )
 
 
-def run_step(
-    scope: Scope,
-    budget_ms: int,
-    step: Callable[[Workspace], T],
-    turn: TransactionTurn | None = None,
-) -> Call[T]:
+def run_step(scope: Scope, budget_ms: int, step: Callable[[Workspace], T]) -> Call[T]:
     """A transaction that is one step of ``Workspace.run``."""
+    return run_transaction(scope, budget_ms, attempt_of(step))
+
+
+def attempt_of(step: Callable[[Workspace], T]) -> Body:
+    """The body of ``run_step``."""
 
     def body(space: Workspace) -> Call[tuple[T | None, Exception | None]]:
         result, failure = None, None
@@ -129,7 +133,7 @@ def run_step(
             space.reads.clear()  # a step sees nothing else, so one read needs no check
         return result, failure
 
-    return run_transaction(scope, budget_ms, body, turn)
+    return body
 
 
 class Commit:
@@ -163,14 +167,17 @@ class Commit:
             return (yield from self._are_unchanged(checked))
         if is_upgraded:
             self._intent_bytes_max = limits.INTENT_BYTES_MAX
-            if len(held) == 1 and not checked:
+            if len(held) == 1 and not checked and not self._space.decisive:
                 return (yield from self._commit_alone(held.pop()))
         first, *others = self._in_order(held)
         primary = WriteIntent(gil.urandom(16), first, others, self._patience_ms)
         if (yield from self._prepare(primary, checked)):
             self._allow_cleanup()
-            commit = self._keys.send(first, Action.COMMIT, primary.id, self._space.versions[first])
-            if (yield from commit).applied:
+            version, (_, token) = self._space.versions[first], self._space.decisive or (b"", b"")
+            options = primary.id, version, 0, False, token
+            done = yield from self._keys.send(first, Action.COMMIT, *options)
+            # With another version, the answer is that of a twin with the same request id.
+            if done.applied and (not token or done.version == version):
                 if others:
                     yield from self._clean_up(self._keys.finish(primary))
                 return True
@@ -195,6 +202,8 @@ class Commit:
         reads, writes = self._space.reads, self._space.writes
         # Rivals then meet at their first hold, at a key that can have a conflict.
         names = [*sorted(held & reads.keys()), *sorted(held - reads.keys())]
+        if self._space.decisive:
+            return sorted(names, key=self._space.decisive[0].__ne__)
         room = self._intent_bytes_max - sum(map(len, names)) - _NAME_OVERHEAD * len(names)
         for at, name in enumerate(names):
             old, new = reads.get(name, _NO_COPY), writes.get(name, _NO_COPY)

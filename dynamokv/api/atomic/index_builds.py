@@ -40,7 +40,7 @@ from dynamokv.api.held_keys import HeldKeys
 from dynamokv.api.key_errors import describe_key
 from dynamokv.api.listing import Pages
 from dynamokv.api.read_ahead import ReadAhead
-from dynamokv.api.replies import error_of, key_and_bucket
+from dynamokv.api.replies import error_of, whole_key
 from dynamokv.api.sessions.access import Access
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Action
@@ -296,7 +296,7 @@ class IndexBuild(IndexCheck):
 
     def _violation(self) -> errors.UniqueViolation:
         found, name = [*self._tally.duplicates.items()][:DUPLICATES_MAX], self._entries.index.name
-        error = errors.UniqueViolation(name, *key_and_bucket(found[0][1]))
+        error = errors.UniqueViolation(name, *whole_key(found[0][1]))
         error.duplicates = [keys_of(item) for item, _ in found]
         pairs = [" and ".join(map(describe_key, it)) for it in found[:DUPLICATES_SHOWN]]
         error.detail = (

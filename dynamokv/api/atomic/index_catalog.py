@@ -1,7 +1,9 @@
 """The catalog of a bucket: the definitions of its stored indexes, in one atomic key.
 
 Writers, queries and builds ``load`` it. ``create_index`` and ``drop_index`` ``change`` it by
-compare-and-set, with the steps of ``IndexCatalog``. The format is in ``docs/formats/indexes.md``. ::
+compare-and-set, with the steps of ``IndexCatalog``. ``docs/formats/indexes.md`` has the format.
+
+::
 
     with_index -> building -> with_ready -> ready -> with_dropping -> dropping -> without
 
@@ -145,6 +147,7 @@ def catalogs_of(scope: Scope) -> Scope:
         kind=ORDINARY,
         key_bytes_max=limits.KEY_BYTES_MAX,
         intercept=None,
+        indexes=(),
     )
 
 

@@ -1,11 +1,12 @@
-"""Secondary indexes of atomic buckets: their entries, and the writes that keep them.
+"""Secondary indexes of atomic buckets: their entries, and the index that has a name.
 
 An *entry* is an atomic item in a reserved bucket, whose value is the stored key of the indexed item
 (``docs/formats/indexes.md``).
 
 Rules:
-    - A write changes an item and its entries in one transaction.
-    - The writes of one item by one handle take turns, so that they keep their order.
+    - A write changes an item and its entries in one transaction (``index_upkeep``).
+    - An *odd* item, whose value cannot be indexed, has no entries. No write makes one, but one that
+      is there can be replaced or deleted, and blocks no other.
     - An entry is only a pointer. It counts if the present value of its item has this very entry. So
       one that is *stale*, after a write without the index, neither shows nor blocks anything.
     - An entry expires a little after its item, because other members keep its time.
@@ -13,29 +14,24 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Final
 
 from xxhash import xxh3_128_hexdigest
 
 from dynamokv import errors
 from dynamokv.api.atomic import calls
-from dynamokv.api.atomic.commit import run_step
 from dynamokv.api.atomic.index_catalog import IndexCatalog, StoredIndex, catalogs_of, load
 from dynamokv.api.atomic.index_definitions import Index, keys_in
-from dynamokv.api.atomic.queueing import TransactionTurn
 from dynamokv.api.atomic.workspace import KeyCopy, Workspace
 from dynamokv.api.calls import ITEM, ORDINARY, Call, Scope
 from dynamokv.api.key_errors import describe_key
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
-from dynamokv.api.replies import key_and_bucket, shown
-from dynamokv.api.sessions.access import Access
+from dynamokv.api.replies import shown, whole_key
 from dynamokv.api.values import CBOR
 from dynamokv.limits import DURATION_MS_MAX, KEY_BYTES_MAX
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
-from dynamokv.wire.messages.atomic import Action, AtomicDone, AtomicRequest
 from dynamokv.wire.stored.keys import INDEX_BUCKET, atomic_name, split_name
 
 MARGIN_MS: Final = 5000
@@ -71,8 +67,7 @@ class IndexEntries:
         return self.scope.ordered(self.stem + sort_key(partition_key))
 
     def entries_of(self, item: bytes, content: bytes) -> set[bytes]:
-        """The entries that an item with this content should have. Raises ``UsageError`` if the item
-        is *odd*: its value cannot be indexed."""
+        """The entries of an item with this content. Raises ``UsageError`` if it is odd."""
         if not content:
             return set()
         key, entries = b"" if self.is_unique else split_name(item)[1], set()
@@ -93,10 +88,6 @@ class IndexEntries:
             return self.entries_of(item, content)
         except errors.UsageError:
             return set()
-
-    def entry_of(self, item: bytes, content: bytes) -> bytes | None:
-        """The first of ``entries_of``."""
-        return min(self.entries_of(item, content), default=None)
 
     def _refusal(self, item: bytes, error: Exception) -> errors.UsageError:
         cause = f"{type(error).__name__}: {error}"
@@ -130,70 +121,38 @@ class IndexEntries:
         item = self.item_in(content)
         return item if entry in self.present_entries(item, space[item].content) else None
 
-    def changes(self, space: Workspace, item: bytes, after: KeyCopy) -> dict[bytes, KeyCopy]:
-        """The new states of the entries that change with an item. Raises ``UniqueViolation``."""
+    def changes(
+        self, space: Workspace, item: bytes, after: KeyCopy, *, is_complete: bool
+    ) -> dict[bytes, KeyCopy]:
+        """The new states of the entries that change with an item. Unless the index ``is_complete``,
+        those that should stay are looked at too. Raises ``UniqueViolation`` or ``UsageError``."""
         before, is_unique, changes = space[item], self.is_unique, {}
-        new, old = self.entries_of(item, after.content), self.present_entries(item, before.content)
+        new = old = self.present_entries(item, before.content)
+        if after.version != before.version:  # more than the expiry changes
+            new = self.entries_of(item, after.content)
+        keeps_expiry = not after.ttl_ms and after.expires_ms == before.expires_ms
+        if is_complete and keeps_expiry and new == old:
+            return {}
         for entry in sorted(old - new):
             if not is_unique or self.holder_of(space, entry) == item:
                 changes[entry] = NO_ENTRY
-        keeps_expiry = not after.ttl_ms and after.expires_ms == before.expires_ms
-        for entry in sorted(new - old if keeps_expiry else new):
-            if is_unique and (holder := self.holder_of(space, entry)) and holder != item:
-                raise errors.UniqueViolation(self.index.name, *key_and_bucket(holder))
-            changes[entry] = self.pointer_to(item, after)
+        for entry in sorted(new):
+            pointer = self.pointer_to(item, after)
+            if entry in old and keeps_expiry and (is_complete or _serves(space[entry], pointer)):
+                continue
+            if not is_unique or (holder := self.holder_of(space, entry)) in (None, item):
+                changes[entry] = pointer
+            elif (
+                holder and entry not in old
+            ):  # a duplicate from before the index may keep its value
+                raise errors.UniqueViolation(self.index.name, *whole_key(holder))
         return changes
 
 
-class IndexedWrites:
-    """Intercepts the writes of a bucket. ``indexes`` has its indexes by name."""
-
-    def __init__(self, scope: Scope, indexes: Iterable[Index], session: Access) -> None:
-        if scope.evict:
-            raise errors.UsageError("an eviction would leave entries behind: drop evict or indexes")
-        self._scope, self._session = scope, session
-        self.indexes: dict[str, IndexEntries] = {}
-        for index in indexes if isinstance(indexes, Iterable) else [None]:
-            if not isinstance(index, Index):
-                raise errors.UsageError(
-                    "indexes must be a list of dynamokv.Index(name, key), not "
-                    f"{errors.repr_of(indexes):.80}"
-                )
-            if index.name in self.indexes:
-                raise errors.UsageError(f"two indexes are called {index.name!r}: rename one")
-            check_serializer(scope, index)
-            self.indexes[index.name] = IndexEntries(index, scope)
-
-    def __call__(self, request: AtomicRequest, timeout: Duration | None) -> Call[AtomicDone] | None:
-        """``Scope.intercept``."""
-        return None if request.action == Action.READ else self._write(request, timeout)
-
-    def _write(self, request: AtomicRequest, timeout: Duration | None) -> Call[AtomicDone]:
-        with TransactionTurn(self._session, timeout, request.names[0]) as turn:
-            done, space = yield from run_step(
-                self._scope, request.budget_ms, lambda it: (self.answer(it, request), it), turn
-            )
-        if done.applied and request.action != Action.TOUCH:
-            return done._replace(version=space.versions[request.names[0]])
-        return done
-
-    def answer(self, space: Workspace, request: AtomicRequest) -> AtomicDone:
-        """The step of a request in a transaction. If it raises, it has written nothing."""
-        item = request.names[0]
-        done, after = space.decide(request)
-        if after is not None:
-            changes = {item: after}
-            for entries in self.indexes.values():
-                changes |= entries.changes(space, item, after)
-            space.writes |= changes
-        return done
-
-
-def with_indexes(scope: Scope, indexes: Iterable[Index], session: Access) -> Scope:
-    """These settings, for a bucket with these indexes."""
-    writes = IndexedWrites(scope, indexes, session)
-    declared = tuple(it.index for it in writes.indexes.values())
-    return scope._replace(intercept=writes, indexes=declared) if declared else scope
+def _serves(found: KeyCopy, pointer: KeyCopy) -> bool:
+    """Whether an entry points at the same item as this pointer, for at least as long."""
+    lasts = not found.expires_ms or 0 < pointer.expires_ms <= found.expires_ms + MARGIN_MS
+    return found.content == pointer.content and lasts
 
 
 class FoundIndex(NamedTuple):
@@ -255,7 +214,7 @@ def whole_bucket(scope: Scope) -> Scope:
 
 def place_of_entries(scope: Scope, name: str) -> tuple[Scope, str]:
     """``scope`` and ``stem`` of ``IndexEntries``, which need no more of an index than its name."""
-    entries = catalogs_of(scope)._replace(prefix=atomic_name(INDEX_BUCKET, b""), indexes=())
+    entries = catalogs_of(scope)._replace(prefix=atomic_name(INDEX_BUCKET, b""))
     return entries, sort_key(shown(split_name(scope.prefix)[0]), name)
 
 
@@ -267,7 +226,7 @@ def check_serializer(scope: Scope, index: Index) -> None:
 
 def check_whole_bucket(scope: Scope) -> None:
     """Raise ``UsageError`` for a bucket object that cannot query, check, create or drop indexes."""
-    if scope.failed_batches is not None:
+    if scope.intercept is not None:
         raise errors.UsageError(
             "a transaction cannot query, check or change an index: do that without tx, and pass it "
             "the keys"
@@ -277,9 +236,3 @@ def check_whole_bucket(scope: Scope) -> None:
             "an index covers the items of all partition keys: call this on the bucket, without "
             "ordered(). To search within one partition key, make that the index's partition key too"
         )
-
-
-def entries_named(scope: Scope, name: str) -> IndexEntries:
-    """One of the declared indexes of a bucket. Raises ``UsageError``."""
-    index_named(scope, name).close()
-    return index_in(IndexCatalog(), scope, name).entries

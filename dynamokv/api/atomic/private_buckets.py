@@ -14,8 +14,9 @@ from dynamokv import errors
 from dynamokv.api import waiting
 from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
 from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
-from dynamokv.api.atomic.indexes import IndexedWrites
-from dynamokv.api.atomic.workspace import Workspace
+from dynamokv.api.atomic.index_upkeep import REFUSALS, IndexUpkeep
+from dynamokv.api.atomic.workspace import KeyCopy, Workspace
+from dynamokv.api.atomic_request import TO_PREFIX_BYTES
 from dynamokv.api.calls import ITEM, Call, Key, Scope
 from dynamokv.api.failed_batches import FailedBatch, unchecked_error
 from dynamokv.api.generics import V
@@ -38,6 +39,7 @@ class PrivateSession(Access):
 
     Attributes:
         writes: the coroutines of its awaited writes, and a None for each blocking one under way.
+        changes: each new state that its function has given a key, with the settings of its bucket.
     """
 
     opened, turnstile = True, Turnstile()
@@ -46,6 +48,7 @@ class PrivateSession(Access):
         self._store, self._space = store, space
         self._failed_batches: list[FailedBatch[Any]] = []
         self.writes: list[Any] = []
+        self.changes: list[tuple[Scope, bytes, KeyCopy]] = []
 
     def bucket_for(self, bucket: object, kinds: tuple[type[Any], type[Any]]) -> Any:
         """``tx[bucket]``, as one of these two classes: the plain, or the ordered one."""
@@ -66,7 +69,7 @@ class PrivateSession(Access):
                     f"names that begin with {_RESERVED!r} are reserved: use a bucket of another "
                     "name"
                 )
-            answer = partial(self._answer, scope.intercept)
+            answer = partial(self._answer, scope)
             scope = scope._replace(intercept=answer, failed_batches=self._failed_batches)
         return kinds[scope.kind is ITEM](store._run, scope, self, store._session)
 
@@ -81,11 +84,33 @@ class PrivateSession(Access):
             "nothing was written: await each call of tx[bucket], and wait for tasks and threads"
         )
 
-    def _answer(self, indexes: object, request: AtomicRequest, _: object) -> Call[AtomicDone]:
+    def _answer(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:
         """``Scope.intercept``."""
-        if type(indexes) is IndexedWrites:
-            return self._space.run(partial(indexes.answer, self._space, request))
-        return self._space.run(partial(self._space.answer, request))
+        if request.action and (scope.indexes or scope.catalogs):
+            return self._answer_with_indexes(scope, request)
+        return self._space.run(partial(self._step, scope, request, None))
+
+    def _answer_with_indexes(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:
+        upkeep, until = IndexUpkeep(scope), scope.clock.monotonic() + request.budget_ms / 1000
+        yield from upkeep.refresh() if upkeep.is_due() else ()
+        while True:
+            try:
+                return (yield from self._space.run(partial(self._step, scope, request, upkeep)))
+            except REFUSALS:
+                if not (yield from upkeep.has_changed(until)):
+                    raise
+
+    def _step(self, scope: Scope, request: AtomicRequest, upkeep: IndexUpkeep | None) -> AtomicDone:
+        space, name = self._space, request.names[0]
+        done, after = space.decide(request)
+        if after is not None:
+            if upkeep is not None:
+                upkeep.write(space, name, after)
+            else:
+                space.writes[name] = after
+                space.catalog_versions[name[1 : name[0] - TO_PREFIX_BYTES]] = 0
+            self.changes += [(scope, name, after)]
+        return done
 
     def _refuse(self, *arguments: object, **options: object) -> NoReturn:
         raise errors.UsageError(

@@ -13,7 +13,6 @@ from typing import Final, Self
 
 from dynamokv import errors
 from dynamokv.api.calls import Call, Scope
-from dynamokv.api.sessions.access import Access
 from dynamokv.api.turns import Turn
 from dynamokv.util.durations import Duration
 
@@ -25,23 +24,25 @@ commit, or after half of a waiting caller's time."""
 class TransactionTurn:
     """The place of a transaction in at most one queue, until the end of a ``with`` block.
 
-    Args:
+    Attributes:
         timeout: as its caller gave it.
-        name: the key, if it is known before the first attempt.
     """
 
-    def __init__(
-        self, session: Access, timeout: Duration | None, name: bytes | None = None
-    ) -> None:
-        self.session, self._timeout, self._name = session, timeout, name
+    def __init__(self, scope: Scope, timeout: Duration | None = None) -> None:
+        self._handle, self.timeout = scope.pending, timeout
         self._turn: Turn | None = None
 
-    def enter(self, name: bytes | None = None) -> bool:
+    def enter(self, name: bytes | None) -> bool:
         """Join a queue, unless that is done. Returns whether it has joined behind other callers."""
-        if self._turn is not None or (name := name or self._name) is None:
+        if self._turn is not None or name is None:
             return False
-        self._turn = Turn((self.session.connection, TransactionTurn), name)
+        self._turn = Turn(self._handle, name)
         return not self._turn.enter()
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether it has to ``wait``."""
+        return self._turn is not None and self._turn.ahead is not None
 
     def wait(self, scope: Scope, until: float) -> Call[float]:
         """Wait for the turn, and return the new deadline. Raises ``Overloaded``."""
@@ -50,7 +51,7 @@ class TransactionTurn:
 
         def left() -> float:
             nonlocal answers, until
-            if self._timeout is None and answers != turn.answers:
+            if self.timeout is None and answers != turn.answers:
                 answers, until = turn.answers, now() + scope.budget_ms / 1000
             if (seconds := until - now()) <= 0:
                 raise errors.Overloaded(
@@ -62,11 +63,15 @@ class TransactionTurn:
         yield from turn.wait(min(TURN_SECONDS_MAX, left() / 2), lambda it: min(it, left()))
         return now() + left()
 
+    def leave(self, *, is_served: bool = False) -> None:
+        """Leave its queue. If it ``is_served``, the callers behind it get more time."""
+        if self._turn is not None:
+            if is_served:
+                self._turn.note_answer()
+            self._turn.leave()
+
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, error_type: object, *_: object) -> None:
-        if self._turn is not None:
-            if error_type is None:
-                self._turn.note_answer()
-            self._turn.leave()
+        self.leave(is_served=error_type is None)

@@ -53,6 +53,8 @@ class Workspace:
         versions: after the commit, the real version of each new value.
         catalog_versions: by the name of a bucket, the version of the stored indexes that its writes
             keep. Their holds name it, and fail with ``Cause.INDEXED`` unless the fence allows it.
+        decisive: the key that has to be the primary, and the token of its commit, in a write with a
+            ``request`` id.
     """
 
     def __init__(self, keys: HeldKeys) -> None:
@@ -62,6 +64,7 @@ class Workspace:
         self.writes: dict[bytes, KeyCopy] = {}
         self.versions: dict[bytes, int] = {}
         self.catalog_versions: dict[bytes, int] = {}
+        self.decisive: tuple[bytes, bytes] | None = None
 
     def __getitem__(self, name: bytes) -> KeyCopy:
         """What this attempt sees of a key. Only a step of ``run`` may ask."""
@@ -122,13 +125,6 @@ class Workspace:
         except errors.UsageError:
             return False  # the ring refuses it too
 
-    def answer(self, request: AtomicRequest) -> AtomicDone:
-        """The step of a plain request."""
-        done, after = self.decide(request)
-        if after is not None:
-            self.writes[request.names[0]] = after
-        return done
-
     def decide(self, request: AtomicRequest) -> tuple[AtomicDone, KeyCopy | None]:
         """The answer to a request, and the new state of its key, if it gets one."""
         self.named.add(name := request.names[0])
@@ -154,7 +150,8 @@ class Workspace:
         expires_ms = ttl_ms and self._keys.scope.clock.wall_ms() + ttl_ms
         if request.keeps_expiry and before.content and changed.content:
             expires_ms, ttl_ms = before.expires_ms, before.ttl_ms
-        return outcome.reply(0), KeyCopy(changed.version, changed.content, expires_ms, ttl_ms)
+        after = KeyCopy(changed.version, changed.content, expires_ms, ttl_ms)
+        return AtomicDone(0, outcome.applied, outcome.version, outcome.content, expires_ms), after
 
     def _read(self, name: bytes) -> Call[AtomicDone]:
         try:

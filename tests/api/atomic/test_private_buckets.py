@@ -150,7 +150,9 @@ REFUSED = {
     "watch": ("k",),
     "wait": ("k", None),
     "query": ("i", 1),
-    "check_index": ("i",),
+    **dict.fromkeys(["check_index", "drop_index"], ("i",)),
+    "create_index": (Index("i", int),),
+    "indexes": (),
 }
 
 

@@ -17,6 +17,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from dynamokv.api.calls import Call, Scope
+from dynamokv.api.pending_writes import PendingWrites
 from dynamokv.api.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError
 from dynamokv.testing.session import LockedCluster
@@ -49,7 +50,13 @@ class Host:
     def __init__(self, world: World, process: Process) -> None:
         self.process = process
         self.scheduler = PausingScheduler(LockedCluster(world.cluster), process)
-        self.scope = Scope(budget_ms=world.plan.budget_ms, clock=process.clock, copies={})
+        self.scope = Scope(
+            budget_ms=world.plan.budget_ms,
+            clock=process.clock,
+            copies={},
+            catalogs={},
+            pending=PendingWrites(),
+        )
         self.awake_since_ns = world.now_ns
         self.on_tick: list[Callable[[], None]] = []
         self._world = world

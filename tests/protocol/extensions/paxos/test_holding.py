@@ -15,7 +15,7 @@ from dynamokv.protocol.extensions.paxos.transaction_counts import (
     TransactionCounts,
 )
 from dynamokv.wire.messages import Cause, FailedCode
-from dynamokv.wire.messages.atomic import Action, decode_outcome
+from dynamokv.wire.messages.atomic import Action, dated_token, decode_outcome, integer
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.intents import HELD_MS, Release, intent_in
 from dynamokv.wire.stored.registers import Register
@@ -217,3 +217,18 @@ def test_an_intent_takes_two_whole_values_and_shows_earlier_clients_only_the_old
             decide(OLD, request._replace(content=content), 2, NOW_MS)
     with pytest.raises(ValueError, match="1 MiB"):
         decide(OLD, write(new + b"!"), 2, NOW_MS)
+
+
+@pytest.mark.parametrize(("new", "number"), [(integer(7), 7), (b"\0new", 0), (b"", 0)])
+def test_the_commit_of_a_named_request_is_remembered_as_a_plain_write(new, number):
+    named = commit()
+    question = release(Release.UNDO, token=named.token)._replace(content=b"")
+    assert not decide(after(hold(new)), question, 9, NOW_MS).outcome.applied
+    committed = after(hold(new), named)
+    for retry in question, increment(1, token=named.token):
+        assert decide(committed, retry, 9, NOW_MS) == ((True, 2, integer(number), 0), None)
+
+
+def test_any_other_commit_is_remembered_with_its_own_version():
+    dated = commit(token=dated_token(NOW_MS, bytes(6)))
+    assert after(hold(), dated).outcome_of(dated.token) == (3, 0)

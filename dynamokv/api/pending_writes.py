@@ -1,0 +1,41 @@
+"""The atomic writes that one thread has under way, linked by key in the order of their calls.
+
+Plain writes keep their order by being sent in it, and writes with indexes by taking turns. When a
+bucket gets its first index, or loses its last, a key may have writes of both kinds under way. These
+links let ``atomic/indexed_writes.py`` put them all into one queue.
+
+Every atomic write passes here, so ``atomic_request.ask`` keeps the links without a function call.
+Calls of different threads have no order, and so no lock is needed.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import Any
+
+
+class PendingWrite:
+    """One write.
+
+    Attributes:
+        earlier: the write of the same key that was under way when this one began.
+        is_indexed: it takes turns, or is about to. Later writes must not be sent past it.
+        turn: its ``TransactionTurn``, once it is in the key's queue.
+    """
+
+    earlier: PendingWrite | None = None
+    is_indexed = is_over = False
+    turn: Any = None
+
+    def leave_queue(self, *, is_served: bool = False) -> None:
+        """Give up the turn, and let later writes be sent at once."""
+        turn, self.turn, self.is_indexed = self.turn, None, False
+        if turn is not None:
+            turn.leave(is_served=is_served)
+
+
+class PendingWrites(threading.local):
+    """Those of one handle. ``latest`` has the last one of each storage name."""
+
+    def __init__(self) -> None:
+        self.latest: dict[bytes, PendingWrite] = {}
