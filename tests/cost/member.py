@@ -116,7 +116,7 @@ class Store(AsyncStore):
             return runtime
 
         self._session = RingConnection(opened, "")
-        self._scope = Scope(level=level, clock=clock)
+        self._scope = Scope(level=level, clock=clock, catalogs={})
         loop.run_until_complete(self._session.open())
 
 

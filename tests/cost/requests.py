@@ -35,7 +35,7 @@ from tests.cost.counting import Cost, cost_of
 from tests.cost.general_path import general_get, put_with_context
 from tests.cost.member import Loop, Member, Still, Writes
 from tests.cost.ring import Ring, allow_counters
-from tests.cost.transactions import cost_of_kind
+from tests.cost.transactions import cost_of_kind, cost_with_stored_index
 from tests.support.handles import runtime_of
 
 HERE, FIRST, SECOND = samples.NODES
@@ -297,5 +297,6 @@ REQUESTS: Final[dict[str, Callable[[], Cost]]] = {
     "members: put of an atomic item": partial(cost_of_kind, "item"),
     "members: transaction of two keys": partial(cost_of_kind, "transfer"),
     "members: put that keeps its index entry": partial(cost_of_kind, "keeping"),
+    "members: put that keeps its entry in a stored index": cost_with_stored_index,
     "members: put that moves its index entry": partial(cost_of_kind, "moving"),
 }

@@ -55,7 +55,8 @@ CALLS_MAX = {
     "members: atomic put": 302,
     "members: put of an atomic item": 312,
     "members: transaction of two keys": 1960,
-    "members: put that keeps its index entry": 845,
+    "members: put that keeps its index entry": 750,
+    "members: put that keeps its entry in a stored index": 540,
     "members: put that moves its index entry": 3090,
 }
 """Calls of Python functions. ``python -m tests.cost`` also reports bytecodes, which have no bound:
@@ -108,3 +109,5 @@ def test_no_request_costs_more_than_it_did() -> None:
     for place in "member", "ring":
         assert found[f"{place}: incr of a counter"][0] <= 1.3 * found[f"{place}: put"][0]
     assert found["members: put of an atomic item"][0] <= 1.1 * found["members: atomic put"][0]
+    kept = found["members: put that keeps its entry in a stored index"][0]
+    assert kept <= 2.3 * found["members: atomic put"][0]

@@ -1,12 +1,14 @@
 """Every write keeps the stored indexes of its bucket, in a handle that has declared nothing."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import count
 
 import pytest
 
-from dynamokv import Index, UniqueViolation, UsageError, limits
+from dynamokv import REPLACE_NOTHING, Index, SiblingsError, UniqueViolation, UsageError, limits
 from dynamokv.api import ring_level
 from dynamokv.api.atomic import calls, index_catalog
 from dynamokv.api.atomic.index_upkeep import REFRESH_SECONDS
@@ -238,14 +240,20 @@ def test_the_writes_of_a_key_keep_their_order_while_a_handle_learns(users, opera
         users["other"] = 0
         operator.drop("tag")
 
+    calls_made = count(1)
+
+    async def count_on(bucket):
+        for _ in range(3):
+            assert next(calls_made) == await bucket.incr("n")
+
     async def write(bucket):
         tasks = [asyncio.create_task(bucket.put("other", 1))]
-        for _ in range(30):
-            tasks += [asyncio.create_task(bucket.incr("n"))]
+        for _ in range(10):
+            tasks += [asyncio.create_task(count_on(bucket))]
             await asyncio.sleep(0)
-        return (await asyncio.gather(*tasks))[1:]
+        await asyncio.gather(*tasks)
 
-    assert asyncio.run(write(users.asyncio)) == [*range(1, 31)]
+    asyncio.run(write(users.asyncio))
     assert not scope_of(users).pending.latest
 
 
@@ -295,10 +303,10 @@ def test_twins_with_one_request_id_are_applied_once(simulated, operator, key):
     operator.create(NUMBER)
     twins = [simulated[n].atomic(key, indexes=[NUMBER]).asyncio for n in range(3)]
 
-    async def count():
+    async def twice():
         return await asyncio.gather(*(it.incr("n", request="once") for it in twins))
 
-    assert asyncio.run(count()) == [1, 1, 1]
+    assert asyncio.run(twice()) == [1, 1, 1]
     assert (simulated[0].atomic(key)["n"], operator.entries("number")) == (1, 1)
 
 
@@ -315,3 +323,27 @@ def test_a_twin_that_comes_and_goes_before_the_hold_is_noticed(simulated, key, m
     monkeypatch.setattr(IndexedWrite, "_first_answer", then_the_twin)
     assert simulated[0].atomic(key, indexes=[NUMBER]).add("n", 1, request="once")
     assert ([*plain], Operator(simulated, key).entries("number")) == ([], 0)
+
+
+@pytest.mark.slow
+def test_threads_and_a_large_batch_of_a_real_handle(kv, key):
+    users = kv.atomic(key)
+    users.create_index(Index("name", each="names", unique=True))
+    users.batch_put({str(n): {"names": [n, -n]} for n in range(200)}).raise_for_errors()
+
+    def claim(n):
+        with suppress(UniqueViolation):
+            return users.add(f"rival {n}", {"names": ["wanted", f"own {n}"]})
+
+    with ThreadPoolExecutor(8) as pool:
+        assert [*pool.map(claim, range(8))].count(True) == 1
+    assert users.check_index("name") == (201, 0, 0, [])
+
+
+def test_siblings_name_their_partition_key_too(store, key):
+    items = store.bucket(key, resolver="keep_all").ordered("p")
+    for value in 1, 2:
+        items.put("k", value, context=REPLACE_NOTHING)
+    with pytest.raises(SiblingsError, match="partition key 'p'") as siblings:
+        items.get("k")
+    assert siblings.value.partition_key == "p"
