@@ -6,7 +6,7 @@ it. ``atomic/indexed_writes.py`` then makes it a transaction. So no caller has t
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from xxhash import xxh3_128_digest
 
@@ -19,9 +19,6 @@ from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import ANY_VERSION, NO_TOKEN, Action
-
-if TYPE_CHECKING:
-    from dynamokv.api.atomic.indexed_writes import IndexedWrite
 
 _CHANGES: Final = (Action.WRITE, Action.INCREMENT, Action.TOUCH)
 
@@ -76,7 +73,7 @@ def ask(
             latest[name] = pending
             is_known = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs
             if scope.indexes or is_known or (earlier and earlier.is_indexed):
-                indexed = _indexed_write(scope, name, pending, timeout, until)
+                indexed = scope.indexed_write(scope, name, pending, timeout, until)
         while True:
             fields = 0, 0, budget_ms, names, action, content, expected, ttl_ms, keeps_expiry
             message = tuple.__new__(m.AtomicRequest, fields + (token, again))  # noqa: RUF005
@@ -93,7 +90,7 @@ def ask(
             if m.Cause.INDEXED in reply.cause:
                 if pending is None:
                     raise _refusal_of(name, reply)
-                indexed = indexed or _indexed_write(scope, name, pending, timeout, until)
+                indexed = indexed or scope.indexed_write(scope, name, pending, timeout, until)
                 was_refused, again = True, False  # it rules out the earlier attempts too
                 continue
             if m.Cause.HELD in reply.cause and waits:
@@ -111,16 +108,6 @@ def ask(
                 del latest[name]
             if pending.turn is not None:
                 pending.leave_queue()
-
-
-def _indexed_write(
-    scope: Scope, name: bytes, pending: PendingWrite, timeout: Duration | None, until: float
-) -> IndexedWrite:
-    from dynamokv.api.atomic.indexed_writes import IndexedWrite  # few applications need it
-
-    if not scope.prefix:  # its keys are storage names
-        scope = scope._replace(prefix=name[: name[0] - TO_PREFIX_BYTES])
-    return IndexedWrite(scope, pending, timeout, until)
 
 
 def _outlast(

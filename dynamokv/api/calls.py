@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Mapping
 from datetime import timedelta
 from functools import partial
-from typing import Any, Final, Literal, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Literal, NoReturn, Protocol, TypeAlias, TypeVar
 from weakref import ref
 
 from dynamokv import errors, limits
@@ -23,7 +23,6 @@ from dynamokv.api.receipts import REPLACE_NOTHING, Entry, Receipt
 from dynamokv.api.replies import error_of, hex_of, receipt_in, whole_key
 from dynamokv.api.resolvers import Resolver, ResolverName, keep_all, latest, resolve, resolver_of
 from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value, evictable_value
-from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.ports import Clock, Serializer
 from dynamokv.runtime.system.clocks import SystemClock
 from dynamokv.types import REGIONAL, SINGLES, SLOPPY, Consistency
@@ -110,8 +109,8 @@ class Copies(Protocol):
         """This process has written these keys, or may have. Any thread may call."""
 
 
-_PROCESS_COPIES: Final[dict[ref[Copies], None]] = {}
-forks.in_child(_PROCESS_COPIES.clear)
+PROCESS_COPIES: Final[dict[ref[Copies], None]] = {}
+forks.in_child(PROCESS_COPIES.clear)
 
 
 class Lookups:
@@ -121,11 +120,14 @@ class Lookups:
     hits = misses = with_siblings = 0
 
 
-_PROCESS_LOOKUPS: Final = Lookups()
-forks.in_child(vars(_PROCESS_LOOKUPS).clear)
+PROCESS_LOOKUPS: Final = Lookups()
+forks.in_child(vars(PROCESS_LOOKUPS).clear)
 
 _DEFAULT_CATALOGS: Final[dict[bytes, Any]] = {}
-"""For a scope that is made without ``scope_of``, and so belongs to no handle."""
+
+
+def _without_handle(*_: object) -> NoReturn:
+    raise errors.UsageError("the bucket has indexes: write it through a member or a client")
 
 
 class Scope(NamedTuple):
@@ -148,6 +150,7 @@ class Scope(NamedTuple):
         indexes: the ``DeclaredIndexes`` of the bucket object, if it has any.
         catalogs: what the handle knows of stored indexes: a ``KnownCatalog`` by bucket prefix.
         pending: the handle's atomic writes that are under way.
+        indexed_write: makes an ``IndexedWrite``, which stands above the calls that need it.
     """
 
     prefix: bytes = row_keys.name_of(b"", b"")
@@ -161,15 +164,16 @@ class Scope(NamedTuple):
     kind: KeyKind | None = ORDINARY
     key_bytes_max: int = limits.KEY_BYTES_MAX
     clock: Clock = SYSTEM_CLOCK
-    copies: dict[ref[Copies], None] = _PROCESS_COPIES
+    copies: dict[ref[Copies], None] = PROCESS_COPIES
     copy_limits: tuple[int, int] = (limits.LOCAL_COPIES_MAX, limits.LOCAL_COPIES_BYTES_MAX)
-    lookups: Lookups = _PROCESS_LOOKUPS
+    lookups: Lookups = PROCESS_LOOKUPS
     cluster: str = ""
     intercept: Callable[[m.AtomicRequest], Call[m.AtomicDone]] | None = None
     failed_batches: list[Any] | None = None
     indexes: Any = ()
     catalogs: dict[bytes, Any] = _DEFAULT_CATALOGS
     pending: PendingWrites = PendingWrites()
+    indexed_write: Callable[..., Any] = _without_handle
 
     def name(self, key: Key) -> bytes:
         """The storage name of a key, which includes the bucket.
@@ -326,22 +330,6 @@ class Scope(NamedTuple):
         """These settings, for plain values."""
         typed = self.serializer
         return self._replace(serializer=typed.inner) if type(typed) is TypedSerializer else self
-
-
-def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> Scope:
-    """The defaults of a member or a client. One with its own clock is a simulated process."""
-    return Scope(
-        level=int(config.consistency),
-        budget_ms=max(1, round(config.request_timeout * 1000)),
-        serializer=CBOR if config.serializer is None else config.serializer,
-        clock=clock,
-        copies=_PROCESS_COPIES if clock is SYSTEM_CLOCK else {},
-        copy_limits=(config.local_copies_max, config.local_copies_bytes_max),
-        lookups=_PROCESS_LOOKUPS if clock is SYSTEM_CLOCK else Lookups(),
-        cluster=config.cluster,
-        catalogs={},
-        pending=PendingWrites(),
-    )
 
 
 # --- reading --------------------------------------------------------------------------------------

@@ -12,6 +12,7 @@ from dynamokv.api import calls
 from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
 from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.management import AsyncClientRole, BlockingClientRole
+from dynamokv.api.scopes import scope_of
 from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.policy import SharingPolicy
@@ -53,7 +54,7 @@ class RealClient(ABC):
         # Arguments that were not given come from the environment, the file and the defaults.
         explicit = given({"nodes": nodes, "cluster": cluster})
         self.config = ClientConfig.load(config, **explicit, **overrides)
-        self._scope = calls.scope_of(self.config)
+        self._scope = scope_of(self.config)
         if connect_timeout is None:
             self._set_up(calls.milliseconds("timeout", timeout) / 1000)
         elif timeout is CONNECT_SECONDS:
@@ -126,7 +127,7 @@ class Client(RealClient, BlockingClientRole, ThreadHandle):
     def _lazy(cls, config: ClientConfig, timeout: Duration, key: Hashable) -> Self:
         """A client that connects at its first use. Those with equal keys share a connection."""
         client = cls.__new__(cls)
-        client.config, client._scope = config, calls.scope_of(config)
+        client.config, client._scope = config, scope_of(config)
         seconds = calls.milliseconds("timeout", timeout) / 1000
         client._session = LazySession(
             SharingPolicy(partial(_session, config, seconds), THREAD_NAME, key)

@@ -13,6 +13,7 @@ from dynamokv.api.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES,
 from dynamokv.api.generics import StatusT
 from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.management import AsyncMemberRole, BlockingMemberRole, MemberRole
+from dynamokv.api.scopes import scope_of
 from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.policy import SharingPolicy
@@ -91,7 +92,7 @@ class RealMember(MemberRole):
         self.config, in_url = load_member(address, {**explicit, **overrides})
         if timeout is JOIN_SECONDS:
             timeout = in_url or timeout
-        self._scope = calls.scope_of(self.config)
+        self._scope = scope_of(self.config)
         self._set_up(calls.milliseconds("timeout", timeout) / 1000)
 
     @abstractmethod
@@ -228,7 +229,7 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
     def _lazy(cls, config: NodeConfig, timeout: Duration, key: Hashable) -> Self:
         """A member that joins at its first use. Those with equal keys share a connection."""
         node = cls.__new__(cls)
-        node.config, node._scope = config, calls.scope_of(config)
+        node.config, node._scope = config, scope_of(config)
         seconds = calls.milliseconds("timeout", timeout) / 1000
         node._session = LazySession(
             SharingPolicy(lambda: node._new_session(seconds), THREAD_NAME, key)

@@ -23,6 +23,7 @@ from dynamokv import limits
 from dynamokv.api import calls
 from dynamokv.api.handles import Closing
 from dynamokv.api.internals import Internals
+from dynamokv.api.scopes import scope_of
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError, repr_of
 from dynamokv.ring.record_plan import due_regions
@@ -167,7 +168,7 @@ class Ring(Closing):
             self._place(f"{name}:1", config)
             process = self.cluster.client(name, *config.nodes, **client_settings(config))
             session = SimulatedSession(self._run, process)
-            client = SimulatedClient(session, calls.scope_of(config, process.clock), config)
+            client = SimulatedClient(session, scope_of(config, process.clock), config)
             self._participants.clients.append(client)
             session.serve(seconds)
         return client
@@ -432,7 +433,7 @@ class Ring(Closing):
         """Start a member on a new machine."""
         self._place(machine.address, config)
         process = self.cluster.start(machine, **member_settings(config, seeds))
-        scope = calls.scope_of(config, machine.clock)
+        scope = scope_of(config, machine.clock)
         return SimulatedNode(SimulatedSession(self._run, process), scope, config)
 
     def _place(self, address: str, config: NodeConfig | ClientConfig) -> None:

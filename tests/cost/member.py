@@ -11,6 +11,7 @@ import pytest
 from benchmarks.micro import samples
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.calls import Scope
+from dynamokv.api.scopes import keeping_indexes
 from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.runtime.calls.observer import CallObserver
 from dynamokv.runtime.cold_reads.read_pool import ReadPool
@@ -116,7 +117,7 @@ class Store(AsyncStore):
             return runtime
 
         self._session = RingConnection(opened, "")
-        self._scope = Scope(level=level, clock=clock, catalogs={})
+        self._scope = keeping_indexes(Scope(level=level, clock=clock))
         loop.run_until_complete(self._session.open())
 
 

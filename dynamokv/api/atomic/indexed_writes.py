@@ -22,7 +22,7 @@ from dynamokv.api.atomic.commit import attempt_of, run_transaction
 from dynamokv.api.atomic.index_upkeep import REFUSALS, IndexUpkeep
 from dynamokv.api.atomic.queueing import TransactionTurn
 from dynamokv.api.atomic.workspace import Workspace
-from dynamokv.api.atomic_request import FenceRefusal, ask
+from dynamokv.api.atomic_request import TO_PREFIX_BYTES, FenceRefusal, ask
 from dynamokv.api.batches import IN_GROUPS
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.held_keys import HeldKeys
@@ -38,8 +38,15 @@ class IndexedWrite:
     """One call. ``until`` is its deadline, which the default timeout moves while it is queued."""
 
     def __init__(
-        self, scope: Scope, pending: PendingWrite, timeout: Duration | None, until: float
+        self,
+        scope: Scope,
+        name: bytes,
+        pending: PendingWrite,
+        timeout: Duration | None,
+        until: float,
     ) -> None:
+        if not scope.prefix:  # its keys are storage names
+            scope = scope._replace(prefix=name[: name[0] - TO_PREFIX_BYTES])
         self._scope, self._pending, self._timeout, self.until = scope, pending, timeout, until
         self._now, self._has_turn, self.has_run = scope.clock.monotonic, False, False
         self._upkeep = IndexUpkeep(scope)

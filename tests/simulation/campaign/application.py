@@ -17,7 +17,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from dynamokv.api.calls import Call, Scope
-from dynamokv.api.pending_writes import PendingWrites
+from dynamokv.api.scopes import keeping_indexes
 from dynamokv.api.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError
 from dynamokv.testing.session import LockedCluster
@@ -50,12 +50,8 @@ class Host:
     def __init__(self, world: World, process: Process) -> None:
         self.process = process
         self.scheduler = PausingScheduler(LockedCluster(world.cluster), process)
-        self.scope = Scope(
-            budget_ms=world.plan.budget_ms,
-            clock=process.clock,
-            copies={},
-            catalogs={},
-            pending=PendingWrites(),
+        self.scope = keeping_indexes(
+            Scope(budget_ms=world.plan.budget_ms, clock=process.clock, copies={})
         )
         self.awake_since_ns = world.now_ns
         self.on_tick: list[Callable[[], None]] = []

@@ -14,7 +14,7 @@ from random import Random
 from typing import Final
 
 from dynamokv import ClientConfig, NodeConfig, QuorumError
-from dynamokv.api.calls import scope_of
+from dynamokv.api.scopes import scope_of
 from dynamokv.testing.handles import SimulatedClient, SimulatedNode
 from dynamokv.testing.ring import client_settings, member_settings
 from dynamokv.testing.session import LockedCluster, SimulatedSession

@@ -1,0 +1,41 @@
+"""The ``Scope`` of a member or a client, from which those of all its buckets are derived.
+
+Any atomic write may turn out to need a transaction, whose steps are atomic requests again. The
+scope carries that function down to ``atomic_request``, so that no modules import each other.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.api.calls import PROCESS_COPIES, PROCESS_LOOKUPS, SYSTEM_CLOCK, Lookups, Scope
+from dynamokv.api.pending_writes import PendingWrites
+from dynamokv.api.values import CBOR
+from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.ports import Clock
+
+
+def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> Scope:
+    """The defaults of a member or a client. One with its own clock is a simulated process."""
+    scope = Scope(
+        level=int(config.consistency),
+        budget_ms=max(1, round(config.request_timeout * 1000)),
+        serializer=CBOR if config.serializer is None else config.serializer,
+        clock=clock,
+        copies=PROCESS_COPIES if clock is SYSTEM_CLOCK else {},
+        copy_limits=(config.local_copies_max, config.local_copies_bytes_max),
+        lookups=PROCESS_LOOKUPS if clock is SYSTEM_CLOCK else Lookups(),
+        cluster=config.cluster,
+    )
+    return keeping_indexes(scope)
+
+
+def keeping_indexes(scope: Scope) -> Scope:
+    """These settings, with what one handle needs to write buckets with indexes."""
+    return scope._replace(catalogs={}, pending=PendingWrites(), indexed_write=_indexed_write)
+
+
+def _indexed_write(*arguments: Any) -> Any:
+    from dynamokv.api.atomic.indexed_writes import IndexedWrite  # few applications need it
+
+    return IndexedWrite(*arguments)
