@@ -16,7 +16,7 @@ from uuid import UUID
 import httpx2
 from fastapi import FastAPI, HTTPException, Query, Request
 from fastapi.responses import JSONResponse
-from pydantic import AwareDatetime, BaseModel, Field
+from pydantic import AfterValidator, AwareDatetime, BaseModel, Field
 
 import dynamokv
 from dynamokv import (
@@ -65,7 +65,9 @@ class Invoice(BaseModel):
 
 
 class User(BaseModel):
-    email: str = Field(pattern=r"^[!-~]+@[!-~]+$", max_length=254)
+    email: Annotated[str, AfterValidator(str.lower)] = Field(
+        pattern=r"^[!-~]+@[!-~]+$", max_length=254
+    )
 
 
 class Page(BaseModel):
@@ -73,6 +75,13 @@ class Page(BaseModel):
 
     orders: list[Order]
     after: str | None
+
+
+by_email = Index[User]("email", field="email", unique=True)
+unpaid = Index[Invoice](
+    "status", lambda it: None if it.status == "paid" else (it.status, it.order.placed)
+)
+"""It leaves out paid invoices, which would outgrow one partition key."""
 
 
 def history(kv: AsyncStore, customer: str) -> AsyncOrderedBucket[Order]:
@@ -88,16 +97,22 @@ def outbox(kv: AsyncStore) -> AsyncOrderedAtomicBucket[Order]:
 
 
 def users(kv: AsyncStore) -> AsyncAtomicBucket[User]:
-    by_email = Index[User]("email", lambda user: user.email.lower(), unique=True)
+    """The declaration keeps addresses unique from the first request, before the index is stored."""
     return kv.atomic("users", type=User, indexes=[by_email])
 
 
 def invoices(kv: AsyncStore) -> AsyncAtomicBucket[Invoice]:
-    """The index leaves out paid invoices, which would outgrow one partition key."""
-    unpaid = Index[Invoice](
-        "status", lambda it: None if it.status == "paid" else (it.status, it.order.placed)
-    )
     return kv.atomic("invoices", type=Invoice, indexes=[unpaid])
+
+
+async def store_indexes(kv: AsyncStore) -> None:
+    """From then on, no script or command can bypass them. This waits while the ring is split, so
+    it runs beside the service."""
+    try:
+        await users(kv).create_index(by_email)
+        await invoices(kv).create_index(unpaid)
+    except dynamokv.DynamoKVError as error:
+        log.warning("the indexes will be stored at the next start, after %r", error)
 
 
 async def save(order: Order, bucket: AsyncOrderedBucket[Order]) -> dynamokv.Receipt:
@@ -164,9 +179,10 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
         asyncio.TaskGroup() as tasks,
     ):
         app.state.kv = kv
-        worker = tasks.create_task(billing_worker(kv, payments))
+        jobs = [*map(tasks.create_task, (store_indexes(kv), billing_worker(kv, payments)))]
         yield
-        worker.cancel()
+        for job in jobs:
+            job.cancel()
 
 
 app = FastAPI(title="Orders", lifespan=lifespan)
@@ -182,6 +198,7 @@ async def overloaded(_: Request, error: Exception) -> JSONResponse:
     return JSONResponse({"detail": str(error)}, 429)
 
 
+@app.exception_handler(dynamokv.IndexNotReady)
 @app.exception_handler(dynamokv.QuorumError)
 async def unavailable(_: Request, error: Exception) -> JSONResponse:
     return JSONResponse({"detail": str(error)}, 503)

@@ -148,6 +148,11 @@ async def check_bills(seeds: list[str], orders: list[Order], provider: Provider)
         due = sorted((order.customer, CENTS[order.product]) for order in orders)
         await expect(queue_and_charges, ([], due))
         assert [it.status async for _, it in invoices(kv).items()] == ["paid"] * len(orders)
+
+        async def states() -> list[str]:
+            return [it.state for it in await invoices(kv).indexes()]
+
+        await expect(states, ["ready"])
         assert await invoices(kv).check_index("status") == (len(orders), 0, 0, [])
     assert provider.repeats, "nobody has repeated the charge of the killed worker"
 

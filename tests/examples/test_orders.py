@@ -135,6 +135,16 @@ def test_an_address_belongs_to_one_customer_until_it_is_changed(kv):
         assert ask(kv, "PUT", f"/customers/{customer}", json={"email": email}).status_code == code
 
 
+def test_a_script_cannot_bypass_the_indexes(kv):
+    asyncio.run(service.store_indexes(kv.asynchronous))
+    kv.atomic("users")["ada"] = {"email": "a@example.com"}
+    assert ask(kv, "PUT", "/customers/bob", json={"email": "A@example.com"}).status_code == 409
+    with pytest.raises(dynamokv.UsageError, match="status"):
+        kv.atomic("invoices")["1"] = {}
+    place(kv, 1)
+    assert bill(kv, Provider()) == [450]
+
+
 def test_wrong_requests_are_refused(kv):
     for fields in ({"customer": "a" * 2000}, {"product": "gold"}, {"placed": "2026-01-01T12:00"}):
         assert place(kv, 1, **fields) == 422
