@@ -98,6 +98,7 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
     from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
     from dynamokv.api.atomic.calls import AtomicEntry
+    from dynamokv.api.atomic.index_catalog import StoredIndex
     from dynamokv.api.atomic.index_checks import IndexReport
     from dynamokv.api.atomic.index_definitions import Index
     from dynamokv.api.atomic.index_queries import IndexMatch
@@ -246,6 +247,7 @@ __all__ = [  # noqa: RUF022  # In the order of ``sorted``, also the constant.
     "StorageEngine",
     "StorageError",
     "Store",
+    "StoredIndex",
     "Subscription",
     "TooManySiblings",
     "Transaction",

@@ -6,6 +6,7 @@ from dynamokv.api.asynchronous import AsyncBucket, AsyncOrderedBucket, AsyncStor
 from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
 from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
 from dynamokv.api.atomic.calls import AtomicEntry
+from dynamokv.api.atomic.index_catalog import StoredIndex
 from dynamokv.api.atomic.index_checks import IndexReport
 from dynamokv.api.atomic.index_definitions import Index
 from dynamokv.api.atomic.index_queries import IndexMatch
