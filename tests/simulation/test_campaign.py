@@ -28,6 +28,10 @@ COMMON_STATES = {
     "damage": {"collected", "doubts"},
     "disks": {"calls judged on a withdrawn member", "trees replayed from their journal"},
     "floors": {"floors raised"},
+    "indexes": {
+        *("stored indexes: built", "stored indexes: dropped", "stored indexes: matches"),
+        "stored indexes: writes of 0.7.0 refused",
+    },
     "regrouping": {"regrouped", "member down in a regrouping"},
     "removals": {"removed by the ring", "returned as a new member"},
     "sloppy": {"coordinated by a fallback member", "puts that had to succeed"},

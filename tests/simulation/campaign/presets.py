@@ -18,6 +18,7 @@ from tests.simulation.campaign.applications import (
     counters,
     ordered_buckets,
     sloppy_levels,
+    stored_indexes,
     transactions,
 )
 from tests.simulation.campaign.checkers import copies, regions, survival
@@ -599,6 +600,27 @@ COPIES: Final = Preset(
     rare_states=copies.RARE_STATES,
 )
 
+INDEXES: Final = Preset(
+    layout=TRANSACTIONS.layout
+    | {
+        "partitions": [1, 2, 4],
+        "engine": one_in(3, "lsm", "memory"),
+        "bound": BOUNDS + [{}] * 40,
+        "rate_limit": one_in(10, 20.0, 0.0),
+        "scan_page_items": [2, SCAN_PAGE_ITEMS],
+        "client_release": one_in(3, "0.7.0", ""),
+        "before an upgrade": one_in(12, before_upgrade, {}),
+        "operations_per_second": 1.0,
+    },
+    faults={name: 0.03 for name, it in FAMILIES.items() if not it.lossy and it.seconds_min <= 6}
+    | TRANSACTIONS.faults
+    | dict.fromkeys(("one-way cut", "held messages", "loss", "slow disk"), 0.25),
+    scales=(0.3, 0.6, 1.0),
+    strengths=(0.5, 1.0, 2.0),
+    applications={"stored indexes": [5]},
+    rare_states=stored_indexes.RARE_STATES,
+)
+
 PRESETS: Final = {
     "campaign": CAMPAIGN,
     "marathon": MARATHON,
@@ -620,6 +642,7 @@ PRESETS: Final = {
         applications={"clears": [3], "atomic keys": [1]},
     ),
     "transactions": TRANSACTIONS,
+    "indexes": INDEXES,
     "leases": LEASES,
     "removals": REMOVALS,
     "regrouping": replace(

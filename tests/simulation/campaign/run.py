@@ -49,6 +49,7 @@ from tests.simulation.campaign.inspection import dead_rows, remembered, stored, 
 from tests.simulation.campaign.outcome import Outcome
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS, Plan
 from tests.simulation.campaign.quiet_phase import AWAY_SECONDS, PACE_SECONDS, QuietPhase
+from tests.simulation.campaign.tasks import VirtualForTurn
 from tests.simulation.campaign.trees import differing_owners, small_trees_saved, wrong_trees
 from tests.simulation.campaign.world import World
 from tests.simulation.campaign.writes import Writes
@@ -91,6 +92,9 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
         patch.object(limits, "RANGE_ROWS_MAX", plan.range_rows),
         patch("dynamokv.runtime.commits.gaps.COST_MIN", 1 / 8),  # one marker makes a gap
         patch("dynamokv.util.gil.urandom", Random(f"{plan.seed} ids").randbytes),
+        patch("dynamokv.api.turns.ForTurn", VirtualForTurn),
+        patch("dynamokv.api.atomic.index_builds.STEP_ITEMS", plan.scan_page_items),
+        patch("dynamokv.api.atomic.index_checkpoints.PATIENCE_MS", 400),  # so builders overlap
         patch.multiple(counters, REST_MIN_MS=shortest_ms, REST_MAX_MS=longest_ms),
     ):
         run.play()

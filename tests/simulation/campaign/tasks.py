@@ -9,14 +9,18 @@ from contextlib import suppress
 from contextvars import Context
 from math import inf
 from types import coroutine
+from typing import Final
 
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.scheduler import Task
 from dynamokv.api.sessions.turnstile import Turnstile
+from dynamokv.api.waiting import Wait
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing.handles import AsyncSimulatedClient
 from dynamokv.testing.session import SimulatedScheduler
 from dynamokv.wire.stored.key_kinds import COUNTERS
+
+POLL_SECONDS: Final = 0.005
 
 
 @coroutine
@@ -25,13 +29,26 @@ def pause(seconds):
 
 
 class PausingScheduler(SimulatedScheduler):
-    """Serves the only wait of these calls that is not for a reply: a pause."""
+    """Serves the pauses of these calls."""
 
     def new_future(self):
         return ThreadFuture()
 
     async def wait_async(self, future, seconds):
         await pause(seconds)
+
+
+class VirtualForTurn(Wait):
+    """Replaces ``ForTurn``, the wait behind a process's other writes of a key, and polls."""
+
+    def __init__(self, turn, seconds):
+        self._turn, self._seconds = turn, seconds
+
+    async def wait_async(self):
+        ahead, left = self._turn.ahead, self._seconds
+        while self._turn.ahead is ahead and left > 0:
+            await pause(min(left, POLL_SECONDS))
+            left -= POLL_SECONDS
 
 
 class NoQueue(Turnstile):

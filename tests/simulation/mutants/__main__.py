@@ -10,6 +10,7 @@ from typing import Final
 from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.hot_keys import HOT_KEYS
 from tests.simulation.mutants.hunt import hunt
+from tests.simulation.mutants.indexes import INDEXES
 from tests.simulation.mutants.key_kinds import KEY_KINDS
 from tests.simulation.mutants.lost_writes import LOST_WRITES
 from tests.simulation.mutants.split_rings import SPLIT_RINGS
@@ -28,6 +29,7 @@ MUTANTS: Final = (
     *HOT_KEYS,
     *TRANSACTION_RULES,
     *TRANSACTIONS,
+    *INDEXES,
     *COPIES,
 )
 

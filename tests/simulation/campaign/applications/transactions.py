@@ -34,7 +34,7 @@ NOT_APPLIED: Final = (
     *(errors.Unavailable, errors.ReadFailed, errors.Overloaded),
     *(errors.UpgradeRequired, errors.UniqueViolation),
 )
-LIMITED_BUCKETS: Final = ("accounts", "claims", "lists", "people", "dynamokv.indexes")
+LIMITED_BUCKETS: Final = ("accounts", "claims", "lists", "people", "staff", "dynamokv.indexes")
 
 RARE_STATES: Final = (
     *("commits", "commits in a worker", "commits with regions", "commits in a split"),
