@@ -2,7 +2,7 @@
 
 Rules:
     - Each error is one line on stderr. The exit status is 2 for arguments and settings, 3 for a key
-      that has no value, 1 for other errors.
+      that has no value, 4 for an index that lacks items, 1 for other errors.
     - Results go to stdout, which may be a pipe that the reader closes early.
     - Commands act on a ring only through public names of the library, so that an application can do
       the same. The exceptions are ``inspect``, ``abandon`` and ``rescue``, which open a member's
@@ -28,11 +28,13 @@ from dynamokv.cli import (
     demo,
     drain,
     export_import,
+    indexes,
     inspection,
     keygen,
     keys,
     member,
     members,
+    query,
     rescue,
     status,
     watch,
@@ -90,6 +92,10 @@ COMMANDS: Final = (
             "delete a key", add_json=False),
     Command("keys", keys.keys_arguments, keys.keys,
             "list the keys that start with a prefix, in no particular order"),
+    Command("query", query.add_arguments, query.run,
+            "print the items that have a value in a stored index, in the order of that index"),
+    Command("index", indexes.add_arguments, indexes.run,
+            "list the stored indexes of atomic buckets, or create, check or drop one"),
     Command("explain", inspection.explain_arguments, inspection.explain,
             "show what each owner holds of a key, and whether a read of it is local"),
     Command("buckets", inspection.buckets_arguments, inspection.buckets,

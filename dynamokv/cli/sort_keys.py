@@ -1,4 +1,4 @@
-"""The notation of ``--sort-key``: the parts of a ``sort_key`` with commas between them.
+"""The notation of ``--sort-key`` and ``query``: the parts of a ``sort_key``, with commas between.
 
 A part is a number, a date or time in ISO 8601, a UUID, or else text. In double quotes it is always
 text, and a quote in it is doubled, as in CSV.
@@ -23,15 +23,18 @@ _UUID: Final = r"(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 
 def parse_sort_key(word: str) -> str:
     """The key with these parts. A key as ``keys`` prints it stays. Raises ``InvalidKey``."""
-    if is_sort_key(word):
-        return word
+    return word if is_sort_key(word) else sort_key(*parse_parts(word))
+
+
+def parse_parts(word: str) -> tuple[SortKeyPart, ...]:
+    """The parts that a word stands for. Raises ``InvalidKey``."""
     parts = re.findall(_PART, f"{word},")
     if "".join(parts) != f"{word},":
         raise InvalidKey(
             f"{word!r:.80} has an empty part or a stray quote: write parts as in "
             '2027-01-09,7,"tea, green"'
         )
-    return sort_key(*[_parsed(it.removesuffix(",").strip()) for it in parts])
+    return tuple(_parsed(it.removesuffix(",").strip()) for it in parts)
 
 
 def _parsed(part: str) -> SortKeyPart:

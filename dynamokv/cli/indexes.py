@@ -1,0 +1,240 @@
+"""The command ``index``: lists, creates, checks and drops the stored indexes of atomic buckets.
+
+Rules:
+    - ``--bucket`` has no default. A forgotten one would index the unnamed bucket, and succeed.
+    - An option of another action is refused, so that ``check --unique`` does not pass for a test.
+    - Items are named by the arguments that ``get`` and ``put`` take for them.
+    - The exit status tells an index that lacks items from a command that has failed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from os import fsencode
+from typing import Any, Final
+
+from dynamokv import (
+    AtomicBucket,
+    Index,
+    IndexReport,
+    Overloaded,
+    QuorumError,
+    UniqueViolation,
+    UsageError,
+)
+from dynamokv.api.calls import Key
+from dynamokv.api.internals import Internals
+from dynamokv.api.replies import shown
+from dynamokv.backup.plain_values import JSON_TYPES, plain
+from dynamokv.cli import connection
+from dynamokv.cli.declared_indexes import no_function
+from dynamokv.cli.text import ProgressBar, printable, quoted, table
+
+EXIT_INCOMPLETE: Final = 4
+"""Exit status for an index that lacks items, so that a script can tell it from an error."""
+
+_OPTIONS: Final = {
+    "list": (),
+    "create": ("field", "each", "sort_by", "unique", "timeout"),
+    "check": ("repair",),
+    "drop": ("timeout",),
+}
+"""Each action, and its own options."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    connection.add_ring(parser)
+    # With nargs="?", Python 3.11 would refuse these two after an option.
+    parser.add_argument(
+        "action",
+        default="list",
+        metavar="[ACTION]",
+        help="list (the default), create, check or drop",
+    ).required = False
+    parser.add_argument("name", metavar="[NAME]", help="the name of the index").required = False
+    add_bucket(parser, required=False)
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--field", metavar="PATH", help="create: index this field, as address.city")
+    source.add_argument("--each", metavar="PATH", help="create: index each element of this list")
+    parser.add_argument(
+        "--sort-by",
+        action="append",
+        metavar="PATH",
+        help="create: sort the matches by this field; repeat it for further fields",
+    )
+    parser.add_argument(
+        "--unique", action="store_true", help="create: refuse a second item with the same fields"
+    )
+    parser.add_argument(
+        "--repair", action="store_true", help="check: add missing entries, and remove stale ones"
+    )
+    parser.add_argument(
+        "--timeout",
+        type=connection.seconds,
+        metavar="TIME",
+        help="create, drop: stop after this time; repeat the command to go on (default: no limit)",
+    )
+
+
+def add_bucket(parser: argparse.ArgumentParser, *, required: bool) -> None:
+    """The option that names a bucket. ``--atomic`` is implied, and taken out of habit."""
+    parser.add_argument(
+        "--bucket", required=required, metavar="NAME", help="the atomic bucket; '' has no name"
+    )
+    parser.add_argument("--atomic", action="store_true", help=argparse.SUPPRESS)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    _check_arguments(arguments)
+    act = {"list": _list, "create": _create, "check": _check, "drop": _drop}[arguments.action]
+    with connection.connected(arguments, [arguments.ring]) as client:
+        return act(client, arguments)
+
+
+def _check_arguments(arguments: argparse.Namespace) -> None:
+    if (action := arguments.action) not in _OPTIONS:
+        raise UsageError(f"after the ring comes list, create, check or drop, not {action!r}")
+    for other, options in _OPTIONS.items():
+        for it in options:
+            if vars(arguments)[it] not in (None, False) and it not in _OPTIONS[action]:
+                raise UsageError(f"--{it.replace('_', '-')} belongs to {other}, not to {action}")
+    if action == "list" and arguments.name is not None:
+        raise UsageError("list takes no NAME: select a bucket with --bucket")
+    if action != "list" and None in (arguments.name, arguments.bucket):
+        raise UsageError(f"name the index and its bucket, as in: {action} email --bucket users")
+    if action == "create" and arguments.field is None and arguments.each is None:
+        raise UsageError("create needs --field PATH, or --each PATH for the elements of a list")
+
+
+def _list(client: connection.Store, arguments: argparse.Namespace) -> int:
+    if arguments.bucket is None:
+        found = Internals(client).stored_indexes()
+    else:
+        bucket = shown(fsencode(arguments.bucket))
+        found = [{"bucket": bucket} | it._asdict() for it in client.atomic(bucket).indexes()]
+    rows = [
+        (quoted(it["bucket"]), quoted(it["name"]), it["state"], _definition(it)) for it in found
+    ]
+    lines = table([("bucket", "index", "state", "definition"), *rows])
+    _print(arguments, lines if rows else ["no index is stored"], found)
+    return 0
+
+
+def _definition(index: dict[str, Any]) -> str:
+    """The options that create this index."""
+    words = [f"--{it}={quoted(index[it])}" for it in ("field", "each") if index[it]]
+    words += [f"--sort-by={quoted(it)}" for it in index["sort_by"]]
+    return " ".join((words or ["(a function)"]) + ["--unique"] * index["unique"])
+
+
+def _create(client: connection.Store, arguments: argparse.Namespace) -> int:
+    options = {it: vars(arguments)[it] for it in ("field", "each", "sort_by", "unique")}
+    index = Index[Any](arguments.name, **options)
+    bucket, latest = client.atomic(fsencode(arguments.bucket)), [IndexReport(0, 0, 0, [])]
+    try:
+        with _progress(bucket, "items read") as show:
+
+            def note(report: IndexReport) -> None:
+                latest[0] = report
+                show(report.items)
+
+            report = bucket.create_index(index, timeout=arguments.timeout, progress=note)
+    except UniqueViolation as error:
+        print(printable(f"dynamokv: {error}"), file=sys.stderr)  # it also names their rivals
+        text = "is not ready: change its duplicates (check lists all), and repeat this command"
+        _print_report(arguments, text, latest[0], error.duplicates)
+        return EXIT_INCOMPLETE
+    read = f": {report.items:,} items were read" if report.items else ""
+    _print_report(arguments, f"is ready{read}", report, [])
+    return 0
+
+
+def _check(client: connection.Store, arguments: argparse.Namespace) -> int:
+    bucket = bucket_with_index(client, arguments)
+    with _progress(bucket, "items checked") as show:
+        report = bucket.check_index(
+            arguments.name, repair=arguments.repair, progress=lambda it: show(it.items)
+        )
+    text = f"had {report.missing:,} missing and {report.stale:,} stale entries"
+    text += f" for {report.items:,} items"
+    if report.missing or report.stale:
+        text += ", which are repaired" if arguments.repair else ": add --repair to correct them"
+    _print_report(arguments, text, report, report.duplicates)
+    return EXIT_INCOMPLETE if report.duplicates or (report.missing and not arguments.repair) else 0
+
+
+def _drop(client: connection.Store, arguments: argparse.Namespace) -> int:
+    bucket = client.atomic(fsencode(arguments.bucket))
+    with _progress(bucket, "entries deleted") as show:
+        was_stored = bucket.drop_index(arguments.name, timeout=arguments.timeout, progress=show)
+    text = "is dropped" if was_stored else "is not stored: nothing was dropped"
+    _print(arguments, [f"{_subject(arguments)} {text}"], {"dropped": was_stored})
+    return 0
+
+
+def bucket_with_index(client: connection.Store, arguments: argparse.Namespace) -> AtomicBucket[Any]:
+    """The bucket of the arguments. Raises ``UsageError`` unless a command can use their index."""
+    bucket: AtomicBucket[Any] = client.atomic(fsencode(arguments.bucket))
+    stored = {it.name: it for it in bucket.indexes()}
+    if arguments.name not in stored:
+        others = f", but only {', '.join(map(repr, stored))}" if stored else ""
+        raise UsageError(
+            f"{_subject(arguments)} is not stored in the ring{others}. A command cannot use an "
+            "index that is only declared: store it with the command `index RING create`"
+        )
+    if stored[arguments.name].definition is None:
+        raise UsageError(no_function(arguments.name))
+    return bucket
+
+
+def item_named(partition_key: Key | None, key: Key) -> str:
+    """The arguments that name an item within its bucket."""
+    return ("" if partition_key is None else f"--ordered={quoted(partition_key)} ") + quoted(key)
+
+
+def _subject(arguments: argparse.Namespace) -> str:
+    return f"the index {arguments.name!r} of --bucket={quoted(arguments.bucket)}"
+
+
+@contextmanager
+def _progress(bucket: AtomicBucket[Any], unit: str) -> Iterator[Callable[[int], None]]:
+    """Shows a count against the size of the bucket, which only a terminal is worth asking for."""
+    total = 0
+    if sys.stderr.isatty():
+        with suppress(QuorumError, Overloaded):  # the work itself outlasts these
+            total = bucket.estimated_count()
+    with ProgressBar(sys.stderr) as bar:
+        yield lambda count: bar.show(min(1, count / total) if total else 0, f"{count:,} {unit}")
+
+
+def _print_report(
+    arguments: argparse.Namespace,
+    text: str,
+    report: IndexReport,
+    duplicates: Sequence[tuple[Key | None, Key]],
+) -> None:
+    lines = [f"{_subject(arguments)} {text}"]
+    lines += [f"duplicate: {item_named(*it)}" for it in duplicates]
+    lines += [f"left out: {item_named(*it)}: {why}" for it, why in report.left_out.items()]
+    if more := report.left_out_count - len(report.left_out):
+        lines.append(f"left out: {more:,} more")
+    result = report._asdict() | {
+        "duplicates": [{"partition_key": under, "key": key} for under, key in duplicates],
+        "left_out_count": report.left_out_count,
+        "left_out": [
+            {"partition_key": under, "key": key, "reason": why}
+            for (under, key), why in report.left_out.items()
+        ],
+    }
+    _print(arguments, lines, result)
+
+
+def _print(arguments: argparse.Namespace, lines: list[str], result: object) -> None:
+    if arguments.json:
+        print(json.dumps(result, default=lambda name: plain(name, JSON_TYPES)))
+    else:
+        print("\n".join(map(printable, lines)))
