@@ -18,7 +18,7 @@ def lines_with(word, parser):
     """For each argument of a command, a line that gives it this word."""
     positionals = [it for it in parser._actions if not it.option_strings]
     for action in parser._actions:
-        line = [word if it is action else "x" for it in positionals]
+        line = [word if it is action else ("3" if it.type is int else "x") for it in positionals]
         yield action, line + [f"{option}={word}" for option in action.option_strings[-1:]]
 
 
