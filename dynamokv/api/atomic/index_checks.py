@@ -7,6 +7,8 @@ Rules:
       is undone.
     - One that deletes or replaces an entry also reads the catalog. Otherwise a frozen caller could
       damage a later index of the same name, whose writers trust that their entries exist.
+    - Below the ring level of transactions there are no entries. A check then reads only the items,
+      so that it leaves the way back to 0.6.0 open.
     - An *odd* item, which cannot be indexed, is reported and left out. If a function has failed for
       it, its entries stay, because the fault may be in this process alone.
 """
@@ -28,7 +30,7 @@ from dynamokv.api.atomic.pacing import each_of, paced
 from dynamokv.api.atomic.workspace import KeyCopy, Workspace
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.listing import Pages
-from dynamokv.api.ring_level import require_transactions
+from dynamokv.api.ring_level import has_transactions, require_transactions
 from dynamokv.api.sessions.access import Access
 from dynamokv.util.classes import NamedTuple
 
@@ -118,7 +120,8 @@ def check_index(
     found = yield from index_named(scope, name)
     if found.stored and found.stored.state == "dropping":
         raise errors.UsageError(f"the index {name!r} is being dropped: let drop_index() finish")
-    yield from require_transactions(session, scope, scope.budget_ms)
+    if repair:
+        yield from require_transactions(session, scope, scope.budget_ms)
     return (yield from IndexCheck(session, found, repair, progress).run())
 
 
@@ -147,7 +150,7 @@ class IndexCheck:
         """Make both passes."""
         entries = self._entries
         pages = Pages(entries.scope, entries.stem, of_items=True)
-        while not pages.over:
+        while not pages.over and has_transactions(self._session):
             yield from self._examine_page(pages, self._of_entry)
             self._report_progress()
         pages = Pages(entries.items.of_any_kind())
@@ -175,8 +178,13 @@ class IndexCheck:
 
     def _examine(self, name: bytes, examine: _Examine) -> Call[None]:
         def step(space: Workspace) -> _Finding | None:
+            content = space[name].content  # this read also brings a topology with a higher level
+            if is_empty := not has_transactions(self._session):
+                space.reads |= dict.fromkeys(
+                    self._entries.present_entries(name, content), KeyCopy()
+                )
             found = examine(name, space)
-            if found is None or found.fault == "odd":
+            if found is None or found.fault == "odd" or is_empty:
                 space.reads.clear()  # writers keep right what is right, so it needs no commit
             elif self._repair:
                 if any(space[entry].content for entry in found.changes):

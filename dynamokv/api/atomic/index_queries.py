@@ -33,6 +33,7 @@ from dynamokv.api.ordered.plain_bounds import is_first
 from dynamokv.api.ordered.ranges import crossed_bounds
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.replies import shown
+from dynamokv.api.ring_level import has_transactions
 from dynamokv.api.sessions.access import Access
 from dynamokv.errors import IndexNotReady, SerializationError, UsageError, repr_of
 from dynamokv.util.durations import Duration
@@ -115,6 +116,12 @@ class QueryPages(AtomicRangePages):
         """The next page. It may be empty."""
         session.running()  # raises within a transaction
         seen: SeenCatalogs = session.parts().setdefault(SeenCatalogs, SeenCatalogs())
+        if not has_transactions(session):
+            yield from self._look_up()  # its read also brings a topology with a higher level
+            if not has_transactions(session):  # so no entry has been written yet
+                index_in(self._catalog, self._bucket, self._index)  # raises for an unknown name
+                self.over = True
+                return []
         if not self._has_begun:
             self._catalog = seen.get(self._bucket.prefix, self._catalog)
             if not self._is_usable():

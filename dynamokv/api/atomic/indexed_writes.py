@@ -27,7 +27,7 @@ from dynamokv.api.batches import IN_GROUPS
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.held_keys import HeldKeys
 from dynamokv.api.pending_writes import PendingWrite
-from dynamokv.api.ring_level import has_release_0_8, require_stored_indexes
+from dynamokv.api.ring_level import has_release_0_8, require_entries, require_stored_indexes
 from dynamokv.protocol.extensions.paxos.decision import REFUSED
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.atomic import Action, AtomicDone, AtomicRequest, date_of, integer_in
@@ -123,6 +123,8 @@ class IndexedWrite:
         is_upgraded = bool(self._upkeep.known.catalog.version) or has_release_0_8(
             scope.indexes.session
         )
+        if not is_upgraded:
+            yield from require_entries(scope.indexes.session, scope)
         attempt = attempt_with_id if has_id else attempt_of(step)
         done, space = yield from run_transaction(
             scope, request.budget_ms, attempt, is_upgraded=is_upgraded, until=self.until
