@@ -7,13 +7,16 @@ these would share the allowance of a rate limit, and none might get enough to co
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from math import inf
 from typing import Any, Final, TypeVar
 
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Scope
+from dynamokv.api.replies import error_of
 from dynamokv.errors import HandleError, IndexNotReady, Overloaded, QuorumError, RateLimited
 from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages import Failed
 
 T = TypeVar("T")
 
@@ -90,7 +93,7 @@ class Persistence:
         pause, warn_at = PAUSE_SECONDS_MIN, self._now() + WARNING_SECONDS
         while True:
             try:
-                return (yield from start())
+                return (yield from self._within_rate(start()))
             except RateLimited as error:
                 yield from self.wait(error.retry_after, str(error))
             except (QuorumError, Overloaded) as error:
@@ -101,6 +104,22 @@ class Persistence:
                     get_logger("dynamokv.indexes").warning("%s: %s", self._unfinished, error)
                 yield from self.wait(pause, str(error))
                 pause = min(2 * pause, PAUSE_SECONDS_MAX)
+
+    def _within_rate(self, call: Call[T]) -> Call[T]:
+        """A call whose single requests wait for a rate limit. If it began again, as a
+        compare-and-set does with its read, its first request would take the whole allowance."""
+        with closing(call):
+            reply = None
+            while True:
+                try:
+                    step = call.send(reply)
+                except StopIteration as done:
+                    result: T = done.value
+                    return result
+                while type(reply := (yield step)) is Failed:
+                    if type(error := error_of(reply)) is not RateLimited:
+                        break
+                    yield from self.wait(error.retry_after, str(error))
 
     def wait(self, seconds: float, reason: str) -> Call[None]:
         """Pause. Raises ``IndexNotReady``, with this reason, if the timeout passes."""

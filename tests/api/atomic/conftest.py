@@ -14,3 +14,10 @@ def simulated():
 @pytest.fixture(scope="module", params=["member", "client"])
 def store(request, simulated):
     return simulated[0] if request.param == "member" else simulated.client()
+
+
+@pytest.fixture
+def small_steps(monkeypatch):
+    """Each page is a step of an index's build, and has one partition."""
+    monkeypatch.setattr("dynamokv.api.atomic.index_builds.STEP_ITEMS", 1)
+    monkeypatch.setattr("dynamokv.protocol.coordinator.scan.PARTITIONS_MAX", 1)

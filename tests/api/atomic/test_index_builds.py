@@ -6,7 +6,6 @@ from copy import deepcopy
 import pytest
 
 from dynamokv import Index, IndexNotReady, UniqueViolation, UsageError
-from dynamokv.api.atomic import index_builds
 from dynamokv.testing import Ring
 
 CITY = Index("city", field="city")
@@ -20,13 +19,6 @@ class Died(BaseException):
 
 def die(_):
     raise Died
-
-
-@pytest.fixture
-def small_steps(monkeypatch):
-    """Each page is a step, and has one partition."""
-    monkeypatch.setattr(index_builds, "STEP_ITEMS", 1)
-    monkeypatch.setattr("dynamokv.protocol.coordinator.scan.PARTITIONS_MAX", 1)
 
 
 @pytest.fixture
