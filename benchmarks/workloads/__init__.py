@@ -19,6 +19,7 @@ SUMMARIES: Final = {
     "ring.inspecting": "how soon top names a hot key; the error of buckets; their cost",
     "ring.ordered": "pages and puts of ordered buckets, and counters, against ordinary calls",
     "ring.transactions": "atomic items, transactions and indexes, against an atomic put and etcd",
+    "ring.indexes": "the build of an index under load, against batch_put",
     "micro": "the parts of a request, each alone",
     "micro.startup": "time to import, connect and restart",
     "micro.stdlib": "our named tuples and event loop, against those of the standard library",

@@ -117,6 +117,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("watch", ()),
         ("ordered", (".failed",)),
         ("transactions", ()),
+        ("indexes", (".failed", ".wrong", ".stale")),
         ("idle", (".written", ".files", ".cpu")),
         ("limited", ()),
         ("switching", ()),
