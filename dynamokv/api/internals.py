@@ -8,7 +8,7 @@ of the public API.
 
 from __future__ import annotations
 
-from typing import Any, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 
 from dynamokv.api import listing, record_reads, ring_level, waiting
 from dynamokv.api.atomic.blocking import AtomicBucket
@@ -27,6 +27,9 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.util.interrupts import ignoring
 from dynamokv.wire.messages import Management
 from dynamokv.wire.stored.counters import Count
+
+if TYPE_CHECKING:
+    from dynamokv.api.atomic.index_catalog import StoredIndex
 
 T = TypeVar("T")
 
@@ -98,6 +101,10 @@ class Internals:
         """Let the ring take atomic items. Raises ``UpgradeRequired`` or ``Unavailable``."""
         self.run(ring_level.require_transactions(self._session, self.scope, self.scope.budget_ms))
 
+    def require_stored_indexes(self) -> None:
+        """Let the ring take stored indexes. Raises ``UpgradeRequired`` or ``Unavailable``."""
+        self.run(ring_level.require_stored_indexes(self._session, self.scope))
+
     def sleep(self, seconds: float) -> None:
         """Let time pass on ``clock``."""
         self.run(waiting.pause(seconds))
@@ -112,10 +119,6 @@ class Internals:
         """The prefixes of the buckets that ``keys_max`` keys show, with a timeout for each page."""
         scope = self.scope._replace(budget_ms=page_ms)
         return self.run(listing.bucket_prefixes(self._session, scope, keys_max))
-
-    def next_names(self, pages: listing.Pages) -> list[bytes]:
-        """The storage names in the next page of a listing."""
-        return self.run(pages.names(self._session))
 
     def hint_holders(self, patience: float) -> tuple[list[str], list[str]]:
         """The addresses of the members that hold hints, and of those that do not answer. It waits
@@ -151,6 +154,19 @@ class Internals:
         may be repeated after any error, and several may run in ``batches.together``."""
         options = Writing(self.scope, 0, level, False, self.scope.budget_ms)
         return assign(options, name, count)
+
+    def declared_index(self, bucket: Key, page_ms: int) -> Call[bytes | None]:
+        """``sort_key(bucket, index)`` of an index that has entries, and that is not stored."""
+        from dynamokv.api.atomic.index_traces import declared_index  # few processes need it
+
+        scope = self.scope.atomic(bucket, None, None)._replace(budget_ms=page_ms)
+        return declared_index(self._session, scope)
+
+    def begin_index(self, index: StoredIndex) -> StoredIndex:
+        """Store an index in this atomic bucket, with its fence, and leave the build to others."""
+        from dynamokv.api.atomic.index_lifecycle import begin_index
+
+        return self.run(begin_index(self._session, self.scope, index))
 
     def large_entries(self) -> LargeEntries:
         """The calls for values that are stored in several parts."""

@@ -6,7 +6,6 @@ entries, by which a command finds it, and warns. A stored index by a function re
 Rules:
     - The warning goes to stderr, and changes no exit status, because scripts make such writes.
     - The search follows the write, so that it can neither fail it nor use up its rate limit.
-    - It reads at most a page of each index in each partition, however many entries there are.
 """
 
 from __future__ import annotations
@@ -14,22 +13,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Final
 
-from dynamokv import Overloaded, QuorumError, UsageError, sort_key, sort_key_parts
+from dynamokv import Overloaded, QuorumError, UsageError, sort_key_parts
 from dynamokv.api.atomic.index_catalog import StoredIndex, load
-from dynamokv.api.inspection.questions import index_stem
 from dynamokv.api.internals import Internals
-from dynamokv.api.listing import Pages
 from dynamokv.api.ordered.sort_keys import is_sort_key
-from dynamokv.api.replies import shown
 from dynamokv.cli.connection import Store
 from dynamokv.cli.other_buckets import PAGE_MS
 from dynamokv.cli.text import printable, quoted
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.key_kinds import ITEMS
-
-_ENTRIES: Final = row_keys.atomic_name(row_keys.INDEX_BUCKET, b"")
 
 
 @contextmanager
@@ -56,10 +47,10 @@ def no_function(index: str) -> str:
 
 def warn_of_declared_indexes(client: Store, bucket: bytes) -> None:
     """Say so if this atomic bucket has entries of an index that is not stored in the ring."""
-    if not Internals(client).has_transactions():
+    if not (ring := Internals(client)).has_transactions():
         return
     try:
-        if (stem := _declared_index(client, bucket)) is None:
+        if (stem := ring.run(ring.declared_index(bucket, PAGE_MS))) is None:
             return
         what = f"{index_named(stem)} is not stored in the ring, so this command has not updated it"
     except (QuorumError, Overloaded) as error:
@@ -84,19 +75,3 @@ def index_named(stem: str | bytes) -> str:
 def _stored_indexes(client: Store, bucket: bytes) -> tuple[StoredIndex, ...]:
     ring = Internals(client)
     return ring.run(load(ring.scope.atomic(bucket, None, None), PAGE_MS / 1000)).indexes
-
-
-def _declared_index(client: Store, bucket: bytes) -> bytes | None:
-    """The stem of the first such index that a listing of the bucket's entries meets."""
-    ring, own = Internals(client), sort_key(shown(bucket))
-    scope = ring.scope.atomic(b"", None, None)._replace(prefix=_ENTRIES, budget_ms=PAGE_MS)
-    pages = Pages(scope, own, of_items=True)
-    stored = {(own + sort_key(it.name)).encode() for it in _stored_indexes(client, bucket)}
-    while not pages.over:
-        names = ring.next_names(pages)
-        if declared := {*map(index_stem, names)} - stored:
-            return min(declared)
-        last = _ENTRIES + ITEMS + index_stem(names[-1]) if names else None
-        if last and pages.start.startswith(last, row_keys.ROW_PREFIX_BYTES):
-            pages.skip_to(row_keys.prefix_range(row_keys.partition_of(pages.start), last)[1])
-    return None

@@ -98,6 +98,6 @@ def test_a_write_succeeds_although_the_entries_cannot_be_listed(kv, run, monkeyp
     def refuse(*_):
         raise dynamokv.Overloaded("too busy")
 
-    monkeypatch.setattr(Internals, "next_names", refuse)
+    monkeypatch.setattr(Internals, "declared_index", refuse)
     assert "too busy" in run("put", "k", "v", "--atomic", "--bucket=other").err
     assert kv.atomic("other")["k"] == "v"

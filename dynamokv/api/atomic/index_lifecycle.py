@@ -68,11 +68,14 @@ def create_index(
         )
     if scope.evict:
         raise errors.UsageError("an eviction would leave entries behind: drop evict or the index")
-    if scope.bucket.startswith(_RESERVED):
-        raise errors.UsageError(f"names that begin with {_RESERVED!r} are reserved: use another")
     check_serializer(scope, index)
     change = _IndexChange(session, scope, index.name, "is not ready", timeout, progress)
     return change.create(index, progress)
+
+
+def begin_index(session: Access, scope: Scope, index: StoredIndex) -> Call[StoredIndex]:
+    """``create_index`` without the build, for a restore, which has no function of an index."""
+    return _IndexChange(session, scope, index.name, "is not stored", None, None).begin(index)
 
 
 def drop_index(
@@ -108,8 +111,12 @@ class _IndexChange:
         self._session, self._scope, self._name = session, self._persist.scope, name
         self._deleted, self._at_once = 0, DELETES_AT_ONCE
 
-    def create(self, index: Index[Any], progress: Progress) -> Call[IndexReport]:
-        """Return once this index is ready."""
+    def begin(self, index: Index[Any] | StoredIndex) -> Call[StoredIndex]:
+        """Return once every write keeps this index."""
+        if self._scope.bucket.startswith(_RESERVED):
+            raise errors.UsageError(
+                f"names that begin with {_RESERVED!r} are reserved: use another"
+            )
         catalog = yield from self._change(lambda it: it)
         while (stored := catalog.named(self._name)) is None or stored.state == "dropping":
             if stored is not None:
@@ -121,11 +128,16 @@ class _IndexChange:
                 lambda it: it if it.named(self._name) else it.with_index(index)
             )
         catalog.with_index(index)  # refuses another definition
-        if stored.state == "ready":
+        if stored.state != "ready":
+            yield from self._raise_fence(catalog, stored)
+        return stored
+
+    def create(self, index: Index[Any], progress: Progress) -> Call[IndexReport]:
+        """Return once this index is ready."""
+        if (stored := (yield from self.begin(index))).state == "ready":
             return IndexTally().report()
         found = FoundIndex(IndexEntries(index, self._scope), stored)
         build = IndexBuild(self._session, found, progress, self._persist)
-        yield from self._raise_fence(catalog, stored)
         try:
             report = yield from build.run()
         except errors.UsageError:  # if it was dropped, this call may have come after the drop
