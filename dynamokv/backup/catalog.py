@@ -76,8 +76,9 @@ class BackupManifest(NamedTuple):
 
     def encoded(self) -> bytes:
         """Its file, in the lowest version that keeps away the releases below its level. They would
-        misplace some of its keys, or stop in the middle of a restore."""
-        version, fields = 4, [*self]
+        misplace some of its keys, stop in the middle of a restore, or restore the definitions of
+        indexes without the fences that make writers keep them."""
+        version, fields = 5 if self.level == Feature.STORED_INDEXES else 4, [*self]
         if self.level == Feature.KEY_KINDS:
             version, fields = 3, [*self[:-1], True]
         elif not self.level:
@@ -285,7 +286,7 @@ def manifest_in(item: Any) -> BackupManifest:
     if type(item) is not list or [type(field) for field in item] != _FIELDS:
         raise ValueError("the backup manifest does not have the expected fields")
     manifest = BackupManifest(*item)
-    if manifest.level not in (0, Feature.KEY_KINDS, Feature.TRANSACTIONS):
+    if manifest.level not in (0, Feature.KEY_KINDS, Feature.TRANSACTIONS, Feature.STORED_INDEXES):
         raise ValueError(f"the backup manifest names the unknown level {manifest.level}")
     for column, types in ((manifest.lists, [str, int]), (manifest.data, [str, int, int])):
         for file in column:

@@ -54,7 +54,7 @@ class BackupFileKind(IntEnum):
 VERSIONS: Final = {BackupFileKind.DATA: 1, BackupFileKind.LIST: 1, BackupFileKind.MANIFEST: 2}
 """The version that is usually written of each kind."""
 
-NEWEST: Final = VERSIONS | {BackupFileKind.MANIFEST: 4}
+NEWEST: Final = VERSIONS | {BackupFileKind.MANIFEST: 5}
 """The versions up to which files are read."""
 
 

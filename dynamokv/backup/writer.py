@@ -24,6 +24,7 @@ from typing import Any, Final
 from dynamokv.backup import frames, lists
 from dynamokv.backup.background import in_background
 from dynamokv.backup.catalog import MANIFEST, BackupManifest
+from dynamokv.backup.definitions import CATALOGS
 from dynamokv.backup.frames import BackupFileKind
 from dynamokv.backup.lists import Frame, ListedKey
 from dynamokv.backup.partitions import Extent, Partition, table_of
@@ -220,11 +221,15 @@ class BackupWriter:
 
 
 def _level_of(frame: bytes) -> int:
-    """The level that a ring needs for the keys in a frame of a list. Only keys with the separator
-    need one. The last of them decides, because a partition ends with its atomic keys."""
-    if SEPARATOR not in (encoded := frames.decompressed(frame)):
+    """The level that a ring needs for the keys in a frame of a list. Only catalogs of indexes, and
+    keys with the separator, need one. Of the latter, the last decides, because a partition ends
+    with its atomic keys."""
+    encoded = frames.decompressed(frame)
+    if SEPARATOR not in encoded and CATALOGS not in encoded:
         return 0
     _, keys, *_ = codec.decode(encoded)
+    if CATALOGS in encoded and any(key.startswith(CATALOGS, ROW_PREFIX_BYTES) for key in keys):
+        return level_for(CATALOGS)
     levels = (level_for(key[ROW_PREFIX_BYTES:]) for key in reversed(keys) if SEPARATOR in key)
     return next(filter(None, levels), 0)
 

@@ -77,7 +77,7 @@ def test_a_manifest_of_version_1_has_no_partitions() -> None:
     assert manifest_in(item) == MANIFEST._replace(table=[])
 
 
-@pytest.mark.parametrize(("version", "level"), [(2, 0), (3, 15), (4, 16)])
+@pytest.mark.parametrize(("version", "level"), [(2, 0), (3, 15), (4, 16), (5, 18)])
 def test_a_manifest_has_the_lowest_version_for_its_level(version: int, level: int) -> None:
     manifest = MANIFEST._replace(level=level)
     stored, made = (GOLDEN / f"backup-manifest-v{version}.bin").read_bytes(), manifest.encoded()

@@ -11,7 +11,8 @@ made is ``{"$stored": base64}``.
 
 An ordered item has ``partition_key`` and ``sort_key`` in place of ``key``. A counter has
 ``"counter": true``, and its count as the value. Releases up to 0.5.0 refuse both, and 0.6.0
-refuses an item that is atomic.
+refuses an item that is atomic. An entry with ``"indexes": true`` has no key, and the
+``definitions`` of its bucket's stored indexes as the value. Release 0.7.0 refuses it.
 
 Rules:
     - A key has an entry for each of its ``siblings``. Those of a set or a counter are merged.
@@ -34,18 +35,19 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.atomic.index_catalog import catalog_name
 from dynamokv.api.calls import Key, Scope, milliseconds
 from dynamokv.api.large import heads
 from dynamokv.api.replies import shown
 from dynamokv.api.sets import stored as stored_sets
 from dynamokv.api.value_size import check_repeats
 from dynamokv.api.values import CBOR, decode_value, encode_value, evictable_value
-from dynamokv.backup import counters, sets
+from dynamokv.backup import counters, definitions, sets
 from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.backup.ring_rows import single_version, split_name
 from dynamokv.backup.ring_writes import DELETED, check_limits, copied_versions
 from dynamokv.causality.vector_clock import Version
-from dynamokv.errors import SerializationError, ValueTooLarge
+from dynamokv.errors import SerializationError, UsageError, ValueTooLarge
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.atomic import VALUE
 from dynamokv.wire.stored import evictable
@@ -107,6 +109,12 @@ def entries_of(
 ) -> list[dict[str, Any]]:
     """The entries of a key, oldest sibling first. There are none if all its values are deleted or
     have expired, and for an empty set."""
+    if name.startswith(definitions.CATALOGS):
+        with suppress(UsageError):  # a catalog that cannot be read is exported as it is
+            bucket, indexes = definitions.definitions_in(name, record)
+            place = {"bucket": plain(bucket, types)} if bucket else {}
+            value = [*map(definitions.exported, indexes)]
+            return [place | {"value": value, "indexes": True}] if value else []
     wall_ms, place = scope.clock.wall_ms(), _place_of(name, types)
     if kind_of(name) is KeyKind.COUNTER:
         if (count := counters.count_in(name, record, wall_ms)) is None:
@@ -137,7 +145,9 @@ class FirstEntry:
 
     def offer(self, name: bytes, record: bytes) -> None:
         """Take the next row. The store's serializer is not used, so that no pickle is loaded."""
-        if self._on_first and (entries := entries_of(Scope(), name, record, JSON_TYPES)):
+        if not self._on_first or name.startswith(definitions.CATALOGS):
+            return
+        if entries := entries_of(Scope(), name, record, JSON_TYPES):
             self._on_first(entries[0])
             self._on_first = None
 
@@ -194,13 +204,14 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     Raises:
         ValueError, TypeError, ArithmeticError, RecursionError: it is faulty.
     """
+    if type(found) is dict and _flag(found, "indexes"):
+        return _catalog_row(scope, found, defaults)
     _check_fields(found)
     is_set, is_counter, evict = _flag(found, "set"), _flag(found, "counter"), _flag(found, "evict")
     is_ordinary = not (is_set or is_counter or "partition_key" in found)
     # Nothing but an ordinary key can be made atomic by the default.
     is_made_atomic = "atomic" not in found and is_ordinary and defaults.get("atomic", False)
-    named = found.get("bucket")
-    bucket = value_of(defaults.get("bucket", "") if named is None else named)
+    bucket = _bucket_of(found, defaults)
     atomic = is_made_atomic or _flag(found, "atomic")
     if is_set and atomic:
         raise ValueError("a set cannot be atomic: remove the field 'atomic' or the field 'set'")
@@ -238,6 +249,24 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     record = single_version(1, data, expires_ms)
     check_limits(name, record, wall_ms)
     return name, record
+
+
+def _bucket_of(found: dict[str, Any], defaults: dict[str, Any]) -> Any:
+    named = found.get("bucket")
+    return value_of(defaults.get("bucket", "") if named is None else named)
+
+
+def _catalog_row(
+    scope: Scope, found: dict[str, Any], defaults: dict[str, Any]
+) -> tuple[bytes, bytes]:
+    """``row_of`` for the definitions of a bucket's indexes."""
+    if wrong := [name for name in found if name not in ("bucket", "value", "indexes")]:
+        raise ValueError(
+            "an entry with 'indexes' defines those of its bucket, and cannot have the field "
+            f"{reprlib.repr(wrong[0])}: remove one of the two"
+        )
+    name = catalog_name(bucket_scope(scope, _bucket_of(found, defaults), atomic=True))
+    return name, single_version(1, definitions.imported(found.get("value")), 0)
 
 
 def _name_in(scope: Scope, found: dict[str, Any]) -> bytes:

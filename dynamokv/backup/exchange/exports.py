@@ -5,6 +5,8 @@ Rules:
       tell it from a whole export.
     - Only the chosen buckets are listed, so that their export does not cost as much as that of all.
       The parts of their large entries lie in another bucket, and are read by their names.
+    - The definitions of indexes come first. Release 0.7.0 then refuses the file before it has
+      imported a part of it.
 """
 
 from __future__ import annotations
@@ -19,11 +21,13 @@ from typing import Any, BinaryIO, Final
 
 import cbor2
 
+from dynamokv.api.atomic.index_catalog import catalog_name
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key, Scope
 from dynamokv.api.internals import Internals
 from dynamokv.api.large.heads import head_in
 from dynamokv.backup.creation import SHARE, Progress, Report
+from dynamokv.backup.definitions import CATALOGS
 from dynamokv.backup.exchange.entries import bucket_scope, entries_of
 from dynamokv.backup.hinted_writes import warn_of_hints
 from dynamokv.backup.pace import Pacer
@@ -69,8 +73,8 @@ def export_to(
         file: a file opened for writing in binary mode, such as one of ``gzip.open``.
         format: ``"jsonl"`` or ``"cbor"``.
         bucket: export only the bucket of this name, or those of several names, including atomic
-            buckets, sets, ordered items and counters. ``""`` stands for the keys without a bucket.
-            None exports all keys.
+            buckets, sets, ordered items, counters and the definitions of stored indexes. ``""``
+            stands for the keys without a bucket. None exports all keys.
         share: the fraction of time spent sending requests, above 0 and at most 1, while the ring's
             other requests are slowed down. The export pauses for the rest.
         progress: called with a ``Progress`` after each page of keys.
@@ -90,11 +94,13 @@ def export_to(
     lists_parts = any(map(_PARTS.startswith, prefixes))
     try:
         warn_of_hints(store, "export")
+        for name, record in _catalogs(store, pace, prefixes):
+            file.write(b"".join(map(encode, entries_of(Scope(), name, record, types))))
         for finished, prefix in enumerate(prefixes):
             rows = RingRows(store, pace)
             rows.scope = rows.scope._replace(prefix=prefix)
             for page in rows.pages():
-                found = _records_in(rows, page)
+                found = (it for it in _records_in(rows, page) if not it[0].startswith(CATALOGS))
                 for name, record in found if lists_parts else _with_parts(store, pace, found):
                     if entries := entries_of(rows.scope, name, record, types):
                         file.write(b"".join(map(encode, entries)))
@@ -120,6 +126,21 @@ def _records_in(rows: RingRows, page: list[tuple[bytes, bytes]]) -> Iterator[tup
     for start in range(0, len(page), READ_AT_ONCE):
         for key, record in rows.records(page[start : start + READ_AT_ONCE]).items():
             yield key[ROW_PREFIX_BYTES:], record
+
+
+def _catalogs(
+    store: BlockingStore, pace: Pacer, prefixes: list[bytes]
+) -> Iterator[tuple[bytes, bytes]]:
+    """The storage names and the records of the catalogs of the buckets with these prefixes."""
+    rows = RingRows(store, pace)
+    if any(map(CATALOGS.startswith, prefixes)):
+        rows.scope = rows.scope._replace(prefix=CATALOGS)
+        for page in rows.pages():
+            yield from _records_in(rows, page)
+        return
+    for name in dict.fromkeys(catalog_name(Scope(prefix=it)) for it in prefixes):
+        if record := pace.run(partial(read_atomic, rows.scope, [name]))[name]:
+            yield name, record
 
 
 def _with_parts(
