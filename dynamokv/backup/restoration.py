@@ -105,6 +105,11 @@ def restore(
     A counter is set to its saved count, which replaces an increment made at that moment. If the
     ring has it with another count, a warning names both.
 
+    The ring's stored indexes are kept as by any writer. Those of the backup are created at the end,
+    unless the ring has another definition of that name. One by a function stays building, with a
+    warning, until the application calls ``create_index``. An index that is only declared is not
+    updated, except by the entries that the backup has.
+
     Args:
         store: a member or client of the ring.
         place: the backup target: a directory, or ``s3://BUCKET/PATH``.
@@ -122,8 +127,10 @@ def restore(
         BackupError: the backup does not exist, or the target cannot be read.
         TooManySiblings: keys that the ring does not take whole were left out, and all others
             were written.
-        UpgradeRequired: the backup has counters, or ordinary or atomic items, and a member runs a
-            release without them. Nothing was written.
+        UsageError: a stored index has refused keys, which are logged, or could not be built. All
+            other keys were written.
+        UpgradeRequired: the backup has counters, ordered items or stored indexes, and a member runs
+            a release without them. Nothing was written.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=True)

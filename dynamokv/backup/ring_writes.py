@@ -10,7 +10,7 @@ Rules:
       because a backup cannot be corrected, and the error comes at the end.
     - A set is merged, and written as a new one (``sets``). A counter gets its count (``counters``).
     - The ring's level is raised before the first ordered item or counter, and further for an
-      atomic item. A member of an earlier release would misplace it, or fail to list it.
+      atomic item or an index. A member of an earlier release would misplace it, or fail to list it.
     - A key that the ring has stays as it is, unless the caller wants it replaced. So an interrupted
       restore is simply repeated. Only a key with a part of its siblings is written again.
     - Of a key that is added twice, the last record counts. It replaces the first one even if the
@@ -27,6 +27,7 @@ Rules:
     - The heads of large entries are written after all other rows, and their labels last, in the
       order of ``api/large``. A head whose parts are missing replaces no value. Parts never change,
       so they are not replaced: that could only shorten their lives.
+    - Catalogs, index entries and the items of indexed buckets follow the rules of ``ring_indexes``.
     - Locks and elections, which files of earlier releases contain, are never written. An old lease
       would take a lock from its holder, or bring back one that was released.
 """
@@ -51,12 +52,20 @@ from dynamokv.api.replies import error_of, put_error
 from dynamokv.api.sets.stored import StoredSet, is_set
 from dynamokv.backup import sets
 from dynamokv.backup.counters import CounterWrites, count_in
+from dynamokv.backup.definitions import CATALOGS
 from dynamokv.backup.pace import Pacer
+from dynamokv.backup.ring_indexes import RingIndexes, index_of
 from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic, described, level_for, single_version
 from dynamokv.backup.written_names import WrittenNames
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, Version
-from dynamokv.errors import DynamoKVError, Indeterminate, TooManySiblings
+from dynamokv.errors import (
+    DynamoKVError,
+    Indeterminate,
+    TooManySiblings,
+    UniqueViolation,
+    UsageError,
+)
 from dynamokv.types import Consistency
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
@@ -171,12 +180,14 @@ class RingWrites:
         written: keys that were written.
         kept: keys that the ring had, and that stay as they are.
         expired: keys that were left out.
+        indexes: keeps those of the ring, and creates those of the rows.
     """
 
     def __init__(
         self, store: BlockingStore, pace: Pacer, *, overwrite: bool, unique: bool = False
     ) -> None:
         self.written = self.kept = self.expired = 0
+        self.indexes = RingIndexes(store, pace)
         self._store = Internals(store)
         self._scope = self._store.scope
         self._pace = pace
@@ -201,8 +212,10 @@ class RingWrites:
         try:
             if level == Feature.KEY_KINDS:
                 self._store.require_key_kinds()
-            else:
+            elif level == Feature.TRANSACTIONS:
                 self._store.require_transactions()
+            else:
+                self._store.require_stored_indexes()
         except DynamoKVError:
             self.flush()  # so that nothing is written after the error
             raise
@@ -212,8 +225,14 @@ class RingWrites:
         """Write this record under this storage name, now or with later ones."""
         if is_lease_name(name):
             return
+        if name.startswith(CATALOGS):
+            self.require_level(level_for(name))
+            self.indexes.note_catalog(name, record)
+            return
         if SEPARATOR in name:
             self.require_level(level_for(name))
+            if self.indexes.is_kept_by_ring(name):
+                return
         if name.startswith(_LABEL):
             self._labels[name] = record
         elif is_atomic_name(name) and head_in(records.decode(record).versions[0].value):
@@ -242,13 +261,15 @@ class RingWrites:
             self._count(self._under_way.popleft())
 
     def finish(self) -> None:
-        """``flush``, after the last row.
+        """``flush`` after the last row, and create the indexes.
 
         Raises:
+            UsageError: an index has refused keys, or could not be built.
             TooManySiblings: keys were left out, because the ring does not take them whole.
         """
         self.flush()
         self._counters.finish()
+        self.indexes.finish()
         if self._refused:
             raise TooManySiblings(
                 f"keys with more siblings than this ring takes were left out: "
@@ -435,13 +456,14 @@ class RingWrites:
 
     def _restore_atomic(self, rows: dict[bytes, Version], replaced: set[bytes]) -> list[bytes]:
         """``_write`` for atomic keys, which get versions above those that they had."""
-        scope, run = self._scope, self._pace.run
+        write, run = partial(_write_atomic, self._scope, self.indexes, rows), self._pace.run
         replaced = replaced & {name for name, it in rows.items() if self._may_replace(name, it)}
-        written, lag = run(lambda: _write_atomic(scope, rows, replaced))
+        written, lag = run(partial(write, replaced))
+        self.indexes.note_written(written)
         while 0 < lag <= self._catch_up_seconds:
             self._catch_up_seconds -= lag + CATCH_UP_MARGIN_SECONDS
             self._pace.wait(lag + CATCH_UP_MARGIN_SECONDS)
-            _, lag = run(lambda: _write_atomic(scope, rows, set()))
+            _, lag = run(partial(write, set()))
         if lag and not self._has_warned:
             self._has_warned = True
             _log.warning(
@@ -453,13 +475,15 @@ class RingWrites:
 
 
 def _write_atomic(
-    scope: Scope, rows: dict[bytes, Version], replaced: set[bytes]
+    scope: Scope, indexes: RingIndexes, rows: dict[bytes, Version], replaced: set[bytes]
 ) -> Call[tuple[list[bytes], float]]:
     """Write atomic keys. Returns those that got a new value, and by how many seconds their versions
     are still behind those of the backup."""
     sizes: list[int] = []
     outcomes: list[tuple[bool, float]] = []
-    writes = (_write_key(scope, *it, sizes, overwrite=it[0] in replaced) for it in rows.items())
+    writes = (
+        _write_key(scope, indexes, *it, sizes, overwrite=it[0] in replaced) for it in rows.items()
+    )
     at_once = FIRST_ATOMIC_KEYS
     while part := [*islice(writes, at_once)]:
         outcomes += yield from together(part)
@@ -469,19 +493,32 @@ def _write_atomic(
 
 
 def _write_key(
-    scope: Scope, name: bytes, saved: Version, sizes: list[int], *, overwrite: bool
+    scope: Scope,
+    indexes: RingIndexes,
+    name: bytes,
+    saved: Version,
+    sizes: list[int],
+    *,
+    overwrite: bool,
 ) -> Call[tuple[bool, float]]:
     """``_write_atomic`` for one key. ``saved.dot.time`` is its version in the backup. A write of
     the application that comes in between is kept. ``sizes`` gets that of the ring's value."""
     found = yield from ask_atomic(scope, name, Action.READ)
     sizes.append(len(found.content))
+    if found.applied and (index := index_of(name)):
+        return overwrite and (yield from indexes.replace_entry(index, name, saved)), 0.0
     replaces = overwrite or not found.applied
     is_behind = found.content == saved.value and found.version < saved.dot.time
     if not (replaces or is_behind):
         return False, 0.0
     expires_ms = saved.expires_ms if replaces else found.expires_ms
     ttl_ms = max(1, expires_ms - scope.clock.wall_ms()) if expires_ms else 0
-    done = yield from ask_atomic(scope, name, Action.WRITE, saved.value, found.version, ttl_ms)
+    try:
+        done = yield from ask_atomic(scope, name, Action.WRITE, saved.value, found.version, ttl_ms)
+    except (UsageError, UniqueViolation) as error:
+        if replaces:  # otherwise the ring has the value, and only its version stays behind
+            yield from indexes.refuse(name, error)
+        return False, 0.0
     if not done.applied or done.version >= saved.dot.time:
         return replaces and done.applied, 0.0
     return replaces, (wall_ms_of(saved.dot.time - done.version) + 1) / 1000

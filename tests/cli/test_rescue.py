@@ -173,3 +173,14 @@ def test_a_held_key_follows_its_primary_or_is_reported(
     with dynamokv.join(partitions=4) as kv:
         backup.restore(kv, tmp_path / "saved")
         assert balances(kv.atomic("bank").ordered("p")) == saved
+
+
+def test_stored_indexes_are_saved(tmp_path):
+    with dynamokv.join("127.0.0.1:0", data_dir=tmp_path / "old", partitions=4) as old:
+        old.atomic("users").create_index(dynamokv.Index("email", field="email", unique=True))
+        old.atomic("users")["ada"] = {"email": "a@x"}
+    assert main(["rescue", str(tmp_path / "old"), str(tmp_path / "saved")]) == 0
+    with dynamokv.join("127.0.0.1:0", partitions=2) as new:
+        backup.restore(new, tmp_path / "saved")
+        with pytest.raises(dynamokv.UniqueViolation):
+            new.atomic("users")["bob"] = {"email": "a@x"}

@@ -63,3 +63,27 @@ def test_release_0_5_refuses_files_with_items_or_counters(old_source, tmp_path):
         refused = old("backup", kv, "old")
         assert refused.returncode
         assert "0.6 or later" in refused.stderr
+
+
+@pytest.mark.parametrize("old_source", ["39f6115b"], indirect=True)
+def test_release_0_7_refuses_files_with_stored_indexes_and_its_own_restore(old_source, tmp_path):
+    def old(command, kv, name):
+        words = [sys.executable, "-m", "dynamokv", command, kv.address, tmp_path / name]
+        return subprocess.run(words, cwd=old_source, check=False, capture_output=True, text=True)
+
+    with (
+        dynamokv.join("127.0.0.1:0", partitions=4) as kv,
+        dynamokv.join("127.0.0.1:0", partitions=8) as other,
+    ):
+        kv.atomic("users").create_index(dynamokv.Index("email", field="email", unique=True))
+        with (tmp_path / "export").open("wb") as file:
+            backup.export_to(kv, file)
+        assert "nothing was imported" in old("import", other, "export").stderr
+        kv.atomic("users")["ada"] = {"email": "a@x"}
+        backup.create(kv, tmp_path / "new")
+        assert "version 5" in old("restore", other, "new").stderr
+        assert other.buckets() == []
+        assert old("backup", kv, "old").returncode == 0
+        backup.restore(other, tmp_path / "old")
+        with pytest.raises(dynamokv.UniqueViolation):
+            other.atomic("users")["bob"] = {"email": "a@x"}

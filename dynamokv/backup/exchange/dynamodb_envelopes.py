@@ -24,6 +24,7 @@ from typing import Any, Final
 from dynamokv.backup.exchange.dynamodb_types import TYPE_TAG, is_typed
 from dynamokv.backup.exchange.file_input import ENTRY_CHARACTERS_MAX, FAULTS, Text, TooLarge
 from dynamokv.backup.exchange.json_reader import members, next_value, parts
+from dynamokv.backup.exchange.model_indexes import INDEX_LISTS, declared_indexes, declared_keys
 from dynamokv.util.classes import NamedTuple
 
 UNNAMED: Final = "Items"
@@ -44,7 +45,9 @@ _PUTS: Final = ("PutRequest", "Put")
 _OTHER_REQUESTS: Final = ("DeleteRequest", "Delete", "Update", "ConditionCheck")
 _WRAPPERS: Final = ("Item", *_PUTS, *_OTHER_REQUESTS)
 _CURSORS: Final = ("LastEvaluatedKey", "lastEvaluatedKey", "NextToken", "UnprocessedKeys")
-_WITHOUT_LISTS: Final = frozenset((*_WRAPPERS, *_CURSORS, "Keys", "KeyAttributes", "Metadata"))
+_WITHOUT_LISTS: Final = frozenset(
+    (*_WRAPPERS, *_CURSORS, "Keys", "KeyAttributes", "Metadata", *INDEX_LISTS)
+)
 _BY_TABLE: Final = ("RequestItems", "Responses", "UnprocessedItems")
 
 _TYPED_VALUE: Final = re.compile(rf'\{{\s*"{TYPE_TAG}"\s*:')
@@ -73,6 +76,7 @@ class Envelopes:
 
     Attributes:
         keys: by table, the partition key and any sort key that a model declares.
+        indexes: by table, those of each of its indexes, by name.
         cursors: by table, the member with which its latest page names a next one. A cursor
             around several tables has the empty name.
         late_names: the table names that follow their items, by the number of their object.
@@ -80,6 +84,7 @@ class Envelopes:
 
     def __init__(self) -> None:
         self.keys: dict[str, tuple[str, ...]] = {}
+        self.indexes: dict[str, dict[str, tuple[str, ...]]] = {}
         self.late_names: dict[int, str] = {}
         self.rewind()
 
@@ -121,8 +126,8 @@ class Envelopes:
                         self.late_names[number] = table
             if (size := size + text.entry_size) > ENTRY_CHARACTERS_MAX:
                 raise TooLarge(ENTRY_CHARACTERS_MAX)
-        if "TableName" in found and (keys := _declared_keys(found)):
-            self.keys[table] = keys
+        if "TableName" in found and (keys := declared_keys(found)):
+            self.keys[table], self.indexes[table] = keys, dict(declared_indexes(found))
             self._lists += 1  # a model may omit an empty list
         elif self._lists > lists:
             cursor = next(filter(found.get, _CURSORS), None)
@@ -160,18 +165,6 @@ def _may_hold_lists(text: Text, name: str) -> bool:
     if text.skip_space() not in ("[", "{") or name in _WITHOUT_LISTS:
         return False
     return not _TYPED_VALUE.match(text.look_ahead(START_CHARACTERS))
-
-
-def _declared_keys(table: dict[str, Any]) -> tuple[str, ...]:
-    match table.get("KeyAttributes"):
-        case {
-            "PartitionKey": {"AttributeName": str(key)},
-            "SortKey": {"AttributeName": str(sort)},
-        } if sort:
-            return key, sort
-        case {"PartitionKey": {"AttributeName": str(key)}}:
-            return (key,)
-    return ()
 
 
 def _check_single_item(found: dict[str, Any], searched: str | None) -> None:

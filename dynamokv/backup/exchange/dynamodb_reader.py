@@ -80,6 +80,11 @@ class ItemReader:
             _log.warning("the file is a NoSQL Workbench model without items")
         return self._envelopes.keys.get(self._table or "", ())
 
+    @property
+    def indexes(self) -> dict[str, tuple[str, ...]]:
+        """After ``survey``, the key attributes of each index that the file declares, by name."""
+        return self._envelopes.indexes.get(self._table or "", {})
+
     def read_file(self, content: PeekableFile) -> Entries:
         """The attributes of each item of a file."""
         if not content.head:  # as are the data files of empty partitions

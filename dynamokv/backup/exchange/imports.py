@@ -46,6 +46,7 @@ from dynamokv.backup.exchange.file_input import (
     opened,
     rewindable,
 )
+from dynamokv.backup.exchange.model_indexes import offer_indexes
 from dynamokv.backup.exchange.redis_import import import_redis
 from dynamokv.backup.exchange.redis_server import is_redis_url
 from dynamokv.backup.exchange.siblings import rows_of
@@ -107,7 +108,7 @@ def import_from(
     """Load the keys and values of a file into the ring. An import is safe to repeat.
 
     If the file has a key several times, its last entry counts. Entries that an export has marked
-    as siblings become siblings again. They are refused with ``atomic``. No index is updated.
+    as siblings become siblings again, and are refused with ``atomic``. Indexes: see ``restore``.
 
     Args:
         store: a member or client of the ring.
@@ -140,7 +141,7 @@ def import_from(
 
     Raises:
         UsageError: an argument or an entry of the file is invalid. The message gives the entry's
-            line or number; all earlier entries were imported.
+            line or number; all earlier entries were imported. Or a stored index has failed.
         BackupError: the file cannot be read.
         TooManySiblings: all keys were written, except those that the ring does not take whole.
         UpgradeRequired: the import stopped at an item or a counter, which a member's release lacks.
@@ -169,6 +170,9 @@ def _write(
         for count, row in enumerate(rows, 1):
             first.offer(*row)
             writes.add(*row)
+            if reason := writes.indexes.lacks_function:
+                writes.flush()
+                raise UsageError(f"the import has stopped, because {reason}")
             if not count % KEYS_A_REPORT:
                 progress(Progress(source.part_read(), count, 0))
     except InvalidEntry as error:
@@ -273,6 +277,7 @@ class _ImportSource:
         with self._stack:
             found = self._read_folder() if is_folder else self._read_file()
             schema, defaults = self._schema, {"bucket": bucket, "atomic": atomic}
+            offer_indexes(self._items.indexes, bucket, atomic)
             if schema.keys or self.format == "dynamodb":
                 yield from tables.table_rows(scope, found, defaults, schema)
             else:
