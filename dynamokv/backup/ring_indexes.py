@@ -151,11 +151,11 @@ class RingIndexes:
                 self._warn_if_declared(bucket)
         if self._refusals:
             failures += [
-                f"keys that were left out: {self._refusals:,}. The first: {self._first_refusal}. "
-                "Correct them or drop their index, and repeat"
+                f"keys that were left out: {self._refusals:,} (correct them or drop their index, "
+                f"and repeat). For example, {self._first_refusal}"
             ]
         if failures:
-            raise UsageError("\n".join([*failures, "all other keys were written"]))
+            raise UsageError(". ".join([*failures, "All other keys were written"]))
 
     def _create(self, bucket: AtomicBucket[Any], index: StoredIndex) -> None:
         items = Internals(bucket)
