@@ -1,7 +1,7 @@
 """The build of a stored index under load, against `batch_put` of the same atomic items.
 
 A client loads three members by `batch_put`, while another one rewrites random items of the same
-bucket at a steady rate, and declares no index. That load goes on while a third client creates an
+bucket one by one, and declares no index. That load goes on while a third client creates an
 index. It is killed halfway, and a fourth finishes the build.
 
 The build's time runs from the first call to the end of the second, so it includes the seconds in
@@ -57,14 +57,14 @@ TARGETS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
-    """The bucket has `items` items, and the load makes `rate` puts a second."""
+    """The bucket has `items` items, and the load makes up to `rate` puts a second."""
 
     items: int = 100_000
     rate: int = 20
 
 
 FULL: Final = Counts()
-QUICK: Final = Counts(items=2500)
+QUICK: Final = Counts(items=300, rate=5)
 
 
 async def measure(counts: Counts, results: Results) -> None:
@@ -109,19 +109,14 @@ async def _load(
 ) -> None:
     """Count each put by the text of its error, or as the empty text."""
     rng = random.Random(1)
-
-    async def put() -> None:
+    while not ended.is_set():
         try:
             await users.put(f"user-{rng.randrange(counts.items)}", _user(rng))
         except DynamoKVError as error:
             outcomes[str(error)] += 1
         else:
             outcomes[""] += 1
-
-    async with asyncio.TaskGroup() as calls:
-        while not ended.is_set():
-            calls.create_task(put())
-            await asyncio.sleep(1 / counts.rate)
+        await asyncio.sleep(1 / counts.rate)
 
 
 async def _fill(store: Store, items: int) -> float:
