@@ -72,6 +72,7 @@ class IndexBuild(IndexCheck):
     """One caller's part in the build of an index, after it has raised the fence.
 
     Attributes:
+        is_new: it had no entries before it was stored, so those of writers need no examination.
         last_entries: those of its latest step, which a concurrent drop may have missed.
     """
 
@@ -85,6 +86,7 @@ class IndexBuild(IndexCheck):
         self._by_name = HeldKeys(ask, self._items, 0).scope
         self._shared = SharedCheckpoint(self._items, self._entries.index.name)
         self._done = BuildCheckpoint()
+        self.is_new = False
         self.last_entries: list[bytes] = []
 
     def run(self) -> Call[IndexReport]:
@@ -154,8 +156,8 @@ class IndexBuild(IndexCheck):
     def _remove_stale(self) -> Call[bool]:
         """Examine the entries that a dead builder, or a declared index, may have left."""
         entries = self._entries
-        if self._done.position:
-            yield from self._examine_all(self._done.adding, self._of_entry)
+        yield from self._examine_all(self._done.adding, self._of_entry)
+        if self._done.position or self.is_new:
             return True
         pages = Pages(entries.scope, entries.stem, of_items=True)
         while not pages.over:

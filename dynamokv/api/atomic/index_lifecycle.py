@@ -109,7 +109,7 @@ class _IndexChange:
         seconds, scope = seconds_to_wait(timeout), whole_bucket(scope)
         self._persist = Persistence(scope, f"{self._subject} {unfinished}", seconds)
         self._session, self._scope, self._name = session, self._persist.scope, name
-        self._deleted, self._at_once = 0, DELETES_AT_ONCE
+        self._deleted, self._at_once, self._is_new = 0, DELETES_AT_ONCE, False
 
     def begin(self, index: Index[Any] | StoredIndex) -> Call[StoredIndex]:
         """Return once every write keeps this index."""
@@ -124,6 +124,7 @@ class _IndexChange:
                 continue
             catalog.with_index(index)  # an index beyond the limits does not end an upgrade
             yield from self._persist(partial(require_stored_indexes, self._session, self._scope))
+            self._is_new = not (yield from self._has_entries())
             catalog = yield from self._change(
                 lambda it: it if it.named(self._name) else it.with_index(index)
             )
@@ -138,6 +139,7 @@ class _IndexChange:
             return IndexTally().report()
         found = FoundIndex(IndexEntries(index, self._scope), stored)
         build = IndexBuild(self._session, found, progress, self._persist)
+        build.is_new = self._is_new
         try:
             report = yield from build.run()
         except errors.UsageError:  # if it was dropped, this call may have come after the drop
@@ -162,6 +164,15 @@ class _IndexChange:
 
     def _change(self, step: Callable[[IndexCatalog], IndexCatalog]) -> Call[IndexCatalog]:
         return self._persist(partial(catalogs.change, self._scope, step))
+
+    def _entries(self) -> Pages:
+        return Pages(*place_of_entries(self._scope, self._name), of_items=True)
+
+    def _has_entries(self) -> Call[bool]:
+        pages = self._entries()
+        while not (pages.over or pages.shown):
+            yield from self._persist(partial(pages.names, self._session))
+        return bool(pages.shown)
 
     def _raise_fence(self, catalog: IndexCatalog, index: StoredIndex) -> Call[None]:
         """If the ring has no room for the bucket's fence, no writer has ever kept this index. So it
@@ -193,8 +204,7 @@ class _IndexChange:
         items = Pages(self._scope.of_any_kind())
         while not items.over:  # a listing waits for held keys
             yield from self._persist(partial(items.names, self._session))
-        scope, stem = place_of_entries(self._scope, index.name)
-        entries = Pages(scope, stem, of_items=True)
+        entries = self._entries()
         while not entries.over:
             names = yield from self._persist(partial(entries.names, self._session))
             if not (yield from self._delete(names, ("dropping",), progress)):
