@@ -68,11 +68,15 @@ from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.features import ASKS_FEATURES, RaiseLevel
 from dynamokv.wire.messages.fences import FenceRequest
 from dynamokv.wire.messages.inspection import Inspect, SampleReads
+from dynamokv.wire.messages.snapshots import SnapshotRequest
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_regional, is_sloppy
 
 _CALLS: Final = having(Trait.CALL)
 
-_SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS | {ClearRequest, Inspect, RaiseLevel, FenceRequest}
+_FOR_ONE: Final = frozenset({Inspect, SnapshotRequest})
+_SPECIAL: Final = (
+    _FOR_ONE | FEED_REQUESTS | PAGE_REQUESTS | {ClearRequest, RaiseLevel, FenceRequest}
+)
 """Requests that are not simply forwarded. All others pay for one check of this set."""
 
 LINK_SECONDS: Final = 1.0
@@ -242,7 +246,7 @@ class ClientNode:
         if type(message) in FEED_REQUESTS:
             return self.feeds.begin(ticket, message)
         origin = Origin(e.LOCAL, ticket)
-        if type(message) is Inspect:
+        if type(message) in _FOR_ONE:
             return inspect(self.pending, origin, message)
         now = self.state.clock.monotonic()
         kind = PageForward if type(message) in PAGE_REQUESTS else UpgradedForward

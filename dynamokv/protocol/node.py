@@ -79,13 +79,14 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import marks
 from dynamokv.wire.messages.features import ASKS_FEATURES, level_named_by
 from dynamokv.wire.messages.inspection import Inspect, ReadSample, SlowCall
+from dynamokv.wire.messages.snapshots import SnapshotRequest
 from dynamokv.wire.messages.votes import VoteRequest
 
 _DUE: Final = attrgetter("due")
 
 
 def _observe(peer: bytes, message: Any) -> list[Effect]:
-    """Leave a diagnostic message to the runtime."""
+    """Leave a diagnostic message, or the step of a snapshot, to the runtime."""
     return [e.Observe(Origin(peer, getattr(message, "id", 0)), message)]
 
 
@@ -243,7 +244,7 @@ class MemberNode:
             ),
             m.Identify: self._on_identify,
             m.WrongCluster: self._on_other_ring,
-            **dict.fromkeys((Inspect, ReadSample, SlowCall), _observe),
+            **dict.fromkeys((Inspect, SnapshotRequest, ReadSample, SlowCall), _observe),
             m.StatusRequest: lambda peer, message: [e.Describe(peer, message.id)],
             **dict.fromkeys(get_args(VoteRequest), vote),
         }

@@ -75,6 +75,7 @@ from dynamokv.wire.messages.features import RaiseLevel
 from dynamokv.wire.messages.fences import FenceRequest
 from dynamokv.wire.messages.probes import PROBES
 from dynamokv.wire.messages.regions import write_of
+from dynamokv.wire.messages.snapshots import SnapshotRequest
 from dynamokv.wire.messages.submissions import Submit, SubmittedAccept, accept_of, request_of
 from dynamokv.wire.schema import (
     CALL_ANSWERS,
@@ -169,6 +170,7 @@ class RequestRouter:
             m.Publish: node.feeds.on_publish,
             ClearRequest: node.clearing.calls.begin,
             m.Inspect: partial(inspect, node.pending),
+            SnapshotRequest: partial(inspect, node.pending),
             RaiseLevel: node.ring_level.on_request,
             FenceRequest: node.fences.on_request,
         }

@@ -36,6 +36,7 @@ from dynamokv.wire.messages import (
 from dynamokv.wire.messages.features import LevelWanted, RaiseLevel, WantLevel
 from dynamokv.wire.messages.fences import FenceReply, FenceRequest, WantFence
 from dynamokv.wire.messages.probes import BOOT_MS_MAX, COUNTER_MAX
+from dynamokv.wire.messages.snapshots import SnapshotReply, SnapshotRequest
 from dynamokv.wire.stored.keys import atomic_name, name_of, row_key
 
 U64 = 2**64
@@ -225,6 +226,8 @@ MESSAGES: tuple[Message, ...] = (
     FenceRequest(1, 2, 3, b"users", 4, False),
     FenceReply(1, True),
     WantFence(5, b"users", 4, True),
+    SnapshotRequest(1, 2, 3, b"d" * 16, 4, 5, b"s" * 8, 250, [0, 3], b"a", [b"\0\0\1\x80k"]),
+    SnapshotReply(1, 0, b"s" * 8, 2, True, [b"f" * 16, b""], b"z", [b"\0\0\1\x80k"], [b"r"]),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -228,6 +228,16 @@ TAGS = [
     (170, "FenceRequest", "id version budget_ms bucket catalog_version lifts"),
     (171, "FenceReply", "id is_done"),
     (172, "WantFence", "epoch bucket catalog_version lifts"),
+    (
+        176,
+        "SnapshotRequest",
+        "id version budget_ms member known_epoch step snapshot pause_ms listed start keys",
+    ),
+    (
+        177,
+        "SnapshotReply",
+        "id loss snapshot ring_version busy fingerprints following keys records",
+    ),
 ]
 
 

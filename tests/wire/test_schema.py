@@ -481,6 +481,7 @@ def test_every_request_with_a_time_budget_is_answered_at_close():
         m.Inspect,
         m.RaiseLevel,
         m.FenceRequest,
+        m.SnapshotRequest,
     }
 
 

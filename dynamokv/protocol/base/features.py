@@ -36,6 +36,7 @@ from dynamokv.wire.messages.features import (
     release_with,
 )
 from dynamokv.wire.messages.fences import FenceRequest
+from dynamokv.wire.messages.snapshots import SnapshotRequest
 
 EARLIER_RELEASE: Final = "a member may run an earlier release"
 
@@ -43,6 +44,7 @@ LATER_REQUESTS: Final[dict[type[object], tuple[Feature, str]]] = {
     ReadPage: (Feature.PAGES, EARLIER_RELEASE),
     ClearRequest: (Feature.CLEARS, EARLIER_RELEASE),
     Inspect: (Feature.INSPECTION, EARLIER_RELEASE),
+    SnapshotRequest: (Feature.SNAPSHOTS, EARLIER_RELEASE),
     RaiseLevel: (Feature.KEY_KINDS, f"a member {NOT_UPGRADED}"),
     FenceRequest: (Feature.STORED_INDEXES, f"a member {NOT_UPGRADED}"),
 }

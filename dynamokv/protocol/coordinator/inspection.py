@@ -1,4 +1,4 @@
-"""Forwarding of an ``Inspect``, an operator's question about the state of one member.
+"""Forwarding of a question for one member: an operator's ``Inspect``, or a ``SnapshotRequest``.
 
 It goes to the member that it names. It is neither retried nor sent elsewhere: that the member is
 down is an answer too. Members and clients call ``inspect``, and the table of pending requests then
@@ -10,13 +10,14 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv.protocol.base.effects import Effect, Observe, Origin, Send, answer
+from dynamokv.protocol.base.features import LATER_REQUESTS
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Failed, FailedCode
-from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.inspection import Inspect
+from dynamokv.wire.messages.snapshots import SnapshotRequest
 
 CHECK_SECONDS: Final = 0.005
 """Time between two checks whether the member is linked."""
@@ -25,7 +26,9 @@ TOPOLOGY_SECONDS: Final = 0.1
 """How long to wait for a newer topology. Two members are asked for it, in case one hangs."""
 
 
-def inspect(pending: PendingRequests[Any], origin: Origin, request: Inspect) -> list[Effect]:
+def inspect(
+    pending: PendingRequests[Any], origin: Origin, request: Inspect | SnapshotRequest
+) -> list[Effect]:
     """Forward the request, unless it names this member. Then the effect ``Observe`` tells the
     runtime, which does the I/O around this core, to answer it."""
     state = pending.state
@@ -36,13 +39,13 @@ def inspect(pending: PendingRequests[Any], origin: Origin, request: Inspect) -> 
 
 
 class InspectForward(ForwardOp):
-    """One forwarded ``Inspect``. Until it can be sent, the timer (``turn``) repeats ``start``.
+    """One forwarded question. Until it can be sent, the timer (``turn``) repeats ``start``.
 
     It replaces the routing of ``ForwardOp``, and keeps only its ``asked``: the members whose answer
     is awaited, so that the table reports it if their link breaks.
     """
 
-    request: Inspect
+    request: Inspect | SnapshotRequest
 
     def start(self, state: ProcessState) -> list[Effect]:
         member, now = NodeId(self.request.member), state.clock.monotonic()
@@ -52,10 +55,11 @@ class InspectForward(ForwardOp):
             self.turn = now + TOPOLOGY_SECONDS
             question = state.features.topology_request
             return [Send(peer, question) for peer in sorted(state.peers.up - {state.node_id})[:2]]
+        feature = LATER_REQUESTS[type(self.request)][0]
         # Until the member has announced its features, neither ``lacks`` nor ``supports`` is true.
-        if state.features.lacks(member, Feature.INSPECTION):
+        if state.features.lacks(member, feature):
             return self._fail("runs an earlier release", FailedCode.UNSUPPORTED)
-        if member not in state.peers.up or not state.features.supports(member, Feature.INSPECTION):
+        if member not in state.peers.up or not state.features.supports(member, feature):
             # While a link to it is being made, the timer calls ``start`` again. ``connecting`` has
             # the time until which such a link is awaited.
             return [] if state.peers.connecting.get(member, now) > now else self._fail("down")

@@ -35,6 +35,7 @@ from dynamokv.wire.messages.membership import ManageRequest
 from dynamokv.wire.messages.pages import ReadPage
 from dynamokv.wire.messages.polls import Poll
 from dynamokv.wire.messages.ranges import ListRange
+from dynamokv.wire.messages.snapshots import SnapshotRequest
 from dynamokv.wire.stored.keys import partition_of
 
 
@@ -288,6 +289,7 @@ CallRequest: TypeAlias = (
     | Touch
     | StatusRequest
     | Inspect
+    | SnapshotRequest
     | ManageRequest
     | RaiseLevel
     | FenceRequest

@@ -9,6 +9,7 @@
 So each partition is one contiguous key range in the store. Partitions from 0x8000 up hold no data.
 The last of these prefixes hold the node's own rows, which are never sent under these keys::
 
+    image    = 0xFFF9 | id of a snapshot, 8 bytes | row
     ballot     = 0xFFFA | partition u16
     copy     = 0xFFFB | partition u16
     horizon  = 0xFFFC | partition u16                       0xFFFF: the write watermark
@@ -33,6 +34,11 @@ ROW_PREFIX_BYTES: Final = 3
 ROW_KEY_BYTES_MAX: Final = (
     ROW_PREFIX_BYTES + 1 + limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
 )
+
+IMAGES: Final = b"\xff\xf9"
+END_OF_IMAGES: Final = b"\xff\xfa"
+SNAPSHOT_ID_BYTES: Final = 8
+"""The atomic rows as they were when a backup began. Releases before 0.8 never read this range."""
 
 BALLOTS: Final = b"\xff\xfa"
 END_OF_BALLOTS: Final = b"\xff\xfb"

@@ -1,0 +1,122 @@
+"""The messages by which a backup reads the atomic keys of a ring as they were at one instant.
+
+The backup asks each member by name. The core only routes a request, as it does an ``Inspect``, and
+``runtime/commits/snapshots.py`` answers it. Both messages need ``Feature.SNAPSHOTS``. A member that
+lacks it, or is down, is answered for with ``Failed``: ``UNSUPPORTED`` or ``READ_FAILED``.
+
+::
+
+    PAUSE all ──> RESUME all ──> FINGERPRINTS, HEADS and RECORDS ──> END
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Annotated, Final, TypeAlias
+
+from dynamokv import limits
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
+from dynamokv.wire.fields import (
+    DISTINCT,
+    Cursor,
+    Duration,
+    Label,
+    MemberId,
+    PartitionNumber,
+    RowKeys,
+)
+from dynamokv.wire.stored.keys import SNAPSHOT_ID_BYTES, is_atomic_row
+
+PAUSE_MS_MAX: Final = 1000
+"""The longest time for which backups can hold up the writes of a member."""
+
+IDLE_SECONDS: Final = 300.0
+"""A snapshot ends after this time without a request: its backup is taken for dead."""
+
+
+class SnapshotStep(IntEnum):
+    """What a backup asks of a member. Append only."""
+
+    PAUSE = 1
+    """Open a snapshot, and begin no batch of writes until ``RESUME``. If that does not come within
+    ``pause_ms``, the snapshot is lost."""
+    RESUME = 2
+    """Let the writes go on. It may be repeated, to keep the snapshot open."""
+    END = 3
+    FINGERPRINTS = 4
+    """The fingerprint of each partition of the ring; ``UNKNOWN`` where the member has none."""
+    HEADS = 5
+    """The next atomic rows of the ``listed`` partitions, from the key ``start`` on, without their
+    values. A page may be empty. The next begins at ``following``, which is empty after the last."""
+    RECORDS = 6
+    """The records of the first of these ``keys``, at least one. That of a missing row is empty."""
+
+
+class SnapshotLoss(IntEnum):
+    """Why a member has no part in a snapshot. Append only."""
+
+    NONE = 0
+    NOT_OPEN = 1
+    """The member does not know the id: it has restarted, or the snapshot has ended."""
+    PAUSE_RAN_OUT = 2
+    ABANDONED = 3
+    """It was not asked for ``IDLE_SECONDS``, or had to make way for later snapshots."""
+    UNFIT = 4
+    """The member may lack writes, has damaged rows, or has just started or is closing."""
+    RANGE_CHANGED = 5
+    """A range of rows was dropped, streamed in or repaired."""
+    NO_ROOM = 6
+    DISK_ERROR = 7
+
+
+_Step: TypeAlias = Annotated[int, Bounds(min(SnapshotStep).value, max(SnapshotStep).value)]
+_Id: TypeAlias = Annotated[bytes, Bounds(most=SNAPSHOT_ID_BYTES, is_data=False)]
+_AtomicRow: TypeAlias = Annotated[bytes, Bounds(test=is_atomic_row)]
+
+
+@message(176, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS)
+class SnapshotRequest(NamedTuple):
+    """One step for one member. ``snapshot`` is the id from its answer to ``PAUSE``. Fields that
+    the step does not use are 0 or empty. No rate limit counts it: a refusal would prolong a pause.
+    """
+
+    id: int
+    version: int
+    budget_ms: Duration
+    member: MemberId
+    known_epoch: int
+    step: _Step
+    snapshot: _Id
+    pause_ms: Annotated[int, Bounds(most=PAUSE_MS_MAX)]
+    listed: Annotated[list[PartitionNumber], Bounds(most=limits.PARTITIONS_MAX)]
+    start: Cursor
+    keys: Annotated[list[_AtomicRow], DISTINCT]
+
+    @property
+    def names(self) -> tuple[bytes, ...]:
+        """It counts as the use of no key."""
+        return ()
+
+    def validate(self) -> None:
+        if self.listed != sorted({*self.listed}):
+            raise ValueError("the listed partitions must ascend")
+
+
+@message(177, Trait.CALL_ANSWER)
+class SnapshotReply(NamedTuple):
+    """The answer to any step. If ``loss`` is not 0, the other fields say nothing.
+
+    ``ring_version`` is the member's at the pause. ``busy``: it has lowered its background rate,
+    because requests suffer. ``keys`` are those of ``records``, for ``HEADS`` and ``RECORDS``.
+    """
+
+    id: int
+    loss: int
+    snapshot: _Id
+    ring_version: int
+    busy: bool
+    fingerprints: list[Label]
+    following: Cursor
+    keys: RowKeys
+    records: Parallel[list[bytes]]
