@@ -25,7 +25,8 @@ class Index(Generic[V]):
 
     A field is named by its path, such as ``"address.city"``, and may hold anything that
     ``sort_key`` takes. If a field is missing or None, or the value is no dict, the index leaves the
-    item out. A write of anything else, such as a dict in that field, raises ``UsageError``.
+    item out. A write of anything else, such as a dict in that field or a list on the way to it,
+    raises ``UsageError``.
 
     Fields are those of the stored value: for a dataclass or a pydantic model, what a bucket without
     ``type`` reads. They need the default serializer; with another one, use ``key``.
@@ -72,6 +73,11 @@ class Index(Generic[V]):
             )
         paths = [] if key is not None else [each if field is None else field, *self.sort_by]
         self._paths = [*map(_steps_of, paths)]
+        if any(it.startswith("-") for it in self.sort_by):  # it would leave out every item
+            raise UsageError(
+                f"sort_by={sort_by!r} takes no minus sign: leave it out, and query with "
+                "reverse=True. For a field whose name begins with one, use a function"
+            )
 
     def __repr__(self) -> str:
         given = {"field": self.field, "each": self.each, "sort_by": [*self.sort_by]}
@@ -93,10 +99,17 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
         found: Any = value
         for step in steps:
             if type(found) is not dict or step not in found or (found := found[step]) is None:
+                if type(found) is list and found and found is not value:
+                    raise TypeError(
+                        f"{'.'.join(steps)!r} leads through a list, and a path only through "
+                        "dicts: copy those fields into a list of their own, for each="
+                    )
                 return []
         fields += [found]
     first, second = fields[0], (*fields[1:],)
     if index.each is None:
+        if type(first) is list:
+            raise TypeError(f"{index.field!r} is a list, whose elements only each= can index")
         return [(first, second)]
     if not isinstance(first, (list, tuple, set)):
         raise TypeError(f"{index.each!r} must be a list, not a {type(first).__name__}")

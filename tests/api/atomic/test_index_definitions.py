@@ -36,10 +36,23 @@ def test_fields_give_the_entries_of_the_equal_function(fields, results, unique):
     assert sorted(entries(ADA, **fields, unique=unique)) == expected
 
 
-@pytest.mark.parametrize("value", [7, "a", None, ["a"], {}, {"a": 1}, {"a": {"b": None}}])
+@pytest.mark.parametrize("value", [7, "a", None, [], {}, {"a": 1}, {"a": []}, {"a": {"b": None}}])
 def test_a_value_without_the_field_is_left_out(value):
     assert entries(value, field="a.b") == entries(value, each="a.b") == set()
     assert not entries({"x": 1, "y": value}, field="x", sort_by="y.a.b")
+
+
+@pytest.mark.parametrize("kind", ["field", "each"])
+def test_a_path_through_a_list_is_refused(kind):
+    """MongoDB follows such a path. Here it left out every item, so nothing was unique."""
+    with pytest.raises(UsageError, match=r"'stock\.size' leads through a list"):
+        entries({"stock": [{"size": "S"}]}, **{kind: "stock.size"})
+    assert not entries([{"stock": {"size": ["S"]}}], **{kind: "stock.size"})
+
+
+def test_the_refusal_of_a_list_names_each():
+    with pytest.raises(UsageError, match="each="):
+        entries(ADA, field="tags")
 
 
 @pytest.mark.parametrize("value", [0, "", False, b""])
@@ -100,6 +113,7 @@ def test_fields_need_the_default_serializer():
         {"field": "a..b"},
         {"field": ["a", "b"]},
         {"field": "a", "sort_by": {"b": -1}},
+        {"field": "a", "sort_by": "-b"},
         {"key": len, "sort_by": "a"},
         {"field": "a", "unique": 1},
     ],

@@ -201,3 +201,15 @@ def test_an_ordinary_bucket_says_where_indexes_are(node, method):
 def test_an_ordinary_bucket_refuses_indexes_with_the_cure(node):
     with pytest.raises(UsageError, match=r"kv\.atomic\(name, indexes="):
         node.bucket("b", indexes=INDEXES)
+
+
+def test_a_transaction_swaps_unique_values_by_way_of_none(store, users):
+    def assign(tx, *emails):
+        for name, email in emails:
+            tx[users][name] = user(email)
+
+    store.transact(assign, ("ada", "a@x"), ("bob", "b@x"))
+    with pytest.raises(UniqueViolation):
+        store.transact(assign, ("ada", "b@x"), ("bob", "a@x"))
+    store.transact(assign, ("bob", None), ("ada", "b@x"), ("bob", "a@x"))
+    assert [found(users, "email", it) for it in ("a@x", "b@x")] == [["bob"], ["ada"]]
