@@ -16,7 +16,9 @@ from tests.support.handles import scope_of, session_of
 
 pytestmark = pytest.mark.slow
 
-CITY, HOME = Index("place", field="city"), Index("place", field="home")
+CITY, HOME = (Index("place", field=it, unique=True) for it in ("city", "home"))
+"""Unique, so that a query reads each entry, and none that has ended can find an item."""
+
 ADA = {"city": "Rome", "home": "Rome"}
 
 
