@@ -84,6 +84,7 @@ RARE_STATES: Final = tuple(
         *("dropped", "operators that died", "operators that froze", "queries", "matches"),
         *("queries refused", "writes refused by a fence", "writes of 0.7.0 refused"),
         *("writes of 0.7.0 applied", "UniqueViolation", "UsageError", "compared after healing"),
+        "created beside a cut",
     )
 )
 
@@ -144,6 +145,9 @@ class StoredIndexUsers(TransactionUsers):
         writes = {self._put: 5, self._put_twice: 1, self._delete: 1, self._expire: 1}
         writes |= {self._update: 1, self._swap: 1, self._batch_put: 1, self._clear: 0.3}
         changes = {self._create: 3, self._drop: 0.6, self._replace: 1, self._repair: 0.4}
+        changes |= {
+            self._create_beside_a_cut: 1.2 * ("partition" in dict(self.world.plan.families))
+        }
         return writes | changes | {self._write_as_before: 2, self._query: 4, self._read: 1}
 
     def all_keys(self, kv):
@@ -371,6 +375,20 @@ class StoredIndexUsers(TransactionUsers):
         self._note_built(index, began, is_taken_over=bool(stored))
         for value in COMMON:
             await self._query(kv, index.name, value)
+
+    async def _create_beside_a_cut(self, kv):
+        """Chance alone would seldom leave a proposal on one owner just before a build."""
+        world, key = self.world, self.random.choice(COLD_KEYS)
+        name = atomic_name(BUCKET.encode(), key.encode())
+        owners = world.owners_of(name)[1] if world.record() else ()
+        if owners and owners[0] in world.callers() and owners[0] is not kv.session.process:
+            sides = [owners[0].address], [it for it in world.addresses() if it != owners[0].address]
+            world.network.partition(*sides)
+            world.after(self.random.choice((0.3, 0.8)), partial(world.network.reunite, *sides))
+            self.start(owners[0], partial(self._put, key=key))
+            self._count("created beside a cut")
+        unused = [it for it in DEFINITIONS if not self._stored(it.name)]
+        await (self._create(kv, self.random.choice(unused)) if unused else self._replace(kv))
 
     def _note_built(self, index, began, *, is_taken_over):
         named = {key: it for key, it in self.history.lifetimes.items() if it.name == index.name}
