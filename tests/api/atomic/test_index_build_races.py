@@ -5,12 +5,13 @@ from contextlib import suppress
 
 import pytest
 
-from dynamokv import Index, IndexNotReady, QuorumError, UniqueViolation, UsageError
+from dynamokv import Index, IndexNotReady, Overloaded, QuorumError, UniqueViolation, UsageError
 from dynamokv.api import waiting
 from dynamokv.api.atomic.index_builds import IndexBuild
 from dynamokv.api.atomic.index_checks import check_index
 from dynamokv.api.atomic.index_lifecycle import create_index, drop_index
 from dynamokv.api.atomic.indexes import MARGIN_MS
+from dynamokv.api.listing import Pages
 from dynamokv.protocol.extensions.feeds import page_forward
 from dynamokv.testing import Ring
 from dynamokv.wire.messages import ReadPage, scan_of
@@ -186,6 +187,21 @@ def test_a_builder_cleans_up_after_a_drop_that_has_overtaken_it(ring):
         build(users, lambda: ring[1].atomic("users").drop_index("city"))
     assert (count_entries(ring[0]), users.indexes()) == (0, [])
     assert ring[0].atomic("users", evict=True).put("u0", "a plain write")
+
+
+def test_a_listing_that_has_failed_at_a_held_key_gives_that_page_again():
+    """A build or a drop that went on skipped the page, or raised IndexError after the last."""
+    with Ring(1, partitions=1) as ring:
+        users = ring[0].atomic("users")
+        caller = SteppedCaller(ring[0], lambda tx: (tx[users].put("a", 1), tx[users].put("b", 1)))
+        caller.before(Action.COMMIT)
+        pages = Pages(scope_of(users)._replace(budget_ms=50))
+        with pytest.raises(Overloaded):
+            users._run(pages.keys(session_of(users)))
+        assert not pages.over
+        caller.finish()
+        assert users._run(pages.keys(session_of(users))) == ["a", "b"]
+        assert pages.over
 
 
 def test_a_frozen_drop_spares_a_later_index_of_the_same_name(ring):
