@@ -618,7 +618,7 @@ INDEXES: Final = Preset(
     | {"partition": 0.6},
     scales=(0.3, 0.6, 1.0),
     strengths=(0.5, 1.0, 2.0),
-    applications={"stored indexes": [5]},
+    applications={"stored indexes": [4]},
     rare_states=stored_indexes.RARE_STATES,
 )
 

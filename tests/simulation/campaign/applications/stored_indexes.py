@@ -361,13 +361,17 @@ class StoredIndexUsers(TransactionUsers):
 
     # --- changes of indexes -----------------------------------------------------------------------
 
+    def _timeout(self, kv):
+        """A worker may lose its member for good, and would then wait for ever."""
+        return self.random.choice(TIMEOUTS[kv.session.process in self.world.workers :])
+
     async def _create(self, kv, index=None):
         index = index or self.random.choice(DEFINITIONS)
         if (stored := self._stored(index.name)) and self.random.random() < 0.8:
             index = _definition_of(stored)
         began, kv.session.is_frail = self.world.now_ns, True
         try:
-            await kv.atomic(BUCKET).create_index(index, timeout=self.random.choice(TIMEOUTS))
+            await kv.atomic(BUCKET).create_index(index, timeout=self._timeout(kv))
         except errors.UniqueViolation:
             self._count("built with duplicates")
             raise
@@ -405,7 +409,7 @@ class StoredIndexUsers(TransactionUsers):
     async def _drop(self, kv, name=None):
         name = name or self.random.choice([it["name"] for it in self._catalog["indexes"]] or NAMES)
         stored, kv.session.is_frail = self._stored(name), True
-        await kv.atomic(BUCKET).drop_index(name, timeout=self.random.choice(TIMEOUTS))
+        await kv.atomic(BUCKET).drop_index(name, timeout=self._timeout(kv))
         self._count("dropped", bool(stored))
 
     async def _replace(self, kv):
