@@ -186,7 +186,8 @@ class SimulatedScheduler(Scheduler):
         return future.result()
 
     def _end_ns(self, seconds: float | None) -> int:
-        return self._run.cluster.now_ns + nanoseconds(seconds or WAIT_SECONDS_MAX)
+        # A pause that is rounded to nothing would never bring its caller to the deadline.
+        return self._run.cluster.now_ns + max(1, nanoseconds(seconds or WAIT_SECONDS_MAX))
 
     def _step(self, future: Future, end_ns: int, seconds: float | None) -> bool:
         """Run one event. Returns False if the future is set."""
