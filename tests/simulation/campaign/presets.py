@@ -615,7 +615,7 @@ INDEXES: Final = Preset(
     faults={name: 0.03 for name, it in FAMILIES.items() if not it.lossy and it.seconds_min <= 6}
     | TRANSACTIONS.faults
     | dict.fromkeys(("one-way cut", "held messages", "loss", "slow disk"), 0.25)
-    | {"partition": 0.6},
+    | {"partition": 0.6, "long outage": 0.15, "destroyed host": 0.2},
     scales=(0.3, 0.6, 1.0),
     strengths=(0.5, 1.0, 2.0),
     applications={"stored indexes": [4]},
