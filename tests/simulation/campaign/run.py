@@ -300,9 +300,14 @@ class _Run:
         with suppress(TimeoutError):
             world.cluster.run_until(self._custody.is_delivered, HEAL_SECONDS, every=SLICE_SECONDS)
         self._custody.check()
-        if not world.plan.aftermath:
+        if world.plan.aftermath:
+            self._aftermath()
+        else:
             self._read_everything()  # shows any write that is lost
-            return
+
+    def _aftermath(self) -> None:
+        """What the ring does long after it has healed."""
+        world = self.world
         for member in world.members():
             if not member.state.health.writable:
                 self._report(Rule.LIVENESS, f"{member.name} still takes no writes")
