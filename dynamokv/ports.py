@@ -134,6 +134,10 @@ class Reader(Protocol):
     def queued_bytes(self) -> int:
         """The size of the rows whose write is queued or under way."""
 
+    @property
+    def image_bytes(self) -> int:
+        """The size of the rows that are kept for backups. They go when data needs their room."""
+
     def backlog_bytes(self) -> int:
         """About the memory of the writes that wait for the next batch."""
 

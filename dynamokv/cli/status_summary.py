@@ -1,5 +1,5 @@
 """The lines of ``status`` that sum up the ring: hints, repair, siblings, disks and copies, and then
-sets of owners, caches and read leases if there are any.
+sets of owners, caches, read leases and snapshots if there are any.
 
 The sums cover the members that have answered, each since its start. A counter that a member's
 release lacks counts as 0.
@@ -44,6 +44,8 @@ def summary(status: Status, metrics: MetricsById) -> list[str]:
     if local := events["local_reads"]:
         share = local / (local + events["local_read_misses"])
         rows.append(("leases", f"{share:.0%} of reads were local"))
+    if snapshots := _snapshots(metrics, events):
+        rows.append(("snapshots", snapshots))
     if len(metrics) < len(status["members"]):
         rows.append(("", f"(sums of only {len(metrics)} of {len(status['members'])} members)"))
     return table(rows)
@@ -61,6 +63,17 @@ def _repair(metrics: MetricsById, events: Counter[str]) -> str:
         compared = f"replicas compared {duration(max(ages))} ago"
     copied = events["repaired_by_exchange_fetched"] + events["repaired_by_exchange_pushed"]
     return f"{events['read_repairs']:,} read repairs; anti-entropy: {copied:,} rows, {compared}"
+
+
+def _snapshots(metrics: MetricsById, events: Counter[str]) -> str:
+    """What the members keep for backups, and why they have lost snapshots; empty if neither."""
+    count = sum(figures.get("snapshots_open", 0) for figures in metrics.values())
+    kept = sum(figures.get("snapshot_image_bytes", 0) for figures in metrics.values())
+    parts = [f"{count} open at members, with {size(kept)} of images"] if count or kept else []
+    for name, lost in sorted(events.items()):
+        if (why := name.removeprefix("snapshots_lost_")) != name:
+            parts.append(f"{lost:,} lost ({why.replace('_', ' ')})")
+    return "; ".join(parts)
 
 
 def _disks(status: Status, metrics: MetricsById) -> str:

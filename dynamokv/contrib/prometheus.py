@@ -60,6 +60,8 @@ GAUGES: Final = {
     "hinted_keys": ("hinted_keys", "Hints: writes stored for members that are down."),
     "hints_full": ("hints_full", "Members that have no room for more hints."),
     "hinted_bytes": ("hinted_bytes", "Size of the hints stored for members that are down."),
+    "snapshots_open": ("snapshots_open", "Snapshots that members keep for running backups."),
+    "snapshot_image_bytes": ("snapshot_image_bytes", "Size of the old rows kept for backups."),
     "local_copies": ("local_copies", "Keys of which this process has a local copy."),
     "local_copies_bytes": ("local_copies_bytes", "Size of this process's local copies."),
     "watched_keys": ("watched_keys", "Keys that this process watches."),

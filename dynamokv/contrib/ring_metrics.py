@@ -26,7 +26,7 @@ REQUESTS_MAX: Final = 128
 COUNTED: Final = ("requests", "request_seconds")
 SUMMED: Final = (
     "storage_used", "hinted_keys", "hinted_bytes", "in_flight", "in_flight_bytes", "calls_waiting",
-    "hints_full",
+    "hints_full", "snapshots_open", "snapshot_image_bytes",
 )  # fmt: skip
 GREATEST: Final = (
     "read_latency_p99", "write_latency_p99", "replication_lag", "loop_lag", "storage_used_fraction",

@@ -69,6 +69,14 @@ class StatusOfRollback(TypedDict):
     closed_by: str
 
 
+class StatusOfSnapshots(TypedDict):
+    """The snapshots that a member keeps for backups. ``lost`` has a count for each reason."""
+
+    open: int
+    image_bytes: int
+    lost: dict[str, int]
+
+
 class StatusOfEviction(TypedDict):
     """The fields of ``Status`` that cache eviction reports."""
 
@@ -138,6 +146,7 @@ class Status(StatusOfEviction):
     # The figures of single mechanisms, most of which ``metrics()`` has too.
     hints: dict[str, dict[str, Any]]
     hints_full: str
+    snapshots: StatusOfSnapshots
     transactions: dict[str, int]
     tasks: dict[str, dict[str, int]]
     filling: dict[str, Any] | None

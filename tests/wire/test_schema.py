@@ -406,6 +406,9 @@ def test_only_the_reserved_tags_are_skipped() -> None:
         110,
         111,
         *{*range(159, 170)} - {162, 165, 166},
+        173,
+        174,
+        175,
     }
 
 

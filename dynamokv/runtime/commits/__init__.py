@@ -5,4 +5,6 @@
 ``store_tasks``   changes of the store other than writes, such as the drop of a key range.
 ``committer``     the threads that wait for the disk.
 ``heads``         reads of a record's versions without their values.
+``snapshots``     pauses the commits for a backup, and answers its requests.
+``images``        keeps atomic rows as they were in that pause.
 """

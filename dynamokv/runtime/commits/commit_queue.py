@@ -38,10 +38,12 @@ from dynamokv.ports import (
     WouldBlock,
 )
 from dynamokv.protocol.base.effects import After, Changed, Send, Write, WriteFailed, Written
+from dynamokv.runtime.commits.images import Images
 from dynamokv.runtime.commits.store_view import StoreView
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.types import Durability
 from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.snapshots import SnapshotLoss
 from dynamokv.wire.stored.keys import END_OF_DATA
 from dynamokv.wire.stored.record import head_of
 
@@ -78,6 +80,8 @@ class CommitQueue(StoreView):
         extender: adds rows to a batch that must change atomically with it: the saved Merkle trees.
         watched: the keys that have a watch. A write of one also releases ``Changed``.
         guard: refuses all batches once the store has lost its directory.
+        images: of the snapshots for backups, until they are deleted. They see each batch first.
+        is_paused: whether one of those snapshots lets no batch begin now.
         last_error: the error of the last batch; empty if it succeeded.
         may_hang: the store is on a disk, so even a write without an fsync may block.
         answers_first: the runtime promises that after a job it sends the acknowledgements and calls
@@ -86,6 +90,7 @@ class CommitQueue(StoreView):
     """
 
     release: Callable[[list[After]], None]
+    is_paused: Callable[[], bool]
     answers_first = may_hang = False
 
     def __init__(self, engine: StorageEngine, durability: Durability) -> None:
@@ -95,6 +100,7 @@ class CommitQueue(StoreView):
         self.extender: BatchExtender | None = None
         self.watched: Collection[bytes] = ()
         self.guard: DirectoryGuard | None = None
+        self.images: tuple[Images, ...] = ()
         self.commits = self._probes = 0
         self.failures = self._refusals = 0
         self.last_error = ""
@@ -132,7 +138,7 @@ class CommitQueue(StoreView):
             self._stored.clear()
         if (cache := self._cache) is not None and cache.added_bytes > cache.added_bytes_max:
             cache.trim()  # here, because no step of the core is using its rows
-        if not self._queue or self._busy or self._closed:
+        if not self._queue or self._busy or self._closed or (self.images and self.is_paused()):
             return
         writes, self._queue = self._queue, []
         rows, self._next_rows = self._next_rows, []
@@ -149,7 +155,10 @@ class CommitQueue(StoreView):
             self._busy = True
             is_lone = len(rows) == self._lone_rows and len(rows[0][1] or b"") <= LONE_BYTES
             job = partial(self._apply, rows, synced), partial(self._end_job, writes)
-            self._start_batch(job, waits=waits, is_lone=is_lone)
+            if self.images:  # to copy a row may wait for a cold disk, however small the batch is
+                self._start(job)
+            else:
+                self._start_batch(job, waits=waits, is_lone=is_lone)
             return
         # A store in memory cannot block, so steps 3 and 4 need no job.
         released = self._outcomes(writes, self._apply(rows, False))
@@ -215,6 +224,8 @@ class CommitQueue(StoreView):
         try:
             if self.guard is not None and (loss := self.guard.check()):
                 raise StorageError(loss)
+            for images in self.images:
+                images.keep(rows)
             self.engine.apply(rows, sync=synced)
         except Exception as error:  # a foreign engine may raise anything; the node lives
             return text_of(error)
@@ -353,6 +364,8 @@ class CommitQueue(StoreView):
         self._busy = True
         (work, finish), changes = self._tasks.pop(0)
         if changes:
+            for images in self.images:
+                images.lose(SnapshotLoss.RANGE_CHANGED)
             work = self._after_sync(work, changes)
             if self._cache is not None:  # its rows in these ranges will be outdated
                 reads = self._cache.after_bypass(changes, lambda: self.staged)
@@ -392,6 +405,11 @@ class CommitQueue(StoreView):
         rows_bytes = sum(len(key) + len(row or b"") for key, row in self._next_rows)
         return rows_bytes + QUEUED_WRITE_BYTES * len(self._queue)
 
+    @property
+    def image_bytes(self) -> int:
+        """The size of the rows that are kept for backups."""
+        return sum(images.size_bytes for images in self.images)
+
     def disk_waits(self) -> list[Hashable]:
         """A token for each job that the disk has yet to finish. One that stays shows a hang."""
         reads = [] if self._cache is None else self._cache.disk_waits()
@@ -402,7 +420,11 @@ class CommitQueue(StoreView):
     def run_aside(self, work: Callable[[], None], result: Callable[[str], After]) -> None:
         """Run blocking work that does not change the store, beside the jobs. Then release
         ``result`` of its error text."""
-        self._start_aside((partial(_failure, work), lambda error: self.release([result(error)])))
+        self.read_aside(work, lambda error: self.release([result(error)]))
+
+    def read_aside(self, work: Callable[[], None], on_end: Callable[[str], None]) -> None:
+        """``run_aside``, with a callback on the loop that gets the error text."""
+        self._start_aside((partial(_failure, work), on_end))
 
     def _start(self, job: Job) -> None:
         """Run the first half of the job where it may block, and then the second on the loop."""

@@ -97,6 +97,8 @@ class MemberObserver(CallObserver):
         if type(message) is wire.Inspect:
             state = self._runtime.core.state
             stored.serve(state, self._topics, effect, self._runtime.executor.perform)
+        elif type(message) is m.SnapshotRequest:
+            self._runtime.snapshots.serve(origin, message)
         else:
             self.on_report(origin.peer, message, self._send, of_client=True)
 

@@ -23,6 +23,7 @@ from dynamokv.runtime.calls.observer import CallObserver
 from dynamokv.runtime.cold_reads.read_pool import ReadPool
 from dynamokv.runtime.commits.commit_queue import lacks_space
 from dynamokv.runtime.commits.committer import Committer
+from dynamokv.runtime.commits.snapshots import Snapshots
 from dynamokv.runtime.process.key_files import ProcessKeys
 from dynamokv.runtime.process.loop import BeforeClose, Hooks, Runtime, log
 from dynamokv.runtime.read_table.files import MemberCopyTable
@@ -95,7 +96,16 @@ class MemberRuntime(Runtime):
         # After it has left the ring, the core returns this process's calls as ``Forward`` effects.
         core.forwards = True
         self.executor.handle(e.Forward, self._forward)
+        self.snapshots = Snapshots(core.state, committer, self.executor.perform, self._later)
         self.before_close = self._stop = make_stop(self)
+
+    def _later(self, seconds: float, action: Callable[[], None]) -> None:
+        def run() -> None:
+            if not self.closed:
+                action()
+                self.flush()
+
+        self.loop.call_later(seconds, run)
 
     def _after_job(self) -> None:
         self.after_io()
@@ -191,6 +201,7 @@ class MemberRuntime(Runtime):
     # --- closing ----------------------------------------------------------------------------------
 
     async def _shut_down(self, deadline: float) -> None:
+        self.snapshots.close()
         if self._client is not None:
             await self._client.close()
         if not self.startup.done:  # it has never served, so it has nothing to finish

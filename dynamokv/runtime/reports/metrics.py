@@ -21,7 +21,13 @@ from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.runtime.latency import Latencies, percentile
 from dynamokv.runtime.reports.local_reads import local_reads, read_counters, read_leases
 from dynamokv.runtime.reports.regions import regions
-from dynamokv.runtime.reports.status import horizons, members, status_and_levels, tree_status
+from dynamokv.runtime.reports.status import (
+    horizons,
+    members,
+    snapshots,
+    status_and_levels,
+    tree_status,
+)
 from dynamokv.version import VERSION
 from dynamokv.wire import codec
 from dynamokv.wire.status import Status, StatusOfMember
@@ -44,7 +50,7 @@ WATCHED = (
     "repaired_by_exchange_fetched", "repaired_by_exchange_pushed",
     "copied_bytes", "streamed_rows", "streams_retried", "streams_given_up",
     "rounds", "rounds_given_up", "collected", "below_horizon", "rebuilt_rows",
-    "promises_recalled",
+    "promises_recalled", "snapshots_lost",
     "evicted", "expired_freed", "waited_for_room",
     "puts_made_again", "sloppy_reads", "sloppy_writes",
     "atomic_outbid", "transaction_commits", "transaction_conflicts", "transaction_aborts",
@@ -107,6 +113,8 @@ def metrics_of(
         "hinted_keys": sum(account.keys for account in state.hints.by_target.values()),
         "hinted_bytes": state.hints.size,
         "hints_full": int(bool(state.hints.full_for())),
+        "snapshots_open": snapshots(state)["open"],
+        "snapshot_image_bytes": state.reader.image_bytes,
         "subscriptions": core.feeds.channels.subscriptions,
         "counters": counters | read_counters(core),
         "local_reads": local_reads(core),

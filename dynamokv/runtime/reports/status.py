@@ -28,7 +28,7 @@ from dynamokv.protocol.repair.recovery.catching_up import doubt_status
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.ring.service import GroupService
-from dynamokv.runtime.commits.commit_queue import EngineFailure, lacks_space
+from dynamokv.runtime.commits.commit_queue import CommitQueue, EngineFailure, lacks_space
 from dynamokv.runtime.reports.advice import advice
 from dynamokv.runtime.reports.copies import adds_extra_copies, copies_wanted, replicas_max
 from dynamokv.runtime.reports.local_reads import local_reads, read_leases
@@ -37,7 +37,8 @@ from dynamokv.runtime.reports.rollback import rollback
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.types import NodeId
 from dynamokv.version import VERSION
-from dynamokv.wire.status import Status, StatusOfMember
+from dynamokv.wire.messages.snapshots import SnapshotLoss
+from dynamokv.wire.status import Status, StatusOfMember, StatusOfSnapshots
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
@@ -136,6 +137,17 @@ def horizons(state: NodeState) -> dict[str, Any]:
         "lowest_ago": None if lowest_ms is None else (state.clock.wall_ms() - lowest_ms) / 1000,
         "passing": sum(tree.passing for tree in state.trees.by_partition.values()),
         "stopped_by": [region.name for region in region_healths(state) if region.is_cut_off],
+    }
+
+
+def snapshots(state: NodeState) -> StatusOfSnapshots:
+    """The snapshots that this member keeps for backups, and those that it has lost."""
+    images = state.reader.images if isinstance(state.reader, CommitQueue) else ()
+    reasons = (it.name.lower() for it in SnapshotLoss)
+    return {
+        "open": sum(not it.loss for it in images),
+        "image_bytes": state.reader.image_bytes,
+        "lost": {it: count for it in reasons if (count := state.counters[f"snapshots_lost_{it}"])},
     }
 
 
@@ -258,6 +270,7 @@ def _document(
         "transactions": _transactions(state.counters),
         "hints": state.hints.status(),
         "hints_full": alerts.why_hints_full(state),
+        "snapshots": snapshots(state),
         "local_reads": local_reads(core),
         "read_leases": read_leases(core),
         "advice": advice(core),

@@ -9,6 +9,7 @@ from dynamokv.ports import Rng, StorageEngine
 from dynamokv.runtime.cold_reads.gate import ColdReadGate
 from dynamokv.runtime.cold_reads.read_pool import ReadPool
 from dynamokv.runtime.commits.heads import reads_of
+from dynamokv.runtime.commits.images import has_images
 from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.startup import boot
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
@@ -18,6 +19,9 @@ from dynamokv.storage.lsm.engine import LSMEngine
 class ColdReadSetup:
     """``working_set`` is ``None`` for other engines, which cannot tell if a read would wait, and
     if ``threads_max`` is 0. The event loop then reads the store itself."""
+
+    has_images = False
+    """``load`` has found rows that an earlier run kept for a backup."""
 
     def __init__(self, engine: StorageEngine, threads_max: int) -> None:
         self.pool = pool = ReadPool(asyncio.get_running_loop(), threads_max)
@@ -30,6 +34,7 @@ class ColdReadSetup:
         """Read the rows that the start needs. It blocks."""
         if self.working_set is not None:
             self.working_set.load()
+        self.has_images = has_images(self._engine)
         return boot.remembered(self._engine, rng)
 
     def attach(self, runtime: MemberRuntime) -> None:

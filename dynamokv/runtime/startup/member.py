@@ -219,6 +219,8 @@ async def _member(
     cold_reads.attach(runtime)
     _follow_space(runtime, is_new=known.topology is None)
     _start_disk_jobs(runtime, committer, config)
+    if cold_reads.has_images:
+        runtime.snapshots.sweep()
     apply_limits(runtime, config)
     warn_of_others(config)
     return runtime
@@ -292,6 +294,7 @@ def _start_disk_jobs(runtime: MemberRuntime, committer: Committer, config: NodeC
         runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)
     if config.data_dir is not None:
         directory, clock = config.data_dir.resolve(), runtime.state.clock.monotonic
+        runtime.snapshots.directory = directory
         committer.guard = DirectoryGuard(committer.engine, directory, clock)
         watch = lost_directory.DirectoryWatch(runtime, config.data_dir, committer.guard)
         runtime.background.every("directory", lost_directory.CHECK_SECONDS, watch)

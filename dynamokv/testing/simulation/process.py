@@ -38,6 +38,8 @@ from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.cold_reads.gate import ColdReadGate
 from dynamokv.runtime.commits.commit_queue import text_of
 from dynamokv.runtime.commits.heads import reads_of
+from dynamokv.runtime.commits.images import has_images
+from dynamokv.runtime.commits.snapshots import Snapshots
 from dynamokv.runtime.executor import Core, Executor
 from dynamokv.runtime.inspection import stored
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
@@ -50,7 +52,7 @@ from dynamokv.testing.simulation.network import Endpoint, EndpointListener
 from dynamokv.testing.simulation.schedule import Action, Schedule, nanoseconds
 from dynamokv.types import Durability
 from dynamokv.wire import codec
-from dynamokv.wire.messages import ManageRequest, Message, Poll
+from dynamokv.wire.messages import ManageRequest, Message, Poll, SnapshotRequest
 
 LINE: Final = b"direct line "
 """The names of the connections of direct calls begin with this."""
@@ -174,6 +176,11 @@ class Process:
         self.executor = Executor(self.watched, endpoint, self.committer, listener, on_bug=raised)
         self.latencies = self.executor.latencies
         self.executor.handle(e.Observe, self._inspect)
+        if self.committer is not None:
+            parts = self.member_state, self.committer, self.executor.perform, self._after_seconds
+            self.snapshots = Snapshots(*parts)
+            if has_images(self.committer.engine):
+                self.snapshots.sweep()
         self.calls = SimulatedCalls(self, listener.answer)
         if self.committer and isinstance(rows := self.committer.working_set, DiskWorkingSet):
             gate = ColdReadGate(self.member_state, self.executor, rows, self._after_seconds)
@@ -252,6 +259,7 @@ class Process:
             self.executor.step(e.Stop())
         if committer is None:
             return
+        self.snapshots.close()
         committer.let_go()
         # The released effects may have queued further writes.
         self.executor.flush()
@@ -312,6 +320,9 @@ class Process:
         self.after_disk(self.machine.read_hang, disk.latency.sample(), read)
 
     def _inspect(self, asked: e.Observe) -> None:
+        if type(asked.message) is SnapshotRequest:
+            self.snapshots.serve(*asked)
+            return
         topics = stored.topics(cast("MemberNode", self.core))
         stored.serve(self.member_state, topics, asked, self.executor.perform)
 

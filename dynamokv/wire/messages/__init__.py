@@ -38,6 +38,7 @@ from dynamokv.wire.messages.polls import Poll as Poll
 from dynamokv.wire.messages.ranges import FetchRange as FetchRange
 from dynamokv.wire.messages.ranges import ListRange as ListRange
 from dynamokv.wire.messages.replication import *  # noqa: F403
+from dynamokv.wire.messages.snapshots import SnapshotRequest as SnapshotRequest
 
 Message: TypeAlias = AnyNamedTuple
 """Any declared message."""

@@ -173,8 +173,10 @@ class RoomGuard(Mechanism):
     def _used_bytes(self) -> float:
         assert self._store is not None
         if self._lasting is not None:
-            return self._lasting.lasting_bytes
-        return self._store.used_share * self._store.limit_bytes
+            used_bytes = self._lasting.lasting_bytes
+        else:
+            used_bytes = self._store.used_share * self._store.limit_bytes
+        return max(0.0, used_bytes - self._state.reader.image_bytes)
 
     def _stored_by(self, partition: int) -> int:
         """The most bytes that one of the partition's owners stores."""

@@ -1,0 +1,236 @@
+"""Copy-on-write: the atomic rows of one member as they were between two batches, the *cut*.
+
+Before a batch first changes an atomic row after the cut, the store gets a copy of it: its *image*.
+The commit queue calls ``keep`` for that, and ``snapshots.py`` reads for a backup. Both may wait for
+the disk, so they run off the event loop, and beside each other.
+
+Rules:
+    - A missing row gets an empty image, or a key that is created after the cut would show.
+    - A reader takes the row first, and the image second. In the other order, a batch between the
+      two reads would show. So readers need no lock, and hold up no commit.
+    - Listings include the images, or a key that is removed after the cut would vanish.
+    - Images are rows, so any engine can keep them. They are never synced: a restart ends them.
+    - Trouble ends the snapshot, and never a write. ``loss`` is set before the batch is applied, so
+      a read is right if there is no loss after it.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import groupby
+from math import inf
+from pathlib import Path
+from typing import Final
+
+from dynamokv.errors import DiskFull, StorageError
+from dynamokv.limits import MiB
+from dynamokv.ports import Bounded, Row, StorageEngine
+from dynamokv.protocol.base.cleared import as_listed
+from dynamokv.ring.record import ClearMark
+from dynamokv.runtime.commits.heads import heads_of
+from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.walks import walk
+from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.snapshots import SnapshotLoss
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored.record import without_values
+
+log = get_logger("dynamokv.storage")
+
+PAGE_ROWS: Final = 512
+PAGE_BYTES: Final = MiB
+PAGE_SECONDS: Final = 0.05
+"""A read ends at the first of these bounds, but takes at least one row. The time is for cold disks.
+Images are also written in pieces of that size."""
+
+SMALL_SHARE: Final = 1 / 32
+"""Images may take half of a store's free room, or this share of its bound, because a cache is
+always nearly full. They end when only this share is free, so that no write is refused for them."""
+
+VOLUME_RESERVE_BYTES: Final = 256 * MiB
+"""If an engine reports no bound, images may take half of what its volume has free beyond this."""
+
+UNMEASURED_BYTES_MAX: Final = 256 * MiB
+"""The most images in a store that has neither a bound nor a directory."""
+
+SKIPPED_ROWS_MAX: Final = 8
+"""Keys that are further apart than this are looked up one by one, and not in a scan."""
+
+
+class Page:
+    """The work that is left for one read."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock, self._until = clock, clock() + PAGE_SECONDS
+        self._rows, self._bytes = PAGE_ROWS, PAGE_BYTES
+
+    def add(self, key: bytes, row: bytes | None) -> None:
+        self._rows -= 1
+        self._bytes -= len(key) + len(row or b"")
+
+    @property
+    def is_full(self) -> bool:
+        return self._rows <= 0 or self._bytes <= 0 or self._clock() >= self._until
+
+    def take(self, rows: Iterator[Row], end: bytes) -> tuple[list[Row], bytes]:
+        """The first of these rows, at least one, and the key that follows them, or ``end``."""
+        taken: list[Row] = []
+        for key, row in rows:
+            if taken and self.is_full:
+                return taken, key
+            taken.append((key, row))
+            self.add(key, row)
+        return taken, end
+
+
+class Images:
+    """The images of one snapshot.
+
+    Args:
+        clears: the marks of the ring's clears at the cut. Later ones do not count.
+        directory: that of the store, if it has one.
+
+    Attributes:
+        prefix: of the keys of its images.
+        is_cut: the batch that was under way at the pause has ended. It belongs to the snapshot.
+        size_bytes: of its images, with their keys.
+    """
+
+    def __init__(
+        self,
+        id: bytes,
+        engine: StorageEngine,
+        clears: Sequence[ClearMark],
+        directory: Path | None,
+        clock: Callable[[], float],
+    ) -> None:
+        self.prefix = row_keys.IMAGES + id
+        self.is_cut, self.size_bytes, self.loss = False, 0, SnapshotLoss.NONE
+        self._engine, self._heads = engine, heads_of(engine)
+        self._bounded = engine if isinstance(engine, Bounded) else None
+        self._clears, self._directory, self._clock = clears, directory, clock
+
+    def lose(self, loss: SnapshotLoss) -> None:
+        """End the snapshot. The first reason stays."""
+        self.loss = self.loss or loss
+
+    # --- before a batch ---------------------------------------------------------------------------
+
+    def keep(self, batch: Sequence[Row]) -> None:
+        """Store the images that this batch needs, or end the snapshot. It never raises."""
+        if self.loss or not self.is_cut:
+            return
+        try:
+            self._keep(batch)
+        except DiskFull:
+            self.lose(SnapshotLoss.NO_ROOM)
+        except Exception as error:  # a foreign engine may raise anything; the write goes on
+            log.warning("cannot keep a row for a backup: %s", error)
+            self.lose(SnapshotLoss.DISK_ERROR)
+
+    def _keep(self, batch: Sequence[Row]) -> None:
+        images: list[Row] = []
+        size_bytes = 0
+        for key in filter(row_keys.is_atomic_row, dict(batch)):
+            if self._heads.get(self.prefix + key) is None:
+                row = self._engine.get(key) or b""
+                images.append((self.prefix + key, row))
+                size_bytes += len(self.prefix) + len(key) + len(row)
+            if size_bytes >= PAGE_BYTES:  # a batch of deletes may replace gigabytes
+                self._store(images, size_bytes)
+                images, size_bytes = [], 0
+                if self.loss:
+                    return
+        if images or self.size_bytes:  # other rows may need the room of the images too
+            self._store(images, size_bytes)
+
+    def _store(self, images: list[Row], size_bytes: int) -> None:
+        if self.size_bytes + size_bytes > self._bytes_max(size_bytes):
+            self.lose(SnapshotLoss.NO_ROOM)
+        elif images:
+            self.size_bytes += size_bytes
+            self._engine.apply(images, sync=False)
+
+    def _bytes_max(self, added_bytes: int) -> float:
+        """The most that the images may take, once these bytes are added to the store."""
+        if (store := self._bounded) is not None and (limit_bytes := store.limit_bytes) < inf:
+            free_bytes = limit_bytes * (1 - store.used_share) - added_bytes
+            small_bytes = limit_bytes * SMALL_SHARE
+            return max(small_bytes, free_bytes / 2) if free_bytes >= small_bytes else 0
+        if self._directory is None:
+            return UNMEASURED_BYTES_MAX
+        return (shutil.disk_usage(self._directory).free - VOLUME_RESERVE_BYTES) / 2
+
+    # --- for the backup ---------------------------------------------------------------------------
+
+    def records(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        """The records of the first of these keys at the cut. That of a missing row is empty."""
+        page, found = Page(self._clock), dict[bytes, bytes]()
+        for key, row in self._present(keys):
+            image = self._engine.get(self.prefix + key) if self.size_bytes else None
+            record = (row or b"") if image is None else image
+            found[key] = record and as_listed(self._clears, key, record)
+            page.add(key, max(record, row or b"", key=len))
+            if page.is_full:
+                break
+        return found
+
+    def _present(self, keys: Sequence[bytes]) -> Iterator[Row]:
+        """The present rows of these keys. The LSM engine caches what ``get`` reads, so neighbours
+        are read in a scan. Otherwise a backup would push the application's rows out."""
+        engine = self._engine
+        for _, group in groupby(keys, row_keys.partition_of):
+            left = deque(run := [*group])
+            if isinstance(engine, LSMEngine) and len(run) > 1 and run == sorted(run):
+                skipped = 0
+                for key, row in engine.scan(run[0], run[-1] + b"\0"):
+                    skipped += 1
+                    while left and left[0] <= key:
+                        wanted, skipped = left.popleft(), 0
+                        yield wanted, row if wanted == key else None
+                    if skipped >= SKIPPED_ROWS_MAX:
+                        break
+            yield from ((key, engine.get(key)) for key in left)
+
+    def heads(self, partitions: Sequence[int], start: bytes) -> tuple[dict[bytes, bytes], bytes]:
+        """The first atomic rows of these partitions at the cut, from ``start`` on and without their
+        values; and the start of the next page, which is empty after the last."""
+        prefix, found = self.prefix, dict[bytes, bytes]()
+        of_rows, of_images = Page(self._clock), Page(self._clock)
+        # Only the value of a row says whether a clear has deleted it.
+        read = partial(rows_in, self._engine, whole=bool(self._clears))
+        for partition in partitions:
+            first = max(start, row_keys.ordinary_range(partition)[1])
+            if first >= (end := row_keys.partition_range(partition)[1]):
+                continue
+            rows, until = of_rows.take(read(first, end), end)
+            images, until = of_images.take(read(prefix + first, prefix + until), prefix + until)
+            until = until.removeprefix(prefix)
+            at_cut = dict(rows) | {key[len(prefix) :]: it for key, it in images if it is not None}
+            for key, row in sorted(at_cut.items()):
+                if row and key < until:
+                    found[key] = without_values(as_listed(self._clears, key, row))
+            if until < end or of_rows.is_full or of_images.is_full:
+                return found, until
+        return found, b""
+
+
+def rows_in(engine: StorageEngine, start: bytes, end: bytes, whole: bool = False) -> Iterator[Row]:
+    """The rows of a range, or their heads, at a cost that depends on how many are taken. A key
+    without a row may come with ``None``."""
+    if isinstance(engine, LSMEngine):  # its walks fill the cache, and its scans do not
+        return (
+            engine.scan(start, end) if whole else heads_of(engine).scan(start, end, snapshot=True)
+        )
+    return walk(engine, start, end, reverse=False)
+
+
+def has_images(engine: StorageEngine) -> bool:
+    """Whether a store that has just been opened may have images. It blocks."""
+    try:
+        return any(rows_in(engine, row_keys.IMAGES, row_keys.END_OF_IMAGES))
+    except StorageError:
+        return True

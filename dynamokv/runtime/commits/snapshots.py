@@ -1,0 +1,298 @@
+"""A member's part of a consistent snapshot, by which a backup shows atomic keys at one instant.
+
+A backup pauses the commit queues of all members, and resumes them when all have answered. So the
+pauses share an instant, and each member's ``Images`` show its rows as a power cut at that instant
+would have left them. To the protocol core, the pause looks like a slow fsync.
+
+The runtime passes each ``SnapshotRequest`` to ``serve``. All of this file runs on the event loop.
+
+Rules:
+    - A paused member begins no batch. Otherwise a backup could have a write without an earlier one.
+    - A pause ends by itself, and its snapshot with it. So a dead backup blocks nobody for long, and
+      a wrong clock only causes a retry. Pauses that overlap share one limit.
+    - The member chooses the id. Otherwise a repeated ``PAUSE`` would pass for the first.
+    - A copy that could not answer a Paxos Prepare does not count for a snapshot either.
+    - The images of a snapshot are deleted when it ends, and those of an earlier run at the start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+from math import inf
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from dynamokv.protocol.base.effects import Effect, Origin, answer
+from dynamokv.protocol.coordinator.agreed_pages import Comparison, roots_of
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.runtime.commits.commit_queue import CommitQueue, lacks_space, log
+from dynamokv.runtime.commits.images import Images, Page, rows_in
+from dynamokv.wire.messages.pages import UNKNOWN
+from dynamokv.wire.messages.snapshots import (
+    IDLE_SECONDS,
+    PAUSE_MS_MAX,
+    SnapshotLoss,
+    SnapshotReply,
+    SnapshotRequest,
+    SnapshotStep,
+)
+from dynamokv.wire.stored.keys import END_OF_IMAGES, IMAGES, SNAPSHOT_ID_BYTES, end_of_prefix
+
+Later: TypeAlias = Callable[[float, Callable[[], None]], None]
+"""Runs an action on the loop after some seconds, and then sends messages and commits."""
+
+OPEN_MAX: Final = 4
+"""Each open snapshot copies each changed row. A further one ends the one that was asked least
+recently, whose backup is most likely dead."""
+
+LOSSES_KEPT: Final = 16
+"""The ended snapshots whose backups can still learn the reason."""
+
+REVIEW_SECONDS: Final = 1.0
+"""Time between two checks of an open snapshot."""
+
+SWEEP_SECONDS: Final = 0.005
+SWEEP_RETRY_SECONDS: Final = 10.0
+"""Time for the writes between two pages of deleted images, and after a page that has failed."""
+
+_FIT: Final = (eligibility.JUST_STARTED, eligibility.REFUSING, *eligibility.PROPOSE)
+
+
+class Snapshot:
+    """One open snapshot.
+
+    Attributes:
+        partitions, ring_version: those of this member at the pause.
+        paused_until: when its pause runs out; None once it is resumed.
+    """
+
+    def __init__(self, id: bytes, images: Images, state: NodeState, paused_until: float) -> None:
+        ring = state.ring
+        self.id, self.images, self.ring_version = id, images, ring.version
+        self.partitions = [
+            it for it in range(len(ring.owners)) if ring.node_id in ring.replicas(it)
+        ]
+        self.fingerprints = [UNKNOWN] * len(ring.owners)
+        self.has_clears = bool(ring.clears)
+        self.paused_until: float | None = paused_until
+        self.asked_at = state.clock.monotonic()
+
+
+class Snapshots:
+    """The snapshots of one member.
+
+    Attributes:
+        directory: that of the store, if it has one.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        queue: CommitQueue,
+        perform: Callable[[list[Effect]], None],
+        later: Later,
+    ) -> None:
+        self.directory: Path | None = None
+        self._state, self._queue, self._perform, self._later = state, queue, perform, later
+        self._now = state.clock.monotonic
+        self._open: dict[bytes, Snapshot] = {}
+        self._losses: dict[bytes, SnapshotLoss] = {}
+        self._pauses_end = inf  # the limit of the pauses that overlap now
+        self._is_closed = False
+        queue.is_paused = self._is_paused
+
+    def serve(self, origin: Origin, request: SnapshotRequest) -> None:
+        """Take a step of a backup, and answer it."""
+        if request.step == SnapshotStep.PAUSE:
+            self._answer(origin, self._pause(request))
+        elif (snapshot := self._open.get(request.snapshot)) is None:
+            self._refuse(origin, self._losses.get(request.snapshot, SnapshotLoss.NOT_OPEN))
+        elif request.step == SnapshotStep.END:
+            self._answer(origin, snapshot)
+            self._end(snapshot, SnapshotLoss.NOT_OPEN)
+        else:
+            snapshot.asked_at = self._now()
+            if request.step == SnapshotStep.RESUME:
+                snapshot.paused_until = None
+                self._answer(origin, snapshot)
+            elif snapshot.images.is_cut:
+                self._read(origin, snapshot, request)
+            else:
+                self._queue.at_rest(partial(self._read, origin, snapshot, request))
+
+    def close(self) -> None:
+        """The member shuts down, so its last writes must not wait. Its next start sweeps."""
+        self._is_closed = True
+        for snapshot in [*self._open.values()]:
+            self._end(snapshot, SnapshotLoss.UNFIT)
+
+    # --- the pause --------------------------------------------------------------------------------
+
+    def _pause(self, request: SnapshotRequest) -> Snapshot:
+        state, queue, now = self._state, self._queue, self._now()
+        if not self._is_paused():
+            self._pauses_end = now + PAUSE_MS_MAX / 1000
+        id = state.rng.randbytes(SNAPSHOT_ID_BYTES)
+        images = Images(id, queue.engine, state.ring.clears, self.directory, self._now)
+        until = min(now + request.pause_ms / 1000, self._pauses_end)
+        snapshot = self._open[id] = Snapshot(id, images, state, until)
+        queue.images += (images,)
+        if self._is_closed or state.ring.topology is None or request.member != state.node_id:
+            images.lose(SnapshotLoss.UNFIT)
+        if self._review(snapshot):
+            if len(self._open) > OPEN_MAX:
+                oldest = min(self._open.values(), key=lambda it: it.asked_at)
+                self._end(oldest, SnapshotLoss.ABANDONED)
+            queue.at_rest(partial(self._cut, snapshot))
+            self._later(until - now, partial(self._end_pause, snapshot))
+        return snapshot
+
+    def _is_paused(self) -> bool:
+        """Whether no batch may begin. It looks at the clock, because timers do not run in a long
+        round of the application's loop."""
+        is_paused = False
+        for snapshot in [*self._open.values()]:
+            if snapshot.paused_until is not None and self._now() >= snapshot.paused_until:
+                snapshot.images.lose(SnapshotLoss.PAUSE_RAN_OUT)
+            if snapshot.images.loss:
+                self._end(snapshot, snapshot.images.loss)
+            elif snapshot.paused_until is not None or not snapshot.images.is_cut:
+                is_paused = True
+        return is_paused
+
+    def _cut(self, snapshot: Snapshot) -> None:
+        """No batch is under way, so the Merkle trees describe the rows of the snapshot."""
+        state, snapshot.images.is_cut = self._state, True
+        if not (snapshot.images.loss or snapshot.has_clears):
+            for partition in snapshot.partitions:
+                for found in Comparison(state, roots_of(state, [partition])).fingerprints():
+                    snapshot.fingerprints[partition] = found
+
+    def _end_pause(self, snapshot: Snapshot) -> None:
+        if snapshot.paused_until is not None:
+            snapshot.images.lose(SnapshotLoss.PAUSE_RAN_OUT)
+        self._watch(snapshot)
+
+    # --- answers ----------------------------------------------------------------------------------
+
+    def _read(self, origin: Origin, snapshot: Snapshot, request: SnapshotRequest) -> None:
+        if request.step == SnapshotStep.FINGERPRINTS or snapshot.images.loss:
+            self._answer(origin, snapshot, snapshot.fingerprints)
+            return
+        rows, following = dict[bytes, bytes](), b""
+
+        def read() -> None:
+            nonlocal rows, following
+            if request.step == SnapshotStep.HEADS:
+                rows, following = snapshot.images.heads(request.listed, request.start)
+            else:
+                rows = snapshot.images.records(request.keys)
+
+        def on_end(error: str) -> None:
+            if error:
+                log.warning("cannot read rows for a backup: %s", error)
+                snapshot.images.lose(SnapshotLoss.DISK_ERROR)
+            self._answer(origin, snapshot, (), following, rows.items())
+
+        self._queue.read_aside(read, on_end)
+
+    def _answer(
+        self,
+        origin: Origin,
+        snapshot: Snapshot,
+        fingerprints: Sequence[bytes] = (),
+        following: bytes = b"",
+        rows: Collection[tuple[bytes, bytes]] = (),
+    ) -> None:
+        if not self._review(snapshot):
+            self._refuse(origin, snapshot.images.loss)
+            return
+        is_busy = self._state.load.background_rate.share < 1
+        found = [*fingerprints], following, [key for key, _ in rows], [row for _, row in rows]
+        reply = SnapshotReply(origin.id, 0, snapshot.id, snapshot.ring_version, is_busy, *found)
+        self._perform([answer(origin, reply)])
+
+    def _refuse(self, origin: Origin, loss: SnapshotLoss) -> None:
+        reply = SnapshotReply(origin.id, int(loss), b"", 0, False, [], b"", [], [])
+        self._perform([answer(origin, reply)])
+
+    # --- the end ----------------------------------------------------------------------------------
+
+    def _watch(self, snapshot: Snapshot) -> None:
+        if self._review(snapshot):
+            self._later(REVIEW_SECONDS, partial(self._watch, snapshot))
+
+    def _review(self, snapshot: Snapshot) -> bool:
+        """End a snapshot that is in trouble. Returns whether it is still open."""
+        health, images = self._state.health, snapshot.images
+        if health.why_not(_FIT, snapshot.partitions):
+            images.lose(SnapshotLoss.UNFIT)
+        if health.memory_full and images.size_bytes:
+            images.lose(SnapshotLoss.NO_ROOM)
+        if self._now() >= snapshot.asked_at + IDLE_SECONDS:
+            images.lose(SnapshotLoss.ABANDONED)
+        if images.loss:
+            self._end(snapshot, images.loss)
+        return not images.loss
+
+    def _end(self, snapshot: Snapshot, loss: SnapshotLoss) -> None:
+        """``loss`` is ``NOT_OPEN`` if its backup has ended it."""
+        if self._open.pop(snapshot.id, None) is None:
+            return
+        images = snapshot.images
+        images.lose(loss)
+        self._losses = dict([*self._losses.items(), (snapshot.id, images.loss)][-LOSSES_KEPT:])
+        if images.loss is not SnapshotLoss.NOT_OPEN:
+            why = images.loss.name.lower()
+            log.info("the snapshot for a backup has ended early: %s", why.replace("_", " "))
+            self._state.counters["snapshots_lost"] += 1
+            self._state.counters[f"snapshots_lost_{why}"] += 1
+        # The batch under way may still add images.
+        self._queue.at_rest(partial(self._delete, images))
+
+    def _delete(self, images: Images) -> None:
+        def forget() -> None:
+            self._queue.images = tuple(it for it in self._queue.images if it is not images)
+
+        if images.size_bytes:
+            self._later(
+                0, partial(self._sweep, images.prefix, end_of_prefix(images.prefix), forget)
+            )
+        else:
+            forget()
+
+    def sweep(self) -> None:
+        """Delete the images of an earlier run."""
+        self._later(0, partial(self._sweep, IMAGES, END_OF_IMAGES, lambda: None))
+
+    def _sweep(self, start: bytes, end: bytes, on_done: Callable[[], None]) -> None:
+        """Delete a page of the images of ended snapshots between two batches, and go on."""
+        queue, following = self._queue, start
+
+        def delete() -> None:
+            nonlocal following
+            taken, until = Page(self._now).take(rows_in(queue.engine, start, end), end)
+            keys = [key for key, row in taken if row is not None and not self._is_in_use(key)]
+            if keys:
+                queue.engine.apply([(key, None) for key in keys], sync=False)
+            following = until
+
+        def go_on(error: str) -> None:
+            if following == end:
+                on_done()
+            else:
+                seconds = SWEEP_RETRY_SECONDS if error else SWEEP_SECONDS
+                self._later(seconds, partial(self._sweep, following, end, on_done))
+
+        if self._is_closed:
+            return
+        if queue.last_error and not lacks_space(queue.last_error):
+            go_on(queue.last_error)  # a task would clear the error that ``status()`` shows
+        else:
+            queue.add_task(delete, on_end=go_on)
+
+    def _is_in_use(self, key: bytes) -> bool:
+        """Whether this image belongs to an open snapshot. Any thread may call."""
+        return key[len(IMAGES) : len(IMAGES) + SNAPSHOT_ID_BYTES] in self._open
