@@ -25,8 +25,8 @@ from dynamokv.ring.record import CHANGE_OF_N_LEVEL, MemberState, RingMember, Rin
 from dynamokv.ring.record_plan import due_regions, plan_moves
 from dynamokv.ring.room import lacking, partition_bytes
 from dynamokv.types import NodeId
-from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import Management, ManageRequest
+from dynamokv.wire.messages.membership import PlanOptions
 
 PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
 """Plans that follow each other until nothing more would move."""
@@ -36,18 +36,6 @@ ROUNDS_MAX: Final = 64
 
 ACTIONS: Final = (Management.PLAN, Management.PLAN_IN_REGION, Management.PLAN_WITH_OPTIONS)
 """Each is sent only if the one before it cannot say enough, since earlier releases lack it."""
-
-
-class PlanOptions(NamedTuple):
-    """The newcomers' region and zone, and the ring's ``n``. None leaves each to the member."""
-
-    region: str | None = None
-    zone: str | None = None
-    n: int | None = None
-
-    def words(self) -> list[str]:
-        """These options as the last ``members`` of a ``PLAN_WITH_OPTIONS``."""
-        return ["" if it is None else f"={it}" for it in self]
 
 
 def options_of(request: ManageRequest) -> tuple[list[str], PlanOptions]:

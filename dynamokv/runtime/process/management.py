@@ -30,7 +30,6 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar
 from dynamokv import limits
 from dynamokv.errors import ANY_ADDRESS, ChangeRefused, ChangeTimeout, Unavailable, UpgradeRequired
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.membership.plans import PlanOptions
 from dynamokv.ring.record import RingRecord, named, undecidable
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.util import real_time
@@ -40,6 +39,7 @@ from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.implied_fields import with_present_advice
 from dynamokv.wire.messages.features import NOT_UPGRADED, Feature, RaiseLevel
+from dynamokv.wire.messages.membership import PlanOptions
 from dynamokv.wire.status import Status, StatusOfChange, StatusOfMember
 
 T = TypeVar("T")

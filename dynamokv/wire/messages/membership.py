@@ -264,6 +264,18 @@ class Management(IntEnum):
     is "=" and its value, or empty. It needs ``Feature.RELEASE_0_8``."""
 
 
+class PlanOptions(NamedTuple):
+    """The newcomers' region and zone, and the ring's ``n``. None leaves each to the member."""
+
+    region: str | None = None
+    zone: str | None = None
+    n: int | None = None
+
+    def words(self) -> list[str]:
+        """These options as the last ``members`` of a ``PLAN_WITH_OPTIONS``."""
+        return ["" if it is None else f"={it}" for it in self]
+
+
 @message(21)
 class WrongCluster(NamedTuple):
     """The frame had the tag of another ring, so none of its requests was served."""
