@@ -57,6 +57,8 @@ class StoredIndex(NamedTuple):
             ``field`` nor ``each``.
         state: "building", "ready" or "dropping". Only a ready index answers queries.
         created: a number that tells it from earlier and later indexes of the same name.
+        was_declared: it had entries before it was stored. While it is building, it then answers
+            the queries of bucket objects that declare it, as it did before.
     """
 
     name: str
@@ -66,6 +68,7 @@ class StoredIndex(NamedTuple):
     unique: bool
     state: IndexState
     created: int
+    was_declared: bool = False
 
     @property
     def definition(self) -> Index[Any] | None:
@@ -92,11 +95,13 @@ class IndexCatalog(NamedTuple):
         found = self.named(index.name)
         return found.state if found and found.created == index.created else None
 
-    def with_index(self, index: Index[Any] | StoredIndex) -> IndexCatalog:
+    def with_index(
+        self, index: Index[Any] | StoredIndex, *, was_declared: bool = False
+    ) -> IndexCatalog:
         """With this index as building, unless an equal one is there. Raises ``UsageError``."""
         definition = index.name, index.field, index.each, index.sort_by, index.unique
         if (found := self.named(index.name)) is None:
-            new = StoredIndex(*definition, "building", self.version + 1)
+            new = StoredIndex(*definition, "building", self.version + 1, was_declared)
             return _within_limits(IndexCatalog(new.created, (*self.indexes, new)))
         if found.state == "dropping":
             raise errors.UsageError(
@@ -196,8 +201,9 @@ def catalog_in(scope: Scope, content: bytes) -> IndexCatalog:
         return catalog_from(calls.decode(catalogs_of(scope), content))
     except errors.SerializationError as error:
         raise errors.SerializationError(
-            f"the indexes of the bucket {scope.bucket!r} cannot be read ({error}): restore the key "
-            f"{catalog_key(scope)!r} of the atomic bucket {CATALOG_BUCKET.decode()!r} from a backup"
+            f"the indexes of the bucket {scope.bucket!r} cannot be read ({error}): the key "
+            f"{catalog_key(scope)!r} of the atomic bucket {CATALOG_BUCKET.decode()!r} was "
+            "overwritten. Put its value back, or restore a backup into a new ring"
         ) from None
 
 
@@ -225,6 +231,7 @@ def _is_valid(catalog: IndexCatalog) -> bool:
         and len({it.name for it in indexes}) == len(indexes)
         and all(
             (type(it.name), type(it.unique), type(it.created)) == (str, bool, int)
+            and type(it.was_declared) is bool
             and it.name
             and it.state in ("building", "ready", "dropping")
             and 0 < it.created <= version

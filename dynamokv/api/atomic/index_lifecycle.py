@@ -91,6 +91,12 @@ def drop_index(
     return _IndexChange(session, scope, name, "is not dropped", timeout, progress).drop(progress)
 
 
+def _with_new(
+    index: Index[Any] | StoredIndex, was_declared: bool, it: IndexCatalog
+) -> IndexCatalog:
+    return it if it.named(index.name) else it.with_index(index, was_declared=was_declared)
+
+
 class _IndexChange:
     """One call that creates or drops the index of this name."""
 
@@ -125,9 +131,9 @@ class _IndexChange:
             catalog.with_index(index)  # an index beyond the limits does not end an upgrade
             yield from self._persist(partial(require_stored_indexes, self._session, self._scope))
             self._is_new = not (yield from self._has_entries())
-            catalog = yield from self._change(
-                lambda it: it if it.named(self._name) else it.with_index(index)
-            )
+            # The entries that a restore has copied are no sign of a declaration.
+            was_declared = isinstance(index, Index) and not self._is_new
+            catalog = yield from self._change(partial(_with_new, index, was_declared))
         catalog.with_index(index)  # refuses another definition
         if stored.state != "ready":
             yield from self._raise_fence(catalog, stored)

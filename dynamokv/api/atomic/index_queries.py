@@ -11,6 +11,7 @@ Rules:
     - A page of a stored index counts only if the catalog shows the same index as ready before and
       after it. Otherwise a build or a drop could leave a part of the matches. The first look may
       be that of an earlier query. An index that is only declared needs only the second.
+    - While an index that was declared is being stored, those who declare it go on querying it.
 """
 
 from __future__ import annotations
@@ -151,7 +152,12 @@ class QueryPages(AtomicRangePages):
             stored = index_in(self._catalog, self._bucket, self._index).stored
         except UsageError:
             return False
-        return stored is None or stored.state == "ready"
+        return stored is None or stored.state == "ready" or self._goes_on(stored)
+
+    def _goes_on(self, stored: StoredIndex | None) -> bool:
+        """Whether this bucket object could query a building index before it was stored."""
+        is_declared = any(it.name == self._index for it in self._bucket.indexes)
+        return bool(is_declared and stored and stored.state == "building" and stored.was_declared)
 
     def _look_up(self) -> Call[None]:
         """Read the catalog, and wait for a build. Raises ``IndexNotReady``."""
@@ -166,7 +172,7 @@ class QueryPages(AtomicRangePages):
                     f"the index {name!r} of the bucket {bucket.bucket!r} has been dropped: query "
                     "another one, or let drop_index() finish and call create_index()"
                 )
-            if state != "building":
+            if state != "building" or self._goes_on(self._stored):
                 return
             if now() >= deadline:
                 raise IndexNotReady(

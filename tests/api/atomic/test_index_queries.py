@@ -1,5 +1,6 @@
 """The bounds of queries, their warnings, and items that change or cannot be indexed."""
 
+from contextlib import nullcontext
 from datetime import UTC, date, datetime
 from uuid import UUID
 
@@ -202,6 +203,21 @@ def test_a_query_waits_for_a_build(simulated, tagged, key, monkeypatch, declared
     assert len(looks) == 4
     assert found(bucket, "b") == "b"
     assert len(looks) == 5, "the next query looks only after its page"
+
+
+@pytest.mark.parametrize("had_entries", [True, False])
+def test_a_declared_index_goes_on_answering_while_it_is_stored(simulated, tagged, key, had_entries):
+    index = TAGS if had_entries else Index("new", each="tags")
+    declaring = simulated[0].atomic(key, indexes=[index])
+
+    def look(_):
+        for bucket, answers in (declaring, had_entries), (tagged, False):
+            with nullcontext() if answers else pytest.raises(IndexNotReady):
+                assert [it.key for it in bucket.query(index.name, "b", timeout=0.1)] == ["b"]
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        tagged.create_index(index, progress=look)
 
 
 @pytest.mark.parametrize("count", [1, 2, 4])
