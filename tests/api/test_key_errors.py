@@ -32,6 +32,9 @@ def test_a_query_names_the_item_and_not_its_entry(kv):
     with pytest.raises(InvalidValue) as raised:
         list(kv.atomic("indexed", type=int, indexes=indexes).query("all", "all"))
     assert "'old' in the bucket 'indexed' under the partition key 'ada'" in str(raised.value)
+    kv.atomic("indexed", indexes=indexes)["new"] = 7
+    found = kv.atomic("indexed", type=int, indexes=indexes).query("all", "all")
+    assert [it.value for it in found] == [7], "one odd item does not fail the others"
 
 
 def test_a_key_with_siblings_is_named_once(kv):
