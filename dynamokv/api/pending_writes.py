@@ -39,3 +39,7 @@ class PendingWrites(threading.local):
 
     def __init__(self) -> None:
         self.latest: dict[bytes, PendingWrite] = {}
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A result keeps the settings of its call, and may be pickled. Its copy writes nothing."""
+        return PendingWrites, ()

@@ -30,9 +30,18 @@ def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> 
     return keeping_indexes(scope)
 
 
+class _Catalogs(dict[bytes, Any]):
+    """What a handle remembers of stored indexes. A copy of a result does without it."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _Catalogs, ()
+
+
 def keeping_indexes(scope: Scope) -> Scope:
     """These settings, with what one handle needs to write buckets with indexes."""
-    return scope._replace(catalogs={}, pending=PendingWrites(), indexed_write=_indexed_write)
+    return scope._replace(
+        catalogs=_Catalogs(), pending=PendingWrites(), indexed_write=_indexed_write
+    )
 
 
 def _indexed_write(*arguments: Any) -> Any:
