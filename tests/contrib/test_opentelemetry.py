@@ -531,7 +531,7 @@ UNTRACED = {
     "open and close": "start close aclose",
     "manage or inspect": (
         "drop_region explain finish_upgrade top leave limit_rate metrics plan "
-        "change_n recover regroup remove ring status stay"
+        "change_n recover regroup remove ring status stay create_index drop_index indexes"
     ),
     "only call a traced method": "wait_for_pending iter_native publish_blocking aset_many",
     "do not use the ring": "validate_key get_backend_timeout as_uri encode decode "

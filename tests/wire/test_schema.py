@@ -297,7 +297,7 @@ BEYOND: list[tuple[str, dict[str, Any]]] = [
     ("AtomicRequest", {"names": [b"\x80"]}),
     ("AtomicRequest", {"names": []}),
     ("AtomicRequest", {"action": 7}),
-    ("AtomicRequest", {"content": VALUE + b"xx"}),
+    ("AtomicRequest", {"content": bytes(limits.INTENT_BYTES_MAX + 1)}),
     ("AtomicRequest", {"token": ID[:15]}),
     ("GetRequest", {"names": [ATOMIC_NAME]}),
     ("PutRequest", {"names": [NAMES[0], ATOMIC_NAME]}),

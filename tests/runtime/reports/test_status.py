@@ -30,7 +30,9 @@ def test_only_new_members_are_joining(owners, filling, leaving, joining) -> None
         SimpleNamespace(node_id=id, state=MemberState.LEAVING if id in leaving else MemberState.UP)
         for id in "abcd"
     ]
-    record = SimpleNamespace(members=members, owners=[tuple(owners)])
+    record = SimpleNamespace(
+        members=members, owners=[tuple(owners)], moves=[None], n=3, safe_n=3, replicas=3
+    )
     assert _joining(record, set(filling)) == set(joining)
 
 
