@@ -364,6 +364,11 @@ class BackupDamaged(BackupError):
     files. The message names the file."""
 
 
+class NoSnapshot(BackupError):
+    """A backup or an export with ``require_snapshot`` could not read the atomic keys at one
+    instant. The message says why."""
+
+
 class ChangeError(DynamoKVError):
     """Base class of the errors of the membership calls ``leave``, ``remove``, ``recover``,
     ``drop_region`` and ``plan``."""

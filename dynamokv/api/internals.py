@@ -81,6 +81,10 @@ class Internals:
         """The ring's id, name and members. Opens the handle, or raises why that fails."""
         return self._session.running().state.ring.record
 
+    def row_key(self, name: bytes) -> bytes:
+        """The key of a name's row, which begins with its partition."""
+        return self._session.running().state.ring.locate(name)[0]
+
     def run(self, call: Call[T]) -> T:
         """Send the requests of a call, and return its result."""
         return cast("T", self._handle._run(call))

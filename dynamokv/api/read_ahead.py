@@ -23,7 +23,7 @@ from dynamokv import limits
 from dynamokv.api.calls import Call
 from dynamokv.api.replies import error_of
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import partition_of, partition_range
+from dynamokv.wire.stored.keys import ordinary_range, partition_of, partition_range
 
 LANES: Final = 4
 """Requests under way: enough to keep the members of a small ring busy."""
@@ -58,9 +58,18 @@ class ReadAhead:
 
     Args:
         request: makes the ``Scan`` or ``ReadPage`` for a span.
+        skips_atomic: a page that ends among the atomic keys of a partition is followed by the next
+            partition.
     """
 
-    def __init__(self, spans: Iterable[Span], request: Callable[[bytes, int], Any]) -> None:
+    def __init__(
+        self,
+        spans: Iterable[Span],
+        request: Callable[[bytes, int], Any],
+        *,
+        skips_atomic: bool = False,
+    ) -> None:
+        self._skips_atomic = skips_atomic
         self._spans = deque(spans)
         self._request = request
         self._lanes: deque[_Lane] = deque()
@@ -114,6 +123,9 @@ class ReadAhead:
 
     def _take(self, lane: _Lane, page: m.Scanned | m.Page) -> None:
         """Keep a page, and fit the width of later lanes to one page."""
+        last = partition_of(page.following)
+        if self._skips_atomic and last < lane.until and page.following >= ordinary_range(last)[1]:
+            page = page._replace(following=partition_range(last)[1])
         covered = partition_of(page.following) - partition_of(lane.start)
         lane.pages.append((lane.start, page))
         lane.start = page.following

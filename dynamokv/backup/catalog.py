@@ -44,6 +44,13 @@ MANIFEST: Final = "manifest"
 CURE: Final = "restore another backup, or move this file aside and make a new backup"
 """A new backup copies again what was in a file that is gone."""
 
+MARKS: Final[dict[bool, list[Any]]] = {
+    True: [b"consistent", 0, 0, [], []],
+    False: [b"no snapshot", 0, 0, [], []],
+}
+"""The last row of a manifest's table: whether the atomic keys are of one instant. Earlier releases
+refuse a further field, but take this row for an empty partition."""
+
 _TIME: Final = "%Y%m%dT%H%M%SZ"
 _FIELDS: Final = [bytes, str, int, int, int, list, list, list, int]
 
@@ -60,7 +67,8 @@ class BackupManifest(NamedTuple):
         keys: how many.
         lists: its lists in order, each as [name, size].
         data: the data files that it needs, each as [name, size, how many of these bytes].
-        table: its partitions, as they are stored (``partitions.py``); none before version 2.
+        table: its partitions, as they are stored (``partitions.py``), and one of ``MARKS``.
+            It is empty in version 1.
         level: the level that a ring needs for its keys; 0 if any will do.
     """
 
@@ -88,7 +96,13 @@ class BackupManifest(NamedTuple):
     @property
     def partitions(self) -> list[Partition]:
         """The partitions in its table. Raises ``ValueError`` if that is malformed."""
-        return partitions_in(self.table, [it[0] for it in self.lists], [it[0] for it in self.data])
+        table = self.table if self.consistent is None else self.table[:-1]
+        return partitions_in(table, [it[0] for it in self.lists], [it[0] for it in self.data])
+
+    @property
+    def consistent(self) -> bool | None:
+        """Whether its atomic keys are of one instant; None if a release up to 0.7.0 has made it."""
+        return next((it for it, mark in MARKS.items() if self.table[-1:] == [mark]), None)
 
     @property
     def needed_bytes(self) -> int:

@@ -18,12 +18,15 @@ from itertools import starmap
 from typing import Final
 
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.backup.catalog import Catalog
+from dynamokv.api.internals import Internals
+from dynamokv.backup.attempts import read_at_one_instant
+from dynamokv.backup.catalog import BackupManifest, Catalog
 from dynamokv.backup.earlier import Earlier
 from dynamokv.backup.hinted_writes import warn_of_hints
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import RingRows
-from dynamokv.backup.targets import open_target
+from dynamokv.backup.snapshot import SnapshotLost
+from dynamokv.backup.targets import Target, open_target
 from dynamokv.backup.writer import BackupWriter
 from dynamokv.errors import BackupDamaged, UsageError, repr_of
 from dynamokv.util.classes import NamedTuple
@@ -34,7 +37,16 @@ SHARE: Final = 0.5
 """Default part of the time in which a backup sends requests while the ring is busy."""
 
 
-class Summary(NamedTuple):
+class _SummaryFields(NamedTuple):
+    name: str
+    keys: int
+    read: int
+    copied: int
+    size: int
+    pruned: list[str]
+
+
+class Summary(_SummaryFields):
     """The result of ``create``: the name and size of the new backup.
 
     Attributes:
@@ -45,14 +57,10 @@ class Summary(NamedTuple):
         copied: the number of bytes written by this backup.
         size: the bytes needed to restore the backup, including data reused from earlier backups.
         pruned: the names of the older backups that were deleted.
+        consistent: whether the atomic keys are of one instant. It is no item of the tuple.
     """
 
-    name: str
-    keys: int
-    read: int
-    copied: int
-    size: int
-    pruned: list[str]
+    consistent: bool = False
 
 
 class Progress(NamedTuple):
@@ -78,11 +86,13 @@ def create(
     *,
     keep: int | None = None,
     share: float = SHARE,
+    require_snapshot: bool = False,
     progress: Report = lambda _: None,
 ) -> Summary:
     """Make an incremental backup of the whole ring, which keeps serving requests meanwhile.
 
-    It logs a warning if it may miss sloppy writes that still wait in hints.
+    Its atomic keys are of one instant, from a snapshot. It logs a warning if it had to do without
+    one, or if it may miss sloppy writes that still wait in hints.
 
     Args:
         store: a member or client of the ring.
@@ -93,7 +103,9 @@ def create(
         share: the fraction of time spent sending requests, above 0 and at most 1, while the ring's
             other requests are slowed down. The backup pauses for the rest. On an idle ring, it
             never pauses.
-        progress: called with a ``Progress`` after each page of keys.
+        require_snapshot: fail in place of making a backup without a snapshot.
+        progress: called with a ``Progress`` after each page of keys. If a snapshot is lost, the
+            reports begin again at 0.
 
     Returns:
         A ``Summary`` with the name and size of the backup.
@@ -101,6 +113,7 @@ def create(
     Raises:
         UsageError: an argument is invalid.
         BackupError: the target cannot be read or written.
+        NoSnapshot: with ``require_snapshot``. No backup was completed, and none was deleted.
         DiskFull: the target directory is out of space.
         QuorumError, Overloaded: the ring did not answer for two minutes. The next backup reuses the
             data that was already copied.
@@ -111,23 +124,54 @@ def create(
         )
     pace = Pacer(store, share)
     with closing(open_target(place, writes=True)) as target:
-        catalog, rows = Catalog(target), RingRows(store, pace)
-        ring, clock = rows.ring, rows.scope.clock
         warn_of_hints(store, "backup")
-        began_ms = clock.wall_ms()
-        name = catalog.new_name(began_ms)
-        with closing(BackupWriter(target, name)) as writer:
-            copier = _Copier(rows, writer, Earlier(catalog, ring[0], began_ms, rows.confirmed))
-            for done in copier.steps():
-                progress(Progress(done, writer.keys, writer.copied))
-            manifest = writer.finish(ring, (began_ms, clock.wall_ms()), copier.fingerprints())
-        pruned = _pruned(catalog, name, keep)
-        progress(Progress(1.0, writer.keys, writer.copied))
-    return Summary(name, writer.keys, copier.read, writer.copied, manifest.needed_bytes, pruned)
+        backup = _Backup(target, Internals(store).clock.wall_ms(), progress)
+        name, manifest = read_at_one_instant(
+            store, pace, backup.attempt, task="backup", required=require_snapshot
+        )
+        pruned = _pruned(Catalog(target), name, keep)
+        progress(Progress(1.0, manifest.keys, backup.copied))
+    made = Summary(name, manifest.keys, backup.read, backup.copied, manifest.needed_bytes, pruned)
+    made.consistent = bool(manifest.consistent)
+    return made
+
+
+class _Backup:
+    """The attempts of one backup. Each has a folder, and the next takes it for an interrupted
+    backup, whose values it reuses.
+
+    Attributes:
+        read, copied: the keys read and the bytes written by the attempts that have ended.
+    """
+
+    def __init__(self, target: Target, began_ms: int, progress: Report) -> None:
+        self.read = self.copied = 0
+        self._target, self._began_ms, self._progress = target, began_ms, progress
+
+    def attempt(self, rows: RingRows) -> tuple[str, BackupManifest]:
+        """Write the rows. Returns the name of the backup, and its manifest."""
+        catalog, ring, clock = Catalog(self._target), rows.ring, rows.scope.clock
+        name = catalog.new_name(self._began_ms)
+        earlier = Earlier(catalog, ring[0], self._began_ms, rows.confirmed)
+        with closing(BackupWriter(self._target, name)) as writer:
+            copier = _Copier(rows, writer, earlier)
+            try:
+                for done in copier.steps():
+                    self._progress(Progress(done, writer.keys, self.copied + writer.copied))
+                    rows.keep_alive()
+                times_ms, fingerprints = (self._began_ms, clock.wall_ms()), copier.fingerprints()
+                return name, writer.finish(
+                    ring, times_ms, fingerprints, consistent=rows.is_consistent
+                )
+            except SnapshotLost:
+                writer.flush()
+                raise
+            finally:
+                self.read += copier.read
+                self.copied += writer.copied
 
 
 def _pruned(catalog: Catalog, name: str, keep: int | None) -> list[str]:
-    catalog.refresh()
     try:
         return catalog.prune(keep)
     except BackupDamaged as error:
@@ -173,6 +217,7 @@ class _Copier:
             number, partition = self._unchanged.popleft()
             listed = map(self._earlier.frames_at, partition.extents)
             self._writer.take_over(number, partition, listed)
+            self._rows.keep_alive()
 
     def _copy(self, page: list[tuple[bytes, bytes]]) -> None:
         entries = list(starmap(self._earlier.find, page))

@@ -8,6 +8,7 @@ Rules:
     - The dots of a record show whether it has changed, because a dot identifies one write. So a key
       whose expiry was extended is not copied again, and only its list entry is new. Only an
       eviction changes a version under its dot: it becomes a tombstone.
+    - A key with ``UNSETTLED_HEAD`` is always read, because its row does not tell its value.
     - The values of an interrupted backup are reused, but its keys are listed again. So a backup
       shows the ring as it was during its own run, not partly as it was days before.
     - A data file of which only a small part is still needed is no longer referred to. Its remaining
@@ -28,6 +29,7 @@ from dynamokv.backup.catalog import BackupManifest, Catalog, damaged
 from dynamokv.backup.frames import BackupFileKind
 from dynamokv.backup.lists import ListedKey
 from dynamokv.backup.partitions import Extent, Partition
+from dynamokv.backup.ring_rows import UNSETTLED_HEAD
 from dynamokv.causality.vector_clock import Dot
 from dynamokv.errors import BackupDamaged
 from dynamokv.util.logs import get_logger
@@ -95,7 +97,7 @@ class Earlier:
         entry = self._next
         if entry is None or entry.key != key or entry.frame.file not in self._usable:
             return None
-        if entry.record == record:
+        if entry.record == record != UNSETTLED_HEAD:
             return entry
         if is_atomic_name(key[ROW_PREFIX_BYTES:]):
             # Its expiry is a part of what was read.

@@ -12,7 +12,6 @@ Rules:
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Final, TypeVar
@@ -40,10 +39,11 @@ class Pacer:
 
     Args:
         share: of the time, for the task; 1 for a task without pauses.
+        sleep: makes the pauses; by default ``wait``.
     """
 
     def __init__(
-        self, store: BlockingStore, share: float, sleep: Callable[[float], object] = time.sleep
+        self, store: BlockingStore, share: float, sleep: Callable[[float], object] | None = None
     ) -> None:
         if isinstance(share, bool) or not isinstance(share, (int, float)) or not 0 < share <= 1:
             raise UsageError(
@@ -52,7 +52,7 @@ class Pacer:
             )
         self._store = Internals(store)
         self._rest = 1 / share - 1
-        self._sleep = sleep
+        self._sleep = sleep or self.wait
         self._quiet_until = -math.inf
 
     def wait(self, seconds: float) -> None:

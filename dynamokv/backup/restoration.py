@@ -17,6 +17,7 @@ from typing import Final
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.backup import frames
+from dynamokv.backup.attempts import RISK
 from dynamokv.backup.catalog import BackupManifest, Catalog, damaged
 from dynamokv.backup.creation import Progress, Report
 from dynamokv.backup.lists import Frame, ListedKey
@@ -26,10 +27,13 @@ from dynamokv.backup.targets import open_target
 from dynamokv.causality.vector_clock import KeyState
 from dynamokv.errors import BackupDamaged, BackupError
 from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_name
 
 KEYS_A_REPORT = 1024
+
+_log = get_logger("dynamokv.backup")
 
 
 class Restored(NamedTuple):
@@ -48,7 +52,15 @@ class Restored(NamedTuple):
     expired: int
 
 
-class Found(NamedTuple):
+class _FoundFields(NamedTuple):
+    name: str
+    cluster: str
+    keys: int
+    size: int
+    seconds: float
+
+
+class Found(_FoundFields):
     """A completed backup, as listed by ``find``.
 
     Attributes:
@@ -57,13 +69,11 @@ class Found(NamedTuple):
         keys: the number of keys in the backup.
         size: the bytes needed to restore the backup, including data reused from earlier backups.
         seconds: how long the backup took.
+        consistent: whether its atomic keys are of one instant; None for a backup by a release up
+            to 0.7.0, which took no snapshots. It is no item of the tuple.
     """
 
-    name: str
-    cluster: str
-    keys: int
-    size: int
-    seconds: float
+    consistent: bool | None = None
 
 
 def find(place: str | os.PathLike[str]) -> list[Found]:
@@ -80,11 +90,14 @@ def find(place: str | os.PathLike[str]) -> list[Found]:
     """
     with closing(open_target(place)) as target:
         catalog = Catalog(target)
-        manifests = [(name, catalog.manifest(name)) for name in catalog.finished]
-    return [
-        Found(name, it.cluster, it.keys, it.needed_bytes, (it.ended_ms - it.began_ms) / 1000)
-        for name, it in manifests
-    ]
+        return [_found(name, catalog.manifest(name)) for name in catalog.finished]
+
+
+def _found(name: str, manifest: BackupManifest) -> Found:
+    seconds = (manifest.ended_ms - manifest.began_ms) / 1000
+    found = Found(name, manifest.cluster, manifest.keys, manifest.needed_bytes, seconds)
+    found.consistent = manifest.consistent
+    return found
 
 
 def restore(
@@ -97,6 +110,8 @@ def restore(
     progress: Report = lambda _: None,
 ) -> Restored:
     """Write the keys of a backup into a ring of any size. A restore is safe to repeat.
+
+    It logs a warning if the backup has atomic keys, and was made without a snapshot.
 
     The versions of atomic keys come from the members' clocks. If those are behind the backup's
     time, the restore waits up to two minutes. If they are further behind, it warns, and assigns
@@ -140,8 +155,9 @@ def restore(
         manifest = catalog.manifest(name)
         reader = BackupReader(catalog, manifest)
         writes.require_level(manifest.level)
+        rows = reader.rows() if manifest.consistent else _with_warning(reader.rows(), name)
         try:
-            for number, (key, record) in enumerate(reader.rows(), 1):
+            for number, (key, record) in enumerate(rows, 1):
                 writes.add(key, record)
                 if not number % KEYS_A_REPORT:
                     progress(Progress(number / manifest.keys, number, 0))
@@ -151,6 +167,17 @@ def restore(
         writes.finish()
         progress(Progress(1.0, manifest.keys, 0))
     return Restored(name, writes.written, writes.kept, writes.expired)
+
+
+def _with_warning(rows: Iterator[tuple[bytes, bytes]], name: str) -> Iterator[tuple[bytes, bytes]]:
+    """The rows of a backup without a snapshot. It warns at the first atomic key."""
+    for key, record in rows:
+        yield key, record
+        if is_atomic_name(key):
+            text = "the backup %s had no snapshot, so if atomic keys were written meanwhile, %s"
+            _log.warning(text, name, RISK)
+            break
+    yield from rows
 
 
 def verify(

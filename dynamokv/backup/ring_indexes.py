@@ -1,6 +1,6 @@
 """Keeps the stored indexes of a ring complete while ``RingWrites`` restores or imports rows.
 
-A source is no snapshot, may be filtered, and may be loaded in part. So nothing that it says about
+A source may lack a snapshot, be filtered, or be loaded in part. So nothing that it says about
 an index is trusted, except the definition:
 
 Rules:

@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from dynamokv.backup import frames, lists
 from dynamokv.backup.background import in_background
-from dynamokv.backup.catalog import MANIFEST, BackupManifest
+from dynamokv.backup.catalog import MANIFEST, MARKS, BackupManifest
 from dynamokv.backup.definitions import CATALOGS
 from dynamokv.backup.frames import BackupFileKind
 from dynamokv.backup.lists import Frame, ListedKey
@@ -100,11 +100,19 @@ class BackupWriter:
             self._add_to_list(number, part)
             self._end_piece_if_full()
 
+    def flush(self) -> None:
+        """Store all that was added, so that a later backup can reuse it."""
+        self._end_frame()
+        self._end_piece()
+        self._await_piece()
+
     def finish(
         self,
         ring: tuple[bytes, str],
         times_ms: tuple[int, int],
         fingerprints: Sequence[bytes],
+        *,
+        consistent: bool,
     ) -> BackupManifest:
         """Write what is left, and the manifest.
 
@@ -112,13 +120,12 @@ class BackupWriter:
             ring: its id and its name.
             times_ms: when the backup began, and when it ended.
             fingerprints: one for each partition.
+            consistent: its atomic keys are of one instant.
 
         Raises:
             BackupDamaged: an earlier file that this backup needs is gone.
         """
-        self._end_frame()
-        self._end_piece()
-        self._await_piece()
+        self.flush()
         known = self._target.names() | self._sizes
         partitions = [
             replace(self._partitions[number], fingerprint=fingerprint)
@@ -136,6 +143,7 @@ class BackupWriter:
                 )
         data = [[name, known[name], round(size)] for name, size in needed.items()]
         table = table_of(partitions, [name for name, _ in self._lists], list(needed))
+        table.append(MARKS[consistent])
         manifest = BackupManifest(
             *ring, *times_ms, self.keys, self._lists, data, table, self._level
         )

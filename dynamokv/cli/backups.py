@@ -17,6 +17,8 @@ from dynamokv.cli.text import ProgressBar, duration, show, size, table
 
 TARGET: Final = "the backup location: a directory, or s3://BUCKET/PATH with credentials in AWS_*"
 
+_CONSISTENT: Final = {True: "yes", False: "no: it had no snapshot", None: "unknown: before 0.8"}
+
 
 def create_arguments(parser: argparse.ArgumentParser) -> None:
     connection.add_ring(parser)
@@ -28,6 +30,7 @@ def create_arguments(parser: argparse.ArgumentParser) -> None:
         help="keep only the latest N backups and delete older backups (default: keep all)",
     )
     add_share(parser, SHARE)
+    add_require_snapshot(parser)
 
 
 def create(arguments: argparse.Namespace) -> int:
@@ -36,13 +39,20 @@ def create(arguments: argparse.Namespace) -> int:
         reporting(sys.stderr) as report,
     ):
         made = backup.create(
-            client, arguments.target, keep=arguments.keep, share=arguments.share, progress=report
+            client,
+            arguments.target,
+            keep=arguments.keep,
+            share=arguments.share,
+            require_snapshot=arguments.require_snapshot,
+            progress=report,
         )
     whole = max(made.size, made.copied)  # ``size`` leaves out the manifest and the files' headers
     text = f"{made.name}: {made.keys:,} keys, {size(made.copied)} copied of {size(whole)}"
+    if not made.consistent:
+        text += ", without a snapshot"
     if made.pruned:
         text += f"\ndeleted: {', '.join(made.pruned)}"
-    show(arguments, text, made._asdict())
+    show(arguments, text, made._asdict() | {"consistent": made.consistent})
     return 0
 
 
@@ -52,11 +62,12 @@ def find_arguments(parser: argparse.ArgumentParser) -> None:
 
 def find(arguments: argparse.Namespace) -> int:
     found = list(backup.find(arguments.target))
-    rows = [("backup", "ring", "keys", "size", "took")]
-    rows += [
-        (it.name, it.cluster, f"{it.keys:,}", size(it.size), duration(it.seconds)) for it in found
-    ]
-    show(arguments, "\n".join(table(rows)), [it._asdict() for it in found])
+    rows = [("backup", "ring", "keys", "size", "took", "consistent")]
+    for it in found:
+        figures = f"{it.keys:,}", size(it.size), duration(it.seconds)
+        rows.append((it.name, it.cluster, *figures, _CONSISTENT[it.consistent]))
+    documents = [it._asdict() | {"consistent": it.consistent} for it in found]
+    show(arguments, "\n".join(table(rows)), documents)
     return 0
 
 
@@ -106,6 +117,15 @@ def add_share(parser: argparse.ArgumentParser, default: float) -> None:
         metavar="FRACTION",
         help="fraction of time spent sending requests; a lower value puts less load on the ring "
         f"(default: {default:g})",
+    )
+
+
+def add_require_snapshot(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--require-snapshot",
+        action="store_true",
+        help="fail with exit status 5 if the atomic keys cannot be read at one instant (default: "
+        "warn, and go on)",
     )
 
 

@@ -20,7 +20,7 @@ from dataclasses import fields
 from functools import cache
 from typing import Any, Final, NoReturn
 
-from dynamokv import DynamoKVError, NodeConfig, UsageError, __version__
+from dynamokv import DynamoKVError, NodeConfig, NoSnapshot, UsageError, __version__
 from dynamokv.cli import (
     backups,
     bench,
@@ -48,6 +48,7 @@ from dynamokv.util.system import require_posix
 PROGRAM = "dynamokv"
 EXIT_FAILED = 1
 EXIT_USAGE = 2
+EXIT_NO_SNAPSHOT = 5
 EXIT_INTERRUPTED = 130
 """128 plus the number of SIGINT, as in shells."""
 
@@ -230,6 +231,8 @@ def run_parsed(parse: Callable[[], argparse.Namespace]) -> int:
         return EXIT_INTERRUPTED
     except UsageError as error:
         return _failed(error, EXIT_USAGE)
+    except NoSnapshot as error:
+        return _failed(error, EXIT_NO_SNAPSHOT)
     except (DynamoKVError, OSError) as error:  # the latter: stdout is on a full disk
         return _failed(error, EXIT_FAILED)
 

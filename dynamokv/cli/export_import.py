@@ -23,7 +23,7 @@ from dynamokv.backup.creation import SHARE
 from dynamokv.backup.exchange.imports import preview_by_key
 from dynamokv.backup.exchange.redis_server import is_redis_url
 from dynamokv.cli import connection
-from dynamokv.cli.backups import add_overwrite, add_share, outcome, reporting
+from dynamokv.cli.backups import add_overwrite, add_require_snapshot, add_share, outcome, reporting
 from dynamokv.cli.demo.process import exit_on_sigterm
 from dynamokv.cli.export_files import STANDARD, written
 from dynamokv.cli.text import printable, show
@@ -80,6 +80,7 @@ def export_arguments(parser: argparse.ArgumentParser) -> None:
         help="with --for: replace the keys that already exist in Redis (default: skip them)",
     )
     add_share(parser, SHARE)
+    add_require_snapshot(parser)
 
 
 def export(arguments: argparse.Namespace) -> int:
@@ -111,6 +112,7 @@ def export(arguments: argparse.Namespace) -> int:
             format=format,
             bucket=arguments.bucket,
             share=arguments.share,
+            require_snapshot=arguments.require_snapshot,
             progress=report,
         )
     print(f"{count:,} keys written", file=sys.stderr)
@@ -118,6 +120,8 @@ def export(arguments: argparse.Namespace) -> int:
 
 
 def _export_for(arguments: argparse.Namespace) -> int:
+    if arguments.require_snapshot:
+        raise UsageError("--require-snapshot applies to a file: a copy to Redis takes no snapshot")
     bucket, *others = arguments.bucket or [""]
     if others:
         raise UsageError("with --for, --bucket names the one bucket of the adapter")

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynamokv.backup import frames, lists
-from dynamokv.backup.catalog import BackupManifest, manifest_in
+from dynamokv.backup.catalog import MARKS, BackupManifest, manifest_in
 from dynamokv.backup.frames import BackupFileKind
 from dynamokv.backup.lists import Frame, ListedKey
 from dynamokv.backup.partitions import table_of
@@ -84,6 +84,16 @@ def test_a_manifest_has_the_lowest_version_for_its_level(version: int, level: in
     assert made[: frames.HEADER_BYTES] == stored[: frames.HEADER_BYTES]
     (item,), (again,) = (frames.items_in(it, BackupFileKind.MANIFEST) for it in (stored, made))
     assert (again, manifest_in(item)) == (item, manifest)
+
+
+@pytest.mark.parametrize(("name", "consistent"), [("consistent", True), ("no-snapshot", False)])
+def test_the_mark_of_a_snapshot_needs_no_new_version(name: str, consistent: bool) -> None:
+    manifest = MANIFEST._replace(table=[*MANIFEST.table, MARKS[consistent]])
+    stored = (GOLDEN / f"backup-manifest-v2-{name}.bin").read_bytes()
+    assert manifest.encoded().startswith(stored[: frames.HEADER_BYTES])
+    (found,) = map(manifest_in, frames.items_in(stored, BackupFileKind.MANIFEST))
+    assert (found, found.partitions) == (manifest, MANIFEST.partitions)
+    assert (found.consistent, MANIFEST.consistent) == (consistent, None)
 
 
 def test_the_partition_table_names_files_by_position() -> None:

@@ -19,6 +19,7 @@ from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.overload.background_rate import BackgroundRate
 from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
+from dynamokv.runtime.commits import snapshots
 from dynamokv.testing.ring import Ring
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
@@ -120,7 +121,8 @@ def test_a_stale_owner_hides_no_acknowledged_write(ring, saved, tmp_path, monkey
 
 def test_without_trees_all_keys_are_listed(saved, tmp_path, listed, monkeypatch):
     before = contents(tmp_path)
-    monkeypatch.setattr(agreed_pages, "roots_of", lambda *_: {})
+    for module in (agreed_pages, snapshots):
+        monkeypatch.setattr(module, "roots_of", lambda *_: {})
     assert backup.create(saved, tmp_path).read == 0
     assert len(listed) == 16
     assert contents(tmp_path) == before

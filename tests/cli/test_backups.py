@@ -13,6 +13,7 @@ import pytest
 
 import dynamokv
 from dynamokv.backup import Progress
+from dynamokv.backup.snapshot import RingSnapshot, SnapshotLost
 from dynamokv.cli import main
 from dynamokv.cli.backups import reporting
 from tests.cli.commands import Terminal, start
@@ -31,6 +32,27 @@ def other() -> Iterator[dynamokv.Node]:
     """An empty ring of another name."""
     with dynamokv.join(cluster="other", partitions=16, durability="os") as node:
         yield node
+
+
+@pytest.mark.slow
+def test_the_commands_say_that_there_was_no_snapshot(kv, tmp_path, capsys, monkeypatch) -> None:
+    def refuse(*_: object) -> None:
+        raise SnapshotLost("a member runs an earlier release", is_final=True)
+
+    kv.atomic("stock").put("pens", 7)
+    place, file = str(tmp_path / "backups"), tmp_path / "keys.jsonl"
+    assert main(["backup", kv.address, place, "--require-snapshot", "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["consistent"] is True
+    monkeypatch.setattr(RingSnapshot, "take", refuse)
+    assert main(["backup", kv.address, place, "--require-snapshot"]) == 5
+    assert main(["export", kv.address, str(file), "--require-snapshot"]) == 5
+    assert capsys.readouterr().err.count("earlier release") == 2
+    assert not file.exists()
+    assert main(["backup", kv.address, place]) == 0
+    assert "without a snapshot" in capsys.readouterr().out
+    assert main(["backups", place]) == 0
+    _, first, second = capsys.readouterr().out.splitlines()
+    assert (first.split()[-1], "no snapshot" in second) == ("yes", True)
 
 
 @pytest.mark.slow

@@ -87,3 +87,22 @@ def test_release_0_7_refuses_files_with_stored_indexes_and_its_own_restore(old_s
         backup.restore(other, tmp_path / "old")
         with pytest.raises(dynamokv.UniqueViolation):
             other.atomic("users")["bob"] = {"email": "a@x"}
+
+
+@pytest.mark.parametrize("old_source", ["39f6115b"], indirect=True)
+def test_release_0_7_continues_and_restores_a_backup_from_a_snapshot(old_source, tmp_path):
+    def old(command, kv):
+        words = [sys.executable, "-m", "dynamokv", command, kv.address, tmp_path]
+        subprocess.run(words, cwd=old_source, check=True, capture_output=True)
+
+    with (
+        dynamokv.join("127.0.0.1:0", partitions=4) as kv,
+        dynamokv.join("127.0.0.1:0", partitions=8) as other,
+    ):
+        kv.atomic("stock").batch_put(KEYS, timeout=SECONDS).raise_for_errors()
+        backup.create(kv, tmp_path)
+        old("restore", other)
+        assert dict(other.atomic("stock").items()) == KEYS
+        old("backup", kv)
+        assert backup.create(kv, tmp_path).read == 0
+    assert [it.consistent for it in backup.find(tmp_path)] == [True, None, True]

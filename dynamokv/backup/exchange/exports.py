@@ -7,6 +7,8 @@ Rules:
       The parts of their large entries lie in another bucket, and are read by their names.
     - The definitions of indexes come first. Release 0.7.0 then refuses the file before it has
       imported a part of it.
+    - What is written cannot be taken back, because the file may be a pipe. So if the snapshot is
+      lost after the first entry, the export goes on without one.
 """
 
 from __future__ import annotations
@@ -14,9 +16,8 @@ from __future__ import annotations
 import io
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from functools import partial
 from typing import Any, BinaryIO, Final
 
 import cbor2
@@ -26,16 +27,18 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key, Scope
 from dynamokv.api.internals import Internals
 from dynamokv.api.large.heads import head_in
+from dynamokv.backup.attempts import read_at_one_instant
 from dynamokv.backup.creation import SHARE, Progress, Report
 from dynamokv.backup.definitions import CATALOGS
 from dynamokv.backup.exchange.entries import bucket_scope, entries_of
 from dynamokv.backup.hinted_writes import warn_of_hints
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES
-from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows, read_atomic, split_name
+from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows, split_name
+from dynamokv.backup.snapshot import SnapshotLost
 from dynamokv.errors import UsageError
 from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, atomic_name, is_atomic_name
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, atomic_name, is_atomic_name, partition_of
 from dynamokv.wire.stored.part_names import PARTS_BUCKET, part_names
 
 FORMATS: Final = ("jsonl", "cbor")
@@ -55,14 +58,17 @@ def export_to(
     format: str = "jsonl",
     bucket: Key | Iterable[Key] | None = None,
     share: float = SHARE,
+    require_snapshot: bool = False,
     progress: Report = lambda _: None,
 ) -> int:
     """Write the keys and values of the ring to a file, as JSON Lines or CBOR.
 
     If a key has several concurrent values (siblings), each gets an entry, oldest first. The
     siblings of a set are merged. If the export fails, the file ends with an incomplete entry, so
-    that no reader takes it for a whole export. It logs a warning if it may miss sloppy writes that
-    still wait in hints.
+    that no reader takes it for a whole export.
+
+    Its atomic keys are of one instant, from a snapshot. It logs a warning if it had to do without
+    one, or if it may miss sloppy writes that still wait in hints.
 
     The command ``export`` writes to ``.NAME.*.part``, and renames that file when it is complete. If
     it is killed, the part may stay. A new file gets mode 600, and a file that is replaced keeps its
@@ -77,6 +83,7 @@ def export_to(
             stands for the keys without a bucket. None exports all keys.
         share: the fraction of time spent sending requests, above 0 and at most 1, while the ring's
             other requests are slowed down. The export pauses for the rest.
+        require_snapshot: fail in place of going on without a snapshot.
         progress: called with a ``Progress`` after each page of keys.
 
     Returns:
@@ -84,33 +91,117 @@ def export_to(
 
     Raises:
         UsageError: ``file``, ``format``, ``bucket`` or ``share`` is invalid.
+        NoSnapshot: with ``require_snapshot``.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     _check_file(file)
     if format not in FORMATS:
         raise UsageError(f"format must be {' or '.join(FORMATS)}, not {format!r}")
     encode, types = (_json_line, JSON_TYPES) if format == "jsonl" else (cbor2.dumps, CBOR_TYPES)
-    pace, prefixes, written = Pacer(store, share), _prefixes(Internals(store).scope, bucket), 0
-    lists_parts = any(map(_PARTS.startswith, prefixes))
+    pace, prefixes = Pacer(store, share), _prefixes(Internals(store).scope, bucket)
+
+    def write(name: bytes, record: bytes, scope: Scope) -> bool:
+        if entries := entries_of(scope, name, record, types):
+            file.write(b"".join(map(encode, entries)))
+        return bool(entries)
+
+    export = _Export(store, prefixes, write, progress)
     try:
         warn_of_hints(store, "export")
-        for name, record in _catalogs(store, pace, prefixes):
-            file.write(b"".join(map(encode, entries_of(Scope(), name, record, types))))
-        for finished, prefix in enumerate(prefixes):
-            rows = RingRows(store, pace)
-            rows.scope = rows.scope._replace(prefix=prefix)
-            for page in rows.pages():
-                found = (it for it in _records_in(rows, page) if not it[0].startswith(CATALOGS))
-                for name, record in found if lists_parts else _with_parts(store, pace, found):
-                    if entries := entries_of(rows.scope, name, record, types):
-                        file.write(b"".join(map(encode, entries)))
-                        written += 1
-                progress(Progress((finished + rows.done) / len(prefixes), written, 0))
+        read_at_one_instant(
+            store,
+            pace,
+            export.attempt,
+            task="export",
+            required=require_snapshot,
+            prefixes=[*prefixes, *export.catalogs],
+        )
     except BaseException:
         with suppress(OSError, TypeError, ValueError):  # the file itself may be what has failed
             file.write(encode(_FAILED)[:-2])
         raise
-    return written
+    return export.written
+
+
+class _Export:
+    """The attempts of one export. Each goes on behind the last key that was written.
+
+    Args:
+        write: puts the entries of a storage name and its record into the file, and returns whether
+            there are any.
+
+    Attributes:
+        catalogs: the storage names of the chosen buckets' catalogs; none if all are exported.
+        written: the number of keys, without catalogs.
+    """
+
+    def __init__(
+        self,
+        store: BlockingStore,
+        prefixes: list[bytes],
+        write: Callable[[bytes, bytes, Scope], bool],
+        progress: Report,
+    ) -> None:
+        self._store, self._prefixes, self._write, self._progress = store, prefixes, write, progress
+        self._lists_catalogs = any(map(CATALOGS.startswith, prefixes))
+        self._lists_parts = any(map(_PARTS.startswith, prefixes))
+        chosen = [] if self._lists_catalogs else prefixes
+        self.catalogs = list(dict.fromkeys(catalog_name(Scope(prefix=it)) for it in chosen))
+        self.written = 0
+        self._has_begun = False
+        self._last = (0, b"")  # the number of a prefix, and a row key
+
+    def attempt(self, rows: RingRows) -> None:
+        """Write the rest of the file."""
+        try:
+            if not self._has_begun:
+                for name, record in self._catalogs_in(rows):
+                    self._has_begun = True
+                    self._write(name, record, Scope())
+            for number in range(self._last[0], len(self._prefixes)):
+                self._write_prefix(rows, number)
+        except SnapshotLost as lost:
+            # A new snapshot would be of another instant than what the file has.
+            lost.is_final |= self._has_begun
+            raise
+
+    def _catalogs_in(self, rows: RingRows) -> list[tuple[bytes, bytes]]:
+        """The storage names and the records of the catalogs."""
+        if not self._lists_catalogs:
+            return [*rows.atomic_records(self.catalogs).items()]
+        rows.scope = rows.scope._replace(prefix=CATALOGS)
+        found = (it for page in rows.pages() for it in _records_in(rows, page))
+        return [(key[ROW_PREFIX_BYTES:], record) for key, record in found]
+
+    def _write_prefix(self, rows: RingRows, number: int) -> None:
+        rows.scope = rows.scope._replace(prefix=self._prefixes[number])
+        after = self._last[1] if number == self._last[0] else b""
+        for page in rows.pages(without=range(partition_of(after) if after else 0)):
+            left = [it for it in page if it[0] > after]
+            for key, record in _records_in(rows, left):
+                if not key.startswith(CATALOGS, ROW_PREFIX_BYTES):
+                    for found in self._with_parts(rows, key[ROW_PREFIX_BYTES:], record):
+                        self._has_begun = True
+                        self.written += self._write(*found, rows.scope)
+                    self._last = number, key
+                    rows.keep_alive()
+            self._progress(Progress((number + rows.done) / len(self._prefixes), self.written, 0))
+            rows.keep_alive()
+
+    def _with_parts(
+        self, rows: RingRows, name: bytes, record: bytes
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """This name and record. Before the head of a large entry come its parts and its label,
+        unless these are listed anyway."""
+        may_need_parts = is_atomic_name(name) and not self._lists_parts
+        if may_need_parts and (head := head_in(records.decode(record).versions[0].value)):
+            prefix, key = split_name(name)
+            bucket = Internals(Internals(self._store).adapter_bucket(prefix[1:]))
+            label = bucket.large_entries().label_name(key, head)
+            for part in (*part_names(head.token, head.parts), label):
+                # A part may have been evicted. The import reports such an entry.
+                yield from rows.atomic_records([_PARTS + part.encode()]).items()
+        yield name, record
 
 
 def _check_file(file: object) -> None:
@@ -122,41 +213,9 @@ def _check_file(file: object) -> None:
 
 
 def _records_in(rows: RingRows, page: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """The storage name and the record of each key of a page."""
+    """The row key and the record of each key of a page."""
     for start in range(0, len(page), READ_AT_ONCE):
-        for key, record in rows.records(page[start : start + READ_AT_ONCE]).items():
-            yield key[ROW_PREFIX_BYTES:], record
-
-
-def _catalogs(
-    store: BlockingStore, pace: Pacer, prefixes: list[bytes]
-) -> Iterator[tuple[bytes, bytes]]:
-    """The storage names and the records of the catalogs of the buckets with these prefixes."""
-    rows = RingRows(store, pace)
-    if any(map(CATALOGS.startswith, prefixes)):
-        rows.scope = rows.scope._replace(prefix=CATALOGS)
-        for page in rows.pages():
-            yield from _records_in(rows, page)
-        return
-    for name in dict.fromkeys(catalog_name(Scope(prefix=it)) for it in prefixes):
-        if record := pace.run(partial(read_atomic, rows.scope, [name]))[name]:
-            yield name, record
-
-
-def _with_parts(
-    store: BlockingStore, pace: Pacer, found: Iterable[tuple[bytes, bytes]]
-) -> Iterator[tuple[bytes, bytes]]:
-    """These names and records, and before the head of each large entry, its parts and its label."""
-    for name, record in found:
-        if is_atomic_name(name) and (head := head_in(records.decode(record).versions[0].value)):
-            prefix, key = split_name(name)
-            bucket = Internals(Internals(store).adapter_bucket(prefix[1:]))
-            label = bucket.large_entries().label_name(key, head)
-            for part in (*part_names(head.token, head.parts), label):
-                read = pace.run(partial(read_atomic, bucket.scope, [_PARTS + part.encode()]))
-                # A part may have been evicted. The import reports such an entry.
-                yield from (it for it in read.items() if it[1])
-        yield name, record
+        yield from rows.records(page[start : start + READ_AT_ONCE]).items()
 
 
 def _prefixes(scope: Scope, bucket: Key | Iterable[Key] | None) -> list[bytes]:

@@ -1,0 +1,75 @@
+"""Retries of a backup or an export whose snapshot is lost, and the fallback to none.
+
+Rules:
+    - Without atomic keys, no snapshot is taken. So a ring of ordinary keys never pauses.
+    - Members end a snapshot at any trouble, so the task begins again with a new one. Later attempts
+      allow a longer pause, because the first may have been too short for a distant member.
+    - If no snapshot lasts, the keys are read as they are at the time, with a warning. Such a backup
+      is better than none, unless the caller has required a snapshot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from typing import Final, TypeVar
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.backup.pace import Pacer
+from dynamokv.backup.ring_rows import RingRows
+from dynamokv.backup.snapshot import RingSnapshot, SnapshotLost
+from dynamokv.backup.snapshot_rows import OrdinaryRows, SnapshotRows
+from dynamokv.errors import NoSnapshot
+from dynamokv.util.logs import get_logger
+
+T = TypeVar("T")
+
+PAUSES_MS: Final = (250, 500, 1000, 1000, 1000, 1000, 1000, 1000)
+"""For each attempt, the longest pause: what writes wait if this process dies at that moment."""
+
+FIRST_WAIT_SECONDS: Final = 0.25
+"""Before the second attempt. It doubles, so all waits together outlast a member's restart."""
+
+RISK: Final = "it may hold half a transaction, or an index that differs from its items"
+
+_log = get_logger("dynamokv.backup")
+
+
+def read_at_one_instant(
+    store: BlockingStore,
+    pace: Pacer,
+    read: Callable[[RingRows], T],
+    *,
+    task: str,
+    required: bool,
+    prefixes: Sequence[bytes] = (b"",),
+) -> T:
+    """Call ``read`` with the rows of the ring until it ends without ``SnapshotLost``.
+
+    Args:
+        task: what the warning names.
+        required: raise ``NoSnapshot`` in place of the fallback.
+        prefixes: of the storage names that ``read`` will ask for.
+    """
+    present = RingRows(store, pace)
+    if not any(map(present.has_atomic_rows, prefixes)):
+        return read(OrdinaryRows(store, pace))
+    for attempt, pause_ms in enumerate(PAUSES_MS):
+        if attempt:
+            pace.wait(FIRST_WAIT_SECONDS * 2 ** (attempt - 1))
+        present.confirmed()  # from the answers, an idle client learns the present owners
+        try:
+            with closing(RingSnapshot(store, pace)) as snapshot:
+                snapshot.take(pause_ms)
+                return read(SnapshotRows(store, pace, snapshot))
+        except SnapshotLost as lost:
+            reason = lost.reason
+            _log.info("this %s has lost its snapshot: %s", task, reason)
+            if lost.is_final:
+                break
+    cure = "repeat it when `status --check` passes, and all members run 0.8 or later"
+    if required:
+        raise NoSnapshot(f"this {task} requires a snapshot, but has none ({reason}): {cure}")
+    result = read(present)
+    _log.warning("this %s had no snapshot (%s), so %s: %s", task, reason, RISK, cure)
+    return result
