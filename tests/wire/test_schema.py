@@ -287,6 +287,10 @@ BEYOND: list[tuple[str, dict[str, Any]]] = [
     ("Scan", {"until": limits.PARTITIONS_MAX + 1}),
     ("Scan", {"prefix": LONG_ROW + b"k"}),
     ("Scanned", {"following": b""}),
+    ("SnapshotRequest", {"step": 7}),
+    ("SnapshotRequest", {"pause_ms": 1001}),
+    ("SnapshotRequest", {"listed": [3, 0]}),
+    ("SnapshotRequest", {"keys": ROWS[:1]}),
     ("Touch", {"name": b"\0"}),
     ("Touch", {"name": LONG_NAME + b"k"}),
     ("Touch", {"ttl_ms": 2**44}),
@@ -576,4 +580,4 @@ def test_requests_that_any_member_takes_name_no_keys() -> None:
 
 
 def test_an_inspection_counts_as_the_use_of_no_key():
-    assert BY_NAME["Inspect"].names == ()
+    assert BY_NAME["Inspect"].names == BY_NAME["SnapshotRequest"].names == ()

@@ -60,7 +60,7 @@ SKIPPED_ROWS_MAX: Final = 8
 """Keys that are further apart than this are looked up one by one, and not in a scan."""
 
 
-class Page:
+class PageBudget:
     """The work that is left for one read."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
@@ -168,7 +168,7 @@ class Images:
 
     def records(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """The records of the first of these keys at the cut. That of a missing row is empty."""
-        page, found = Page(self._clock), dict[bytes, bytes]()
+        page, found = PageBudget(self._clock), dict[bytes, bytes]()
         for key, row in self._present(keys):
             image = self._engine.get(self.prefix + key) if self.size_bytes else None
             record = (row or b"") if image is None else image
@@ -199,7 +199,7 @@ class Images:
         """The first atomic rows of these partitions at the cut, from ``start`` on and without their
         values; and the start of the next page, which is empty after the last."""
         prefix, found = self.prefix, dict[bytes, bytes]()
-        of_rows, of_images = Page(self._clock), Page(self._clock)
+        of_rows, of_images = PageBudget(self._clock), PageBudget(self._clock)
         # Only the value of a row says whether a clear has deleted it.
         read = partial(rows_in, self._engine, whole=bool(self._clears))
         for partition in partitions:

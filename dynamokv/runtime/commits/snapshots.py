@@ -28,7 +28,7 @@ from dynamokv.protocol.coordinator.agreed_pages import Comparison, roots_of
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.runtime.commits.commit_queue import CommitQueue, lacks_space, log
-from dynamokv.runtime.commits.images import Images, Page, rows_in
+from dynamokv.runtime.commits.images import Images, PageBudget, rows_in
 from dynamokv.wire.messages.pages import UNKNOWN
 from dynamokv.wire.messages.snapshots import (
     IDLE_SECONDS,
@@ -273,7 +273,7 @@ class Snapshots:
 
         def delete() -> None:
             nonlocal following
-            taken, until = Page(self._now).take(rows_in(queue.engine, start, end), end)
+            taken, until = PageBudget(self._now).take(rows_in(queue.engine, start, end), end)
             keys = [key for key, row in taken if row is not None and not self._is_in_use(key)]
             if keys:
                 queue.engine.apply([(key, None) for key in keys], sync=False)

@@ -36,6 +36,7 @@ from dynamokv.runtime.reports.regions import regions
 from dynamokv.runtime.reports.rollback import rollback
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 from dynamokv.version import VERSION
 from dynamokv.wire.messages.snapshots import SnapshotLoss
 from dynamokv.wire.status import Status, StatusOfMember, StatusOfSnapshots
@@ -196,6 +197,15 @@ def _store_faults(state: NodeState, disk_error: str) -> tuple[str, str]:
     return full, disk_error
 
 
+class _Findings(NamedTuple):
+    """What is known of a member's health and of its store."""
+
+    verdict: judgement.MemberHealth
+    full: str
+    disk_error: str
+    storage: Mapping[str, Stat]
+
+
 def status_of(
     core: MemberNode,
     config: NodeConfig,
@@ -208,19 +218,13 @@ def status_of(
     """A member's status, and the levels that it reaches now, for clients with another default."""
     level, faults = config.consistency, _store_faults(core.state, disk_error)
     verdict = _CLOSED if phase == "closed" else _judge(core, level, sound, faults[1], storage)
-    found = _document(core, config, phase, verdict, faults, storage)
+    found = _document(core, config, phase, _Findings(verdict, *faults, storage))
     return with_degraded(found), list(verdict.healthy_at)
 
 
-def _document(
-    core: MemberNode,
-    config: NodeConfig,
-    phase: str,
-    verdict: judgement.MemberHealth,
-    faults: tuple[str, str],
-    storage: Mapping[str, Stat],
-) -> Status:
-    state, topology, (full, disk_error) = core.state, core.state.ring.topology, faults
+def _document(core: MemberNode, config: NodeConfig, phase: str, found: _Findings) -> Status:
+    state, topology = core.state, core.state.ring.topology
+    verdict, full, disk_error, storage = found
     return {
         "node_id": state.node_id.hex(),
         "version": VERSION,

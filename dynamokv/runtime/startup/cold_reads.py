@@ -20,8 +20,7 @@ class ColdReadSetup:
     """``working_set`` is ``None`` for other engines, which cannot tell if a read would wait, and
     if ``threads_max`` is 0. The event loop then reads the store itself."""
 
-    has_images = False
-    """``load`` has found rows that an earlier run kept for a backup."""
+    _has_images = False  # rows that an earlier run has kept for a backup
 
     def __init__(self, engine: StorageEngine, threads_max: int) -> None:
         self.pool = pool = ReadPool(asyncio.get_running_loop(), threads_max)
@@ -34,10 +33,12 @@ class ColdReadSetup:
         """Read the rows that the start needs. It blocks."""
         if self.working_set is not None:
             self.working_set.load()
-        self.has_images = has_images(self._engine)
+        self._has_images = has_images(self._engine)
         return boot.remembered(self._engine, rng)
 
     def attach(self, runtime: MemberRuntime) -> None:
+        if self._has_images:
+            runtime.snapshots.sweep()
         if self.working_set is None:
             return
 

@@ -219,8 +219,6 @@ async def _member(
     cold_reads.attach(runtime)
     _follow_space(runtime, is_new=known.topology is None)
     _start_disk_jobs(runtime, committer, config)
-    if cold_reads.has_images:
-        runtime.snapshots.sweep()
     apply_limits(runtime, config)
     warn_of_others(config)
     return runtime

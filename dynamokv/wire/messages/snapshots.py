@@ -100,7 +100,7 @@ class SnapshotRequest(NamedTuple):
 
     def validate(self) -> None:
         if self.listed != sorted({*self.listed}):
-            raise ValueError("the listed partitions must ascend")
+            raise ValueError("the partition numbers must ascend")
 
 
 @message(177, Trait.CALL_ANSWER)

@@ -36,6 +36,15 @@ def test_an_earlier_release_is_not_sent_what_it_would_drop():
     assert reply(effects).code == m.FailedCode.UNSUPPORTED
 
 
+@pytest.mark.parametrize("level", [Feature.SNAPSHOTS - 1, Feature.SNAPSHOTS])
+def test_the_step_of_a_snapshot_goes_only_to_a_member_of_its_level(level):
+    step = m.SnapshotRequest(0, 0, 1000, TARGET, 0, 1, b"", 250, [], b"", [])
+    effects = Asking(level=level).step(e.Request(7, step))
+    if level < Feature.SNAPSHOTS:
+        assert reply(effects).code == m.FailedCode.UNSUPPORTED
+    assert [*sent(m.SnapshotRequest, effects)] == [TARGET] * (level == Feature.SNAPSHOTS)
+
+
 @pytest.mark.parametrize("is_silent", [True, False])
 def test_nobody_answers_for_a_member_that_fails(is_silent):
     client, _ = asked(Feature.INSPECTION)

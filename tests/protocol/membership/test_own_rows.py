@@ -75,6 +75,7 @@ def test_rows_that_are_lost_in_a_run_come_back_from_memory():
         row_keys.horizon_row(1),
         row_keys.WATERMARK_ROW,
         row_keys.hint_row(rings.member(1).node_id, row_keys.row_key(1, b"\0k")),
+        row_keys.IMAGES + bytes(8),
         row_keys.END_OF_DATA,
     ],
 )

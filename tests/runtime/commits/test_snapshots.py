@@ -1,9 +1,12 @@
 """A member shows a backup its atomic rows as they were in the pause, whatever is written later."""
 
+import random
+
 import pytest
 
 import dynamokv
 from dynamokv.api.internals import Internals
+from dynamokv.cli.status_summary import summary
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.runtime.commits.snapshots import OPEN_MAX
 from dynamokv.testing import Ring
@@ -69,6 +72,10 @@ def queue_of(node):
     return runtime_of(node).state.reader
 
 
+def text_of(node):
+    return "\n".join(summary(node.status(), {node.status()["node_id"]: node.metrics()}))
+
+
 def images_in(node):
     return [*queue_of(node).engine.scan(IMAGES, END_OF_IMAGES)]
 
@@ -128,6 +135,13 @@ def test_a_real_member_closes_in_a_pause_and_sweeps_at_its_start(tmp_path):
     with dynamokv.Node(address="127.0.0.1:0", data_dir=tmp_path) as node:
         until(lambda: not images_in(node), "no images")
         assert node.atomic("a").get("changed") == b"newer"
+
+
+@pytest.mark.slow
+def test_a_worker_takes_a_snapshot_through_its_member(tmp_path):
+    settings = {"address": "127.0.0.1:0", "data_dir": tmp_path, "shared": True}
+    with dynamokv.Node(**settings) as worker:
+        changes_stay_hidden(worker)
 
 
 def test_a_dead_backup_delays_writes_for_its_pause_only(ring):
@@ -199,7 +213,9 @@ def test_images_are_visible_and_do_not_outlive_a_dead_backup(ring):
     metrics = ring[0].metrics()
     assert (metrics["snapshots_open"], metrics["snapshot_image_bytes"]) == (1, size)
     assert [*ring[0].atomic("a").keys()] == ["k"]
+    assert "1 open at members" in text_of(ring[0])
     ring.advance(IDLE_SECONDS + 2)
+    assert "1 lost (abandoned)" in text_of(ring[0])
     assert ring[0].status()["snapshots"] == {"open": 0, "image_bytes": 0, "lost": {"abandoned": 1}}
     assert not images_in(ring[0])
 
@@ -245,6 +261,21 @@ def test_a_member_whose_disk_refuses_writes_is_unfit(ring):
     backup = Backup(ring[0]).cut()
     runtime_of(ring[0]).state.health.writable = False
     assert backup.loss() == Loss.UNFIT
+
+
+@pytest.mark.slow
+def test_images_give_way_in_a_bounded_store_and_are_no_data_for_moves(tmp_path):
+    with dynamokv.Node(address="127.0.0.1:0", data_dir=tmp_path, data_bytes_max="32MiB") as node:
+        bucket, noise = node.atomic("a"), random.Random(1).randbytes
+        for number in range(100):
+            bucket.put(str(number), noise(100_000))
+        backup, guard = Backup(node).cut(), runtime_of(node).core.room_guard
+        bucket.put("0", noise(100_000))
+        assert guard._used_bytes() < queue_of(node).engine.lasting_bytes - 90_000
+        for number in range(100):
+            bucket.put(str(number), noise(100_000))
+        assert backup.loss() == Loss.NO_ROOM
+        until(lambda: not images_in(node), "no images")
 
 
 def test_a_clear_after_the_pause_does_not_show(ring):
