@@ -82,6 +82,23 @@ def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
     return records.encode(KeyState(tuple([_listed(marks, key, it) for it in versions]), context))
 
 
+def as_saved(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
+    """Return a record as a backup reads it: ``as_listed``, but a cleared intent keeps its commit,
+    on which keys in other buckets may depend."""
+    if not is_marked(marks, key):
+        return record
+    versions, context = records.decode(record)
+    return records.encode(KeyState(tuple([_saved(marks, key, it) for it in versions]), context))
+
+
+def _saved(marks: Sequence[ClearMark], key: bytes, version: Version) -> Version:
+    if (listed := _listed(marks, key, version)) is version:
+        return version
+    register = registers.decode(version.value)
+    left = without_values(register.content)
+    return listed._replace(value=register._replace(content=left).encode()) if left else listed
+
+
 def _listed(marks: Sequence[ClearMark], key: bytes, version: Version) -> Version:
     with suppress(ValueError):  # a version that holds no register stays as it is
         if _clearing(marks, key, registers.decode(version.value).ballot):

@@ -28,7 +28,7 @@ from typing import Final
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.limits import MiB
 from dynamokv.ports import Bounded, Row, StorageEngine
-from dynamokv.protocol.base.cleared import as_listed
+from dynamokv.protocol.base.cleared import as_listed, as_saved
 from dynamokv.ring.record import ClearMark
 from dynamokv.runtime.commits.heads import heads_of
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -172,7 +172,7 @@ class Images:
         for key, row in self._present(keys):
             image = self._engine.get(self.prefix + key) if self.size_bytes else None
             record = (row or b"") if image is None else image
-            found[key] = record and as_listed(self._clears, key, record)
+            found[key] = record and as_saved(self._clears, key, record)
             page.add(key, max(record, row or b"", key=len))
             if page.is_full:
                 break
