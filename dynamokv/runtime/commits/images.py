@@ -16,7 +16,7 @@ Rules:
 
 from __future__ import annotations
 
-import shutil
+import os
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -162,7 +162,8 @@ class Images:
             return max(small_bytes, free_bytes / 2) if free_bytes >= small_bytes else 0
         if self._directory is None:
             return UNMEASURED_BYTES_MAX
-        return (shutil.disk_usage(self._directory).free - VOLUME_RESERVE_BYTES) / 2
+        volume = os.statvfs(self._directory)
+        return (volume.f_bavail * volume.f_frsize - VOLUME_RESERVE_BYTES) / 2
 
     # --- for the backup ---------------------------------------------------------------------------
 

@@ -115,8 +115,8 @@ def test_images_make_way_for_other_rows():
 
 @pytest.mark.parametrize("has_directory", [False, True])
 def test_images_are_bounded_in_a_store_without_a_bound(has_directory, tmp_path, monkeypatch):
-    usage = SimpleNamespace(free=module.VOLUME_RESERVE_BYTES + 3000)
-    monkeypatch.setattr(module.shutil, "disk_usage", lambda _: usage)
+    usage = SimpleNamespace(f_bavail=module.VOLUME_RESERVE_BYTES + 3000, f_frsize=1)
+    monkeypatch.setattr(module.os, "statvfs", lambda _: usage)
     monkeypatch.setattr(module, "UNMEASURED_BYTES_MAX", 10**9 if has_directory else 1500)
     engine, rows = MemoryEngine(), {key_of(n): bytes(1000) for n in range(2)}
     images = cut(engine, rows, tmp_path if has_directory else None)
