@@ -20,6 +20,7 @@ SUMMARIES: Final = {
     "ring.ordered": "pages and puts of ordered buckets, and counters, against ordinary calls",
     "ring.transactions": "atomic items, transactions and indexes, against an atomic put and etcd",
     "ring.indexes": "the build of an index under load, against batch_put",
+    "ring.backups": "a backup under transfers, its restore, and its death in the pause",
     "micro": "the parts of a request, each alone",
     "micro.startup": "time to import, connect and restart",
     "micro.stdlib": "our named tuples and event loop, against those of the standard library",

@@ -118,6 +118,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("ordered", (".failed",)),
         ("transactions", ()),
         ("indexes", (".failed", ".wrong", ".stale")),
+        ("backups", (".failed", ".wrong")),
         ("idle", (".written", ".files", ".cpu")),
         ("limited", ()),
         ("switching", ()),

@@ -106,3 +106,42 @@ def test_release_0_7_continues_and_restores_a_backup_from_a_snapshot(old_source,
         old("backup", kv)
         assert backup.create(kv, tmp_path).read == 0
     assert [it.consistent for it in backup.find(tmp_path)] == [True, None, True]
+
+
+@pytest.mark.parametrize("old_source", ["2b447205", "39f6115b"], indirect=True)
+def test_a_snapshot_builds_on_the_atomic_keys_of_an_earlier_backup(old_source, tmp_path, caplog):
+    with dynamokv.join("127.0.0.1:0", partitions=4) as kv:
+        bank = kv.atomic("bank")
+        bank.batch_put(KEYS, timeout=SECONDS).raise_for_errors()
+        command = [sys.executable, "-m", "dynamokv", "backup", kv.address, tmp_path]
+        subprocess.run(command, cwd=old_source, check=True, capture_output=True)
+        bank["key-7"] = "new"
+        assert backup.create(kv, tmp_path).read == 1
+    old, new = backup.find(tmp_path)
+    assert (old.consistent, new.consistent) == (None, True)
+    for found, expected in ((old, KEYS), (new, KEYS | {"key-7": "new"})):
+        caplog.clear()
+        with dynamokv.join("127.0.0.1:0", partitions=4) as restored:
+            backup.restore(restored, tmp_path, name=found.name)
+            assert dict(restored.atomic("bank").items()) == expected
+        assert ("no snapshot" in caplog.text) == (found is old)
+
+
+@pytest.mark.parametrize("old_source", ["39f6115b"], indirect=True)
+def test_a_snapshot_needs_a_majority_of_upgraded_owners(old_release, tmp_path, caplog):
+    old, second, third = free_addresses(3)
+    old_release.join(old, durability="os", partitions=4)
+    with dynamokv.join(second, seeds=[old], partitions=4) as kv:
+        kv.atomic("bank").batch_put(KEYS, timeout=SECONDS).raise_for_errors()
+        with pytest.raises(dynamokv.NoSnapshot, match=f"{old} runs an earlier release"):
+            backup.create(kv, tmp_path, require_snapshot=True)
+        made = backup.create(kv, tmp_path)
+        assert (made.keys, made.consistent) == (len(KEYS), False)
+        assert f"no snapshot ({old} runs an earlier release)" in caplog.text
+        with dynamokv.join(third, seeds=[old], partitions=4):
+            backup.create(kv, tmp_path, require_snapshot=True)
+    assert [it.consistent for it in backup.find(tmp_path)] == [False, True]
+    with dynamokv.join("127.0.0.1:0", partitions=4) as restored:
+        backup.restore(restored, tmp_path, name=made.name)
+        assert dict(restored.atomic("bank").items()) == KEYS
+    assert f"{made.name} had no snapshot" in caplog.text
