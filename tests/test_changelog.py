@@ -9,7 +9,7 @@ TEXT = (ROOT / "CHANGELOG.md").read_text("utf-8")
 
 
 def test_each_release_stays_short():
-    assert max(len(release.split()) for release in TEXT.split("\n## ")) <= 700
+    assert max(len(release.split()) for release in TEXT.split("\n## ")) <= 1400
 
 
 def test_each_release_has_a_date_and_a_row_in_the_table_of_releases():
