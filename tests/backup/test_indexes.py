@@ -305,11 +305,12 @@ def test_the_commands_for_the_indexes_of_a_model_work(tmp_path, caplog):
         return {"KeyAttributes": {kind: {"AttributeName": name} for kind, name in kinds}}
 
     indexes = [
-        {"IndexName": "-by-state"} | keys("state", "-total"),
+        {"IndexName": "-by-state"} | keys("-state", "total"),
+        {"IndexName": "minus"} | keys("state", "-total"),
         {"IndexName": "dotted"} | keys("a.b"),
         {"IndexName": "faulty"},
     ]
-    item = {"id": {"S": "a"}, "state": {"S": "OPEN"}, "-total": {"N": "7"}}
+    item = {"id": {"S": "a"}, "-state": {"S": "OPEN"}, "total": {"N": "7"}}
     table = {"TableName": "t", "GlobalSecondaryIndexes": indexes, "TableData": [item]} | keys("id")
     (path := tmp_path / "model.json").write_text(json.dumps({"DataModel": [table]}))
     with dynamokv.join("127.0.0.1:0", partitions=2) as kv:
@@ -318,4 +319,4 @@ def test_the_commands_for_the_indexes_of_a_model_work(tmp_path, caplog):
         assert main(shlex.split(command.replace("$RING_URL", kv.address))[3:]) == 0
         found = kv.atomic("my orders").query("-by-state", "OPEN", start=7)
         assert [it.key for it in found] == ["a"]
-    assert "'dotted' needs a function" in caplog.text
+    assert all(f"{it!r} needs a function" in caplog.text for it in ("dotted", "minus"))

@@ -48,8 +48,8 @@ def offer_indexes(indexes: dict[str, tuple[str, ...]], bucket: Key, atomic: bool
         )
     place = option("--bucket", bucket if isinstance(bucket, str) else fsdecode(bucket))
     for name, keys in indexes.items():
-        if any("." in key for key in keys):
-            _log.warning("%r needs a function, because a dot in %r would make a path", name, keys)
+        if any("." in key for key in keys) or any(key.startswith("-") for key in keys[1:]):
+            _log.warning("%r needs a function, because %r would not be read as names", name, keys)
         else:
             options = " ".join([place, *map(option, ("--field", "--sort-by"), keys)])
             word = "-- " * name.startswith("-") + shell_word(name)
