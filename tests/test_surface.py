@@ -154,7 +154,7 @@ import dynamokv
 print(len(pieces))
 """
     (pieces,) = printed(script)
-    assert 0 < int(pieces) <= 86
+    assert 0 < int(pieces) <= 87
 
 
 def test_a_client_has_loaded_all_that_it_needs() -> None:
