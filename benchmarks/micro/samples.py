@@ -109,6 +109,7 @@ class Rows:
         self.cached = self.rows.get
         self.working_set: WorkingSet = WholeStore()
         self.stage: Callable[..., Any] = list
+        self.image_bytes = 0
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         return iter(sorted(row for row in self.rows.items() if start <= row[0] < end))

@@ -80,7 +80,8 @@ def ask(
             if scope.intercept is not None:
                 return (yield from scope.intercept(message))
             if indexed and (was_refused or not indexed.has_run):
-                if (done := (yield from indexed.run(message, was_refused))) is not None:
+                done: m.AtomicDone | None = yield from indexed.run(message, was_refused)
+                if done is not None:
                     return done
                 until, was_refused = indexed.until, False
                 message = message._replace(budget_ms=max(1, round((until - now()) * 1000)))

@@ -50,7 +50,7 @@ class PagedIterator(Generator[T, None, None]):
         """As for a generator."""
         return next(self)
 
-    def throw(self, *error: Any) -> T:  # type: ignore[override]
+    def throw(self, *error: Any) -> T:
         """As for a generator. ``close`` comes here too."""
         self._left = []
         self.pages.throw(*error)
@@ -92,7 +92,7 @@ class AsyncPagedIterator(AsyncGenerator[T, None]):
         """As for a generator."""
         return await anext(self)
 
-    async def athrow(self, *error: Any) -> T:  # type: ignore[override]
+    async def athrow(self, *error: Any) -> T:
         """As for a generator."""
         self._left = []
         await self.pages.athrow(*error)

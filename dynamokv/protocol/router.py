@@ -57,6 +57,7 @@ from dynamokv.protocol.extensions.leases.replies import is_nearer
 from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.dispatch import FastPath
+from dynamokv.protocol.membership.agreeing.fences import Fences
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.leaving import shutdown
@@ -136,6 +137,7 @@ class MemberParts(Protocol):
     read_leases: ReadLeases
     gate: RequestGate
     ring_level: RingLevel
+    fences: Fences
     life: Lifecycle  # its place in the ring
     reach: Reachability  # the failure detector
     stale_disk: StaleDiskDetection

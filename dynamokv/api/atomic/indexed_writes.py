@@ -126,6 +126,7 @@ class IndexedWrite:
         if not is_upgraded:
             yield from require_entries(scope.indexes.session, scope)
         attempt = attempt_with_id if has_id else attempt_of(step)
+        done: AtomicDone
         done, space = yield from run_transaction(
             scope, request.budget_ms, attempt, is_upgraded=is_upgraded, until=self.until
         )
