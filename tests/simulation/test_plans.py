@@ -16,7 +16,7 @@ from tests.simulation.campaign.outcome import Outcome
 from tests.simulation.campaign.pairs import IMPOSSIBLE, met_in
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.preset import PASSES
-from tests.simulation.campaign.presets import CAMPAIGN
+from tests.simulation.campaign.presets import BACKUPS, CAMPAIGN
 from tests.simulation.campaign.run import play
 from tests.simulation.campaign.shrink import shrink
 
@@ -81,7 +81,8 @@ def test_500_seeds_have_room_for_all_pairs_and_layouts_of_all_sizes() -> None:
     plans = [*map(CAMPAIGN.draw, range(500))]
     drawn = [product(("keys", *it.applications), dict(it.families)) for it in plans]
     assert {*chain(*drawn)} <= CAMPAIGN.pairs
-    assert CAMPAIGN.pairs | IMPOSSIBLE.keys() == {*product(APPLICATIONS, FAMILIES)}
+    assert CAMPAIGN.pairs | IMPOSSIBLE.keys() == {*product({*APPLICATIONS} - {"backups"}, FAMILIES)}
+    assert BACKUPS.pairs == {*product(("keys", "backups"), FAMILIES)}
     assert PASSES * len(FAMILIES) <= len(plans)
     assert {it.members for it in plans} == {*range(1, 13)}
     assert {it.engine for it in plans} == {"lsm", "memory"}

@@ -23,6 +23,8 @@ class Rule(Enum):
     """The calls of an atomic key have one order that explains all answers."""
     TRANSACTIONS = "transactions"
     """Transactions are strictly serializable, and an index agrees with its bucket."""
+    BACKUPS = "backups"
+    """The atomic keys of a backup show one instant, and no write fails because of it."""
     LOCKS = "locks"
     """A lock has one holder, its tokens grow, and ``on_lost`` comes before the next holder."""
     WATCHES = "watches"

@@ -43,7 +43,7 @@ class Preset:
         faults: by name, the share of the runs that have each. With 1.0, all do.
         scales: each run multiplies the other shares by one of these.
         strengths: each fault gets one of these.
-        featured: faults of which each run has one.
+        featured: faults of which each run has one. An empty name stands for none.
         applications: by name, choices of the number of users.
         rare_states: what ``coverage.SEEDS_ENOUGH`` seeds must reach.
     """
@@ -59,7 +59,7 @@ class Preset:
     @property
     def pairs(self) -> frozenset[pairs.Pair]:
         """Those that its seeds can bring together."""
-        return pairs.possible(("keys", *self.applications), {*self.faults, *self.featured})
+        return pairs.possible(("keys", *self.applications), {*self.faults, *self.featured} - {""})
 
     def draw(self, seed: int) -> Plan:
         """The plan of a seed."""
@@ -94,7 +94,7 @@ class Preset:
             return [], []
         number, place = divmod(seed, len(self.featured))
         order = Random(place).sample([*self.applications], len(self.applications))
-        return [self.featured[place]], order[number % PASSES :: PASSES]
+        return [*filter(None, [self.featured[place]])], order[number % PASSES :: PASSES]
 
     def _layout(self, seed: int, attempt: int) -> Plan:
         chosen: dict[str, Any] = {}

@@ -15,6 +15,7 @@ from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.simulation.campaign import coverage, stalls, upgrades
 from tests.simulation.campaign.applications import (
     APPLICATIONS,
+    backups,
     counters,
     ordered_buckets,
     sloppy_levels,
@@ -622,6 +623,29 @@ INDEXES: Final = Preset(
     rare_states=stored_indexes.RARE_STATES,
 )
 
+BACKUPS: Final = Preset(
+    layout=CAMPAIGN.layout
+    | {
+        "ring": rings(*[(3, 3), (4, 3), (5, 3)] * 3, (6, 3), (3, 2), (1, 1), (5, 5)),
+        "partitions": [2, 4, 4, 8],
+        "in_flight_max": 1024,
+        "latency_us": one_in(6, (100, 20_000), (100, 2_000)),
+        "disk_us": [50, 300, 300, 3_000],
+        "budget_ms": 1_500,
+        "operations_per_second": 3.0,
+        "seconds": 3.0,
+        "aftermath": one_in(16),
+        "both_paths": False,
+    },
+    faults=CAMPAIGN.faults
+    | dict.fromkeys(("kill", "one-way cut", "duplication", "join"), 0.3)
+    | {"calm round": 0.1},
+    scales=(0.0, 0.3, 0.6),
+    featured=(*FAMILIES, *[""] * 25),
+    applications={"backups": [2]},
+    rare_states=backups.RARE_STATES,
+)
+
 PRESETS: Final = {
     "campaign": CAMPAIGN,
     "marathon": MARATHON,
@@ -644,6 +668,7 @@ PRESETS: Final = {
     ),
     "transactions": TRANSACTIONS,
     "indexes": INDEXES,
+    "backups": BACKUPS,
     "leases": LEASES,
     "removals": REMOVALS,
     "regrouping": replace(

@@ -96,6 +96,7 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
         patch("dynamokv.api.atomic.index_builds.STEP_ITEMS", plan.scan_page_items),
         patch("dynamokv.api.atomic.index_checkpoints.PATIENCE_MS", 400),  # so builders overlap
         patch.multiple(counters, REST_MIN_MS=shortest_ms, REST_MAX_MS=longest_ms),
+        run.world.at_exit,
     ):
         run.play()
     return run.outcome()

@@ -97,6 +97,10 @@ class TaskSession(Access):
         raise NotImplementedError("a task cannot block")
 
     async def requests(self, messages):
+        return await self.delayed_requests(messages, {})
+
+    async def delayed_requests(self, messages, delays):
+        """``delays``: the seconds after which some are sent, by their positions."""
         replies = [None] * len(messages)
 
         def ask(position):
@@ -107,7 +111,11 @@ class TaskSession(Access):
             # The checkers of all keys know nothing of counters.
             is_counter = any(COUNTERS in name for name in getattr(message, "names", ()))
             steps = ask(position) if is_counter else self._host.recorded(ask(position))
-            Task(self._host.scheduler, steps).start()
+            task = Task(self._host.scheduler, steps)
+            if position in delays:
+                self._host.scheduler.call_later(delays[position], task.start)
+            else:
+                task.start()
         while None in replies:
             await pause(inf)
         self.replies += replies

@@ -5,6 +5,7 @@ Knows: what a plan says of a ring. What families asked for later is not done onc
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from itertools import cycle
 from typing import Any, Final
 
@@ -56,6 +57,7 @@ class World(NChanges):
         hosts: the processes in which they have run.
         families: what goes wrong.
         round: the one that is under way; ``is_calm``: it holds all other faults back.
+        at_exit: what has to be undone when the run ends, also after a finding.
     """
 
     def __init__(self, plan: Plan) -> None:
@@ -65,6 +67,7 @@ class World(NChanges):
         self.sharing = Workers(self)
         self.round: Family | None = None
         self.is_calm = False
+        self.at_exit = ExitStack()
         names = sorted({"keys", *plan.applications}, key=[*APPLICATIONS].index)
         self.applications = [APPLICATIONS[name](self) for name in names]
         self.local_reads = self.application("local reads")

@@ -5,6 +5,7 @@ from typing import Final
 from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.applications import (
     atomic_keys,
+    backups,
     cache,
     channels,
     clears,
@@ -49,6 +50,7 @@ _ALL: Final[tuple[type[Application], ...]] = (
     list_append.ListAppend,
     indexes.IndexUsers,
     stored_indexes.StoredIndexUsers,
+    backups.Backups,
     cache.CacheUsers,
     crowds.Crowds,
     atomic_keys.AtomicUsers,

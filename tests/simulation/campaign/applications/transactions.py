@@ -79,9 +79,10 @@ class Caller(TaskSession):
 
     dies_at: Action | None = None
 
-    def __init__(self, world: World, host: Host, random: Random) -> None:
+    def __init__(self, world: World, host: Host, random: Random, *, is_patient=False) -> None:
         usual = world.plan.budget_ms / 1_000 + world.plan.round_trips(10)
-        super().__init__(host, timeout=usual if world.chaos else HEALED_TIMEOUT_SECONDS)
+        is_patient = is_patient or not world.chaos
+        super().__init__(host, timeout=HEALED_TIMEOUT_SECONDS if is_patient else usual)
         self._world, self._random = world, random
 
     async def requests(self, messages):

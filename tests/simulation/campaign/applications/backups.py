@@ -1,0 +1,305 @@
+"""Operators who make backups with the production code, beside the writers of ``ledger.py``.
+
+Two series of backups run at once, each into a target of its own, so most are incremental. The
+writers are busiest around the pause, and between the requests of a backup. Operators also die or
+freeze, and one ``PAUSE`` may be late.
+
+Rules:
+    - Each backup is read back as a restore reads it. One that claims a snapshot must be the history
+      at one instant (``checkers/backups.py``). Some are also restored into a new ring.
+    - Where only the operators have mishaps, no write fails, and the last backup has a snapshot.
+    - After healing, no member keeps an image.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Final
+from unittest.mock import patch
+
+from dynamokv import backup, errors
+from dynamokv.api.atomic.calls import decode
+from dynamokv.api.calls import Scope
+from dynamokv.backup.catalog import Catalog
+from dynamokv.backup.restoration import BackupReader
+from dynamokv.testing import Ring
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.snapshots import SnapshotRequest, SnapshotStep
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import END_OF_IMAGES, IMAGES, atomic_name
+from tests.simulation.campaign.applications.ledger import ACCOUNTS, BUCKET, LINKS, Ledger
+from tests.simulation.campaign.applications.transactions import (
+    NOT_APPLIED,
+    Caller,
+    CallerDied,
+    TransactionUsers,
+)
+from tests.simulation.campaign.blocking import BlockingClient
+from tests.simulation.campaign.findings import Rule
+from tests.simulation.campaign.inspection import looked
+from tests.simulation.campaign.tasks import pause
+
+RARE_STATES: Final = (
+    *("snapshots: full", "snapshots: incremental", "snapshots: restored", "snapshots: two at once"),
+    *("snapshots: with a member down", "snapshots: with regions", "snapshots: during a move"),
+    *("snapshots: after a lost one", "snapshots: with a write under way", "late pauses"),
+    *("backups that died in the pause", "backups that died after the pause", "backups that froze"),
+)
+
+IDLE_SECONDS: Final = 4.0
+"""Until a member ends the snapshot of a dead backup. The real five minutes would cost too much."""
+
+ROWS_AT_ONCE: Final = 4
+"""So that writes fall between the pages of a small ring."""
+
+LATE_SECONDS: Final = (0.03, 0.06, 0.1, 0.1, 0.3)
+"""Of a late ``PAUSE``. The last is longer than the first pause of the other members."""
+
+_PREFIX: Final = atomic_name(BUCKET.encode(), b"")
+
+
+class MemoryTarget:
+    """``backup.targets.Target`` in a dictionary."""
+
+    def __init__(self) -> None:
+        self._files: dict[str, bytes] = {}
+
+    def names(self):
+        return {name: len(data) for name, data in sorted(self._files.items())}
+
+    def read(self, name, offset=0, size=None):
+        return self._files[name][offset:][:size]
+
+    def write(self, name, data):
+        self._files[name] = bytes(data)
+
+    def delete(self, name):
+        self._files.pop(name, None)
+
+    def close(self):
+        pass
+
+
+class Operator(Caller):
+    """The session of one backup.
+
+    Attributes:
+        pauses: how often it has begun a snapshot.
+    """
+
+    def __init__(self, users: Backups, host) -> None:
+        super().__init__(users.world, host, users.random)
+        self._users, self.pauses = users, 0
+
+    async def requests(self, messages):
+        world, random = self._world, self._random
+        steps = {it.step for it in messages if type(it) is SnapshotRequest}
+        self.pauses += SnapshotStep.PAUSE in steps
+        if not world.chaos or steps <= {SnapshotStep.END}:
+            return await super().requests(messages)
+        if SnapshotStep.PAUSE in steps:
+            if self.pauses > 2:
+                return await super().requests(messages)
+            self._users.write_a_burst()
+            await pause(random.uniform(0, 0.03))
+            if random.random() < 0.6:
+                world.happened["late pauses"] += 1
+                delays = {random.randrange(len(messages)): random.choice(LATE_SECONDS)}
+                return await self.delayed_requests(messages, delays)
+            return await super().requests(messages)
+        is_paused = SnapshotStep.RESUME in steps
+        if random.random() < (0.16 if is_paused else 0.02):
+            if random.random() < 0.5:
+                world.happened[f"backups that died {'in' if is_paused else 'after'} the pause"] += 1
+                await super().requests([it for it in messages if random.random() < 0.3])
+                raise CallerDied
+            world.happened["backups that froze"] += 1
+            self._users.write_a_burst()
+            await pause(random.choice((0.1, 0.4)))
+        elif not is_paused and random.random() < 0.15:
+            self._users.write_once()
+            await pause(0.02)
+        return await super().requests(messages)
+
+
+class Backups(TransactionUsers):
+    """All operators and writers of one run. Each user is one series of backups."""
+
+    name = "backups"
+    evidence = "calls of the ledger"
+    users = 0  # its pauses would disturb the campaign's checks of durations
+
+    def __init__(self, world):
+        super().__init__(world)
+        self._ledger = Ledger(world, self.random)
+        self._targets = [MemoryTarget() for _ in range(self.count)]
+        self._operators: dict[MemoryTarget, Operator] = {}
+        self._clients: dict[MemoryTarget, BlockingClient] = {}
+        self._last: tuple[MemoryTarget, str, dict] | None = None
+        plan = world.plan
+        self._is_harmless = not (plan.families or plan.bounds or plan.earlier_releases)
+
+    def mix(self):
+        ledger = self._ledger
+        return {ledger.transfer: 4, ledger.chain: 1, ledger.insert: 2, ledger.delete: 2}
+
+    def all_keys(self, kv):
+        return ((kv.atomic(BUCKET), key) for key in (*ACCOUNTS, *LINKS))
+
+    def begin(self):
+        self.world.at_exit.enter_context(_scaled_down())
+        self.world.workload.observers.append(self._observe)
+        self.repeat(self.world.plan.seconds / 6, self._turn)
+        for target in self._targets:
+            self.repeat(self.world.plan.seconds / 3, partial(self._begin_backup, target))
+
+    def check(self):
+        self._finish()
+        self._begin_backup(self._targets[0], self.host(self.random.choice(self.world.members())))
+        super().check()
+        if self._last and self.random.random() < 0.3:
+            self._restore(*self._last)
+        self.world.cluster.wait(lambda: not self._with_images(), IDLE_SECONDS + 5)
+        if names := self._with_images():
+            self._report_blocked(f"no backup runs, and {names} keep images")
+
+    async def judge(self, kv):
+        """Each backup is judged when it ends."""
+
+    def report(self, text):
+        if self.world.plan.durable:
+            self.world.history.report(Rule.BACKUPS, b"", text)
+
+    # --- writers ----------------------------------------------------------------------------------
+
+    def write_a_burst(self) -> None:
+        """Begin the writes that a pause is to meet."""
+        for job in (self._ledger.chain, self._ledger.transfer):
+            if host := self.some_host():
+                self.start(host.process, job)
+
+    def write_once(self) -> None:
+        """Begin any write."""
+        if host := self.some_host():
+            self._turn(host)
+
+    def start(self, at, job):
+        async def succeeding(kv):
+            try:
+                await job(kv)
+            except (*NOT_APPLIED, errors.Indeterminate) as error:
+                self._note_failure(error)
+                raise
+
+        # A transaction may also have to wait for several callers that have died.
+        caller = Caller(self.world, self.host(at), self.random, is_patient=self._is_harmless)
+        self._callers.append(caller)
+        caller.start(partial(self._run, succeeding))
+
+    def _observe(self, _user, request):
+        def on_reply(reply):
+            if type(request) is m.PutRequest and type(reply) is m.Failed:
+                self._note_failure(reply)
+
+        return on_reply
+
+    def _note_failure(self, failure) -> None:
+        if self._is_harmless:
+            self.report(f"nothing is wrong but for backups, and a write fails: {failure!r}")
+
+    # --- backups ----------------------------------------------------------------------------------
+
+    def _is_running(self, target: MemoryTarget) -> bool:
+        operator = self._operators.get(target)
+        return bool(operator and operator.process.alive and not operator.is_done)
+
+    def _begin_backup(self, target: MemoryTarget, host) -> None:
+        if self._is_running(target) or self.world.is_calm:
+            return
+        if target in self._clients:
+            self._clients[target].kill()  # it may still have a file to write
+        self._operators[target] = operator = Operator(self, host)
+        self._clients[target] = client = BlockingClient(operator)
+        self.world.at_exit.callback(client.kill)
+        self._callers.append(operator)
+        operator.start(partial(self._back_up, client, target))
+
+    async def _back_up(self, client: BlockingClient, target: MemoryTarget, operator: Operator):
+        world, begin_ns, is_healed = self.world, self.world.now_ns, not self.world.chaos
+        record = world.record()
+        circumstances = {
+            "incremental" if Catalog(target).finished else "full": True,
+            "two at once": sum(map(self._is_running, self._targets)) > 1,
+            "with a member down": len(world.members()) < len(world.machines),
+            "with regions": world.regions,
+            "during a move": record and any(record.moves),
+        }
+        try:
+            summary = await client.run(partial(backup.create, place=target, keep=2, share=1.0))
+        except CallerDied:
+            return
+        except (errors.QuorumError, errors.Overloaded) as error:
+            world.happened["backups that failed"] += 1
+            self._note_failure(error)
+            return
+        values = dict(_values_in(target, summary.name))
+        if not summary.consistent:
+            world.happened["backups without a snapshot"] += 1
+            if self._is_harmless and is_healed:
+                self.report("nothing is wrong, and a backup has no snapshot")
+            return
+        history = self._ledger.history
+        circumstances["after a lost one"] = operator.pauses > 1
+        circumstances["with a write under way"] = any(
+            history[number].end_ns > world.now_ns for _, it in values.values() for number in it[-1:]
+        )
+        world.happened["snapshots"] += 1
+        world.happened.update(f"snapshots: {it}" for it, holds in circumstances.items() if holds)
+        if wrong := self._ledger.why_wrong(values, begin_ns, world.now_ns):
+            self.report(f"the backup from {begin_ns} ns shows no instant: {wrong}")
+        self._last = target, summary.name, values
+
+    def _restore(self, target: MemoryTarget, name: str, values: dict) -> None:
+        if name not in Catalog(target).finished:
+            return
+        with Ring(1, partitions=1) as ring:
+            clock = ring[0].session.process.clock
+            clock.jump(self.latest_wall_ms() - clock.wall_ms())
+            backup.restore(ring[0], target, name=name)
+            restored = dict(ring[0].atomic(BUCKET).items())
+        self.world.happened["snapshots: restored"] += 1
+        if restored != values:
+            self.report(f"a backup has {values}, and its restore {restored}")
+
+    def _with_images(self) -> list[str]:
+        def has_images(member) -> bool:
+            return any(True for _ in member.engine.scan(IMAGES, END_OF_IMAGES))
+
+        return [it.name for it in self.world.members() if looked(it, partial(has_images, it))]
+
+
+def _values_in(target: MemoryTarget, name: str) -> Iterator[tuple[str, tuple]]:
+    """The ledger in a backup."""
+    catalog = Catalog(target)
+    for stored, record in BackupReader(catalog, catalog.manifest(name)).rows():
+        if stored.startswith(_PREFIX):
+            (version,) = records.decode(record).versions
+            yield stored.removeprefix(_PREFIX).decode(), decode(Scope(), version.value)
+
+
+@contextmanager
+def _scaled_down() -> Iterator[None]:
+    """Targets in memory, small pages and short waits."""
+    replaced = {
+        "backup.creation.open_target": lambda place, **_: place,
+        "backup.restoration.open_target": lambda place, **_: place,
+        "backup.ring_rows.READ_AT_ONCE": ROWS_AT_ONCE,
+        "runtime.commits.images.PAGE_ROWS": ROWS_AT_ONCE,
+        "runtime.commits.snapshots.IDLE_SECONDS": IDLE_SECONDS,
+    }
+    with ExitStack() as stack:
+        for name, value in replaced.items():
+            stack.enter_context(patch(f"dynamokv.{name}", value))
+        yield
