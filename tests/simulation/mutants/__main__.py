@@ -7,6 +7,7 @@ import os
 import sys
 from typing import Final
 
+from tests.simulation.mutants.backups import BACKUPS
 from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.hot_keys import HOT_KEYS
 from tests.simulation.mutants.hunt import hunt
@@ -31,6 +32,7 @@ MUTANTS: Final = (
     *TRANSACTIONS,
     *INDEXES,
     *COPIES,
+    *BACKUPS,
 )
 
 
