@@ -9,6 +9,7 @@ Rules:
       Otherwise the snapshot could have a write without an earlier one.
     - Each partition is read from one fixed majority, its *sources*, and the highest ballot wins. A
       single owner may be stale, and another majority may differ about a write that was under way.
+      But if all sources have just listed the same head, only one of them sends the value.
     - Sources have the ring version of this process, so they are the owners that it takes them for.
       A partition that is moving needs a majority of its old owners, and one of its next.
     - Members end a snapshot that nobody asks about. So it is renewed while a slow target or
@@ -64,6 +65,9 @@ ANSWER_MS: Final = 2000
 RETRY_PAUSES: Final = (0.5, 2.0, 5.0)
 """Seconds before each repetition of a read that got no answer. A broken link is back by then."""
 
+AGREED_MAX: Final = 16_384
+"""Listed keys of which it is remembered that their sources agree; many pages of them."""
+
 _LOSSES: Final[dict[int, str]] = {
     SnapshotLoss.NOT_OPEN: "has restarted, or has ended it",
     SnapshotLoss.PAUSE_RAN_OUT: "was not resumed in time",
@@ -98,6 +102,7 @@ class RingSnapshot:
         self._failures: dict[NodeId, str] = {}
         self._too_old: set[NodeId] = set()
         self._sources: list[frozenset[NodeId]] = []
+        self._agreed: set[bytes] = set()  # keys of which all sources have listed one head
         self._is_busy = False
         self._renewed = self._store.clock.monotonic()
         self._closed = threading.Event()
@@ -149,14 +154,22 @@ class RingSnapshot:
             return
         listings = [self._heads_of(it, prefix, without) for it in sorted(self._ids)]
         for key, alike in groupby(heapq.merge(*listings), itemgetter(0)):
-            yield key, {head for _, head in alike}
+            heads = [head for _, head in alike]
+            if len(self._agreed) >= AGREED_MAX:
+                self._agreed.clear()
+            if heads.count(heads[0]) == len(self._sources[partition_of(key)]):
+                self._agreed.add(key)
+            yield key, {*heads}
 
     def registers(self, keys: list[bytes]) -> dict[bytes, list[Register]]:
         """For each of these atomic rows that a source has, the register with the highest ballot,
         followed by those of the sources that differ."""
         copies, left = defaultdict[bytes, list[bytes]](list), defaultdict[NodeId, list[bytes]](list)
         for key in keys:
-            for member in self._sources[partition_of(key)]:
+            sources = sorted(self._sources[partition_of(key)])
+            if key in self._agreed:
+                sources = [min(sources, key=lambda it: len(left[it]))]
+            for member in sources:
                 left[member].append(key)
         while asked := [it for it in sorted(left) if left[it]]:
             requests = [

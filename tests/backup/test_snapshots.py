@@ -318,3 +318,9 @@ def test_a_busy_member_slows_the_reader(kv, bank, steps):
     steps.change = lambda _, reply: reply._replace(busy=True)
     assert len([*held.heads(b"", ())]) == len(ACCOUNTS)
     assert waits
+
+
+def test_a_value_on_which_the_sources_agree_travels_once(kv, bank, steps):
+    assert dict(exported(kv)) == ACCOUNTS
+    asked = [key for it in steps.sent if it.step == SnapshotStep.RECORDS for key in it.keys]
+    assert len(asked) == len(ACCOUNTS)
