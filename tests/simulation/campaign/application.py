@@ -145,6 +145,9 @@ class Application:
     def end(self) -> None:
         """The chaos is over, and healing begins."""
 
+    def finish(self) -> None:
+        """All is healed. Wait for work that outlasts a call's timeout, before anybody checks."""
+
     def check(self) -> None:
         """All is healed. Check what must hold now. Afterwards, all hosts are closed."""
 

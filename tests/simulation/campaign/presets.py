@@ -641,7 +641,8 @@ BACKUPS: Final = Preset(
     | dict.fromkeys(("kill", "one-way cut", "duplication", "join"), 0.3)
     | {"calm round": 0.1},
     scales=(0.0, 0.3, 0.6),
-    featured=(*FAMILIES, *[""] * 25),
+    # Contexts are for ordinary keys, of which too few are written to meet these faults in each run.
+    featured=(*(it for it in FAMILIES if not it.endswith(" contexts")), *[""] * 27),
     applications={"backups": [2]},
     rare_states=backups.RARE_STATES,
 )

@@ -287,6 +287,8 @@ class _Run:
         if not settled:
             self._report(Rule.LIVENESS, f"the ring does not settle: {world.unsettled()}")
             return
+        for application in world.applications:
+            application.finish()
         self._work_off()
         world.stalls.check()
         world.upgrades.check()

@@ -155,8 +155,10 @@ class Backups(TransactionUsers):
         for target in self._targets:
             self.repeat(self.world.plan.seconds / 3, partial(self._begin_backup, target))
 
-    def check(self):
+    def finish(self):
         self._finish()
+
+    def check(self):
         self._begin_backup(self._targets[0], self.host(self.random.choice(self.world.members())))
         super().check()
         if self._last and self.random.random() < 0.3:
