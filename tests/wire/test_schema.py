@@ -581,3 +581,7 @@ def test_requests_that_any_member_takes_name_no_keys() -> None:
 
 def test_an_inspection_counts_as_the_use_of_no_key():
     assert BY_NAME["Inspect"].names == BY_NAME["SnapshotRequest"].names == ()
+
+
+def test_the_answer_to_a_snapshot_shows_how_late_its_topology_is():
+    assert BY_NAME["SnapshotReply"]._replace(ring_version=7).epoch == 7

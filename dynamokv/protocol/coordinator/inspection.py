@@ -17,7 +17,7 @@ from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.messages.inspection import Inspect
-from dynamokv.wire.messages.snapshots import SnapshotRequest
+from dynamokv.wire.messages.snapshots import SnapshotReply, SnapshotRequest
 
 CHECK_SECONDS: Final = 0.005
 """Time between two checks whether the member is linked."""
@@ -68,7 +68,11 @@ class InspectForward(ForwardOp):
 
     def on_reply(self, state: ProcessState, peer: bytes, message: Any) -> list[Effect]:
         self.done = True
-        return [answer(self.origin, message._replace(id=self.origin.id))]
+        effects: list[Effect] = [answer(self.origin, message._replace(id=self.origin.id))]
+        if type(message) is SnapshotReply and message.epoch > state.ring.epoch:
+            # A snapshot needs the owners of all partitions, and nothing else tells an idle client.
+            effects.append(Send(peer, state.features.topology_request))
+        return effects
 
     def on_failure(
         self, state: ProcessState, peer: bytes, reason: str, *, untouched: bool

@@ -120,3 +120,8 @@ class SnapshotReply(NamedTuple):
     following: Cursor
     keys: RowKeys
     records: Parallel[list[bytes]]
+
+    @property
+    def epoch(self) -> int:
+        """The member's topology has at least this one. A caller that is behind asks for it."""
+        return self.ring_version

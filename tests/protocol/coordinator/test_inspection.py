@@ -7,6 +7,7 @@ from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.inspection import Inspect, InspectTopic, ReadSample, SampleReads
+from dynamokv.wire.messages.snapshots import SnapshotReply
 from tests.protocol.single_client import MEMBERS, RING, Asking
 from tests.protocol.single_node import CLIENT, NAME, SingleNode, no_reply, reply, sent
 from tests.protocol.test_worker import Worker
@@ -93,3 +94,16 @@ def test_asking_whether_a_key_is_borrowed_is_no_hit():
     client.table.put(NAME, b"copy")
     assert client.client.borrower.has(NAME)
     assert not client.table.hits
+
+
+@pytest.mark.parametrize("ahead", [0, 1])
+def test_a_client_or_worker_fetches_the_later_topology_of_a_snapshot(ahead):
+    client, worker = Asking(level=Feature.SNAPSHOTS), Worker()
+    step = m.SnapshotRequest(0, 0, 1000, TARGET, 0, 1, b"", 250, [], b"", [])
+    paused = SnapshotReply(0, 0, b"id", RING.epoch + ahead, False, [], b"", [], [])
+    asked = sent(m.SnapshotRequest, client.step(e.Request(7, step)))[TARGET]
+    effects = client.receive(TARGET, paused._replace(id=asked.id))
+    assert [*sent(m.TopologyRequest, effects)] == [TARGET] * ahead
+    asked = sent(m.SnapshotRequest, worker.ask(step))[MEMBER]
+    effects = worker.receive(paused._replace(id=asked.id))
+    assert [*sent(m.TopologyRequest, effects)] == [MEMBER] * ahead

@@ -7,8 +7,8 @@ freeze, and one ``PAUSE`` may be late.
 Rules:
     - Each backup is read back as a restore reads it. One that claims a snapshot must be the history
       at one instant (``checkers/backups.py``). Some are also restored into a new ring.
-    - Where only the operators have mishaps, no write fails, and the last backup has a snapshot.
-    - After healing, no member keeps an image.
+    - Where only the operators have mishaps, no write fails.
+    - After healing, a backup gets a snapshot, and then no member keeps an image.
 """
 
 from __future__ import annotations
@@ -139,7 +139,10 @@ class Backups(TransactionUsers):
         self._clients: dict[MemoryTarget, BlockingClient] = {}
         self._last: tuple[MemoryTarget, str, dict] | None = None
         plan = world.plan
-        self._is_harmless = not (plan.families or plan.bounds or plan.earlier_releases)
+        self._has_lasting_trouble = bool(plan.bounds or plan.earlier_releases) or any(
+            kind.damages or kind.measures_room for kind in plan.kinds
+        )
+        self._is_harmless = not (plan.families or self._has_lasting_trouble)
 
     def mix(self):
         ledger = self._ledger
@@ -159,7 +162,7 @@ class Backups(TransactionUsers):
         self._finish()
 
     def check(self):
-        self._begin_backup(self._targets[0], self.host(self.random.choice(self.world.members())))
+        self._begin_backup(self._targets[0], self.host(self.random.choice(self.world.users())))
         super().check()
         if self._last and self.random.random() < 0.3:
             self._restore(*self._last)
@@ -249,8 +252,8 @@ class Backups(TransactionUsers):
         values = dict(_values_in(target, summary.name))
         if not summary.consistent:
             world.happened["backups without a snapshot"] += 1
-            if self._is_harmless and is_healed:
-                self.report("nothing is wrong, and a backup has no snapshot")
+            if is_healed and not self._has_lasting_trouble:
+                self.report("all is healed, and a backup has no snapshot")
             return
         history = self._ledger.history
         circumstances["after a lost one"] = operator.pauses > 1
