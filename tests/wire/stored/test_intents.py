@@ -64,7 +64,7 @@ def test_damage_gives_a_value_error_or_a_valid_intent():
 
 @pytest.mark.parametrize("field", WriteIntent._fields)
 def test_each_field_is_checked(field):
-    for wrong in ("text", -1, 1 << 64, 0.5, [1], {}):
+    for wrong in ("text", -1, 1 << 64, 0.5, [1], {1: 1}):
         with pytest.raises(ValueError, match="invalid field"):
             intent_in(PLAIN._replace(**{field: wrong}).encode())
 

@@ -97,7 +97,9 @@ def test_an_intent_of_one_owner_keeps_neither_its_values_nor_the_mark(ring):
     shop = Shop(ring, PRIMARY)
     state = ring[0].session.process.state
     first = next(it for it in ring if it.session.process.state.node_id == state.ring.owners[0][0])
-    caller = SteppedCaller(first, lambda tx: tx[first.atomic(PRIMARY)].put("page", "new"))
+    # With one key, there would be no intent.
+    pages = {"page": "new", "second": "new"}
+    caller = SteppedCaller(first, lambda tx: tx[first.atomic(PRIMARY)].batch_put(pages))
     caller.before(HOLD)
     ring.partition([first], [it for it in ring if it is not first])
     caller.perform(caller.step._replace(budget_ms=50))

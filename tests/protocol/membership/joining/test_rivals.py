@@ -390,7 +390,8 @@ def test_another_site_at_a_seed_keeps_nobody_out_and_is_left_alone(stranger):
 
 
 @pytest.mark.parametrize(
-    ("settings", "seeds"), [({"cluster": "staging"}, ("n1:1",)), ({"n": 5}, ("n1:1", "silent:1"))]
+    ("settings", "seeds"),
+    [({"cluster": "staging"}, ("n1:1",)), ({"partitions": 2}, ("n1:1", "silent:1"))],
 )
 def test_a_newcomer_that_fits_no_seed_is_refused_at_once(settings, seeds):
     cluster = plain_cluster()
