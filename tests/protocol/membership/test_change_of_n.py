@@ -144,3 +144,10 @@ def test_a_raise_or_a_leave_that_cannot_fit_is_refused_and_planned_so():
     assert (plan["bytes"], plan["fits"], len(plan["lacking_bytes"])) == (16_000, False, 5)
     assert "needs_level" in codec.decode(reply(call(lone, 2)).document)
     assert sent(m.ChangeRequest, manage(m.Management.LEAVE_IF_SPARE, lone.me.hex()))
+
+
+def test_a_request_for_which_the_leader_is_not_ready_is_repeated():
+    lone = member()
+    asked = only(m.WantN, call(lone, 4))
+    assert no_reply(lone.receive(LEADER, m.Refused(asked.id, m.RefusedReason.NOT_READY, "")))
+    assert only(m.WantN, lone.after(UPKEEP_SECONDS)).n == 4

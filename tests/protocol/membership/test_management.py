@@ -327,3 +327,19 @@ def test_a_member_that_leaves_during_its_join_knows_that_it_has_left(wait: bool)
     ring.cluster.run(2.0)
     assert core_of(newcomer).life.phase is Phase.LEFT
     assert len(record_of(ring.members[0]).members) == 3
+
+
+def test_a_move_waits_for_a_majority_of_its_next_owners() -> None:
+    """The present owners that are up have every write, so only the next ones lack the first."""
+    first, _, last = moving_ring().owners[PARTITION]
+    member = Copying(node_id=last)
+    address = member.state.ring.address_of(first)
+    member.state.peers.up.remove(first)
+    assert address not in progress.blocked_by(member.node.life, NEW, leaves=False)
+    member.state.peers.up.remove(NEW)
+    assert address in progress.blocked_by(member.node.life, NEW, leaves=False)
+
+
+def test_a_plan_for_an_unknown_member_is_refused() -> None:
+    refusal = reply(manage(follower(), Management.PLAN, "n9:1"))
+    assert "no member has the address or id 'n9:1'" in refusal.detail

@@ -10,7 +10,9 @@ from dynamokv.wire.messages.read_leases import (
     CopiesDropped,
     DropCopies,
     LeaseGranted,
+    LeaseRequest,
     LeaseReturned,
+    PartialLeaseRequest,
 )
 from dynamokv.wire.stored.keys import BARRIER_BUCKET, LEASE_BUCKET, atomic_name, name_of
 from tests.protocol.extensions.leases.leasing import (
@@ -182,3 +184,16 @@ def test_a_barrier_of_the_absent_owner_drops_all_copies():
     assert (lone.read(), lone.has_copy()) == (OLD, True)
     lone.replicate(NEW, lone.state.ring.locate(name_of(BARRIER_BUCKET, b"0"))[0])
     assert sent(m.Fetch, lone.get())
+
+
+def test_a_new_generation_of_an_owner_that_is_left_out_drops_no_copy():
+    lone = without_one()
+    late = lone.peers[0]
+    lone.renew()
+    lone.table.put(NAME, OLD)
+    effects = lone.after(TERM / 4)
+    requests = sent(LeaseRequest, effects) | sent(PartialLeaseRequest, effects)
+    lone.grant({late: requests.pop(late)}, generation=2)
+    assert lone.has_copy()
+    lone.grant(requests, generation=2)
+    assert not lone.has_copy()

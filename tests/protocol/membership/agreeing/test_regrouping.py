@@ -202,3 +202,11 @@ def test_an_upgraded_ring_moves_nothing_until_it_is_asked():
     ring.until(lambda: ticket in member.replies)
     assert (ring.result(member, ticket), record_of(member).owner_sets) == ({}, 2)
     ring.check()
+
+
+def test_the_rest_of_a_round_is_dropped_when_n_changes():
+    leader = Member().is_asked()
+    assert leader.proposal()
+    record = leader.state.ring.record
+    assert leader.regrouping._rest(record)
+    assert leader.regrouping._rest(record.with_n(3)) == {}
