@@ -7,7 +7,7 @@ import pytest
 from dynamokv.ring.record import RECOVERY_STEP
 from dynamokv.wire.messages.read_leases import AskSummary, LeaseGranted, LeaseRequest
 from dynamokv.wire.stored.keys import partition_of
-from tests.protocol.extensions.leases.leasing import OLD, RUN, TERM, holding
+from tests.protocol.extensions.leases.leasing import OLD, RUN, TERM, Leasing, holding
 from tests.protocol.single_node import NAME, sent
 from tests.ring.records import newcomer
 
@@ -78,3 +78,16 @@ def test_other_members_or_a_forced_recovery_end_all_leases(field):
     lone.grant(earlier)
     assert not copies.partitions
     assert copies.get(NAME) is None
+
+
+def test_an_only_owner_needs_no_grant_to_read_locally_after_a_new_version():
+    """It waited for a first grant of the new topology, which nobody would ever send."""
+    lone = Leasing(count=1, n=1)
+    lone.ask_for_leases()
+    copies = lone.state.leases.copies
+    assert copies.partitions == set(range(8))
+    lone.learn(lone.state.ring.record.needing(18))
+    lone.durable()
+    lone.renew()
+    assert copies.partitions == set(range(8))
+    assert all(map(copies.settled.is_complete, range(8)))

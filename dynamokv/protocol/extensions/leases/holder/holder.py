@@ -442,6 +442,8 @@ class LeaseHolder:
         self._basis = ring.record.cluster_id, ring.record.recoveries, ring.member_ids, ring.clears
         if self._basis == before:
             state.leases.copies.withdraw(changed)
+            # No grant will come for the partitions that have no other owner.
+            state.leases.copies.extend(self._complete())
         else:
             self._forget(self._grantors)
             self._reset()
