@@ -114,7 +114,8 @@ class IndexedWrite:
         def attempt_with_id(space: Workspace) -> Call[tuple[Any, Exception | None]]:
             outcome = yield from attempt_of(step)(space)
             if (first := (yield from self._first_answer(request))) is None:
-                space.decisive = item, request.token
+                if item in space.writes:  # a refusal commits too, to check its reads
+                    space.decisive = item, request.token
                 return outcome
             space.reads, space.writes = {}, {}
             return (first, space), None

@@ -299,6 +299,18 @@ def test_a_request_id_is_applied_once_whatever_became_of_the_index(
     assert answers_of(retry) == answers
 
 
+def test_a_refused_write_does_not_use_up_its_request_id(users, operator):
+    """The retry was told that the write had been applied."""
+    operator.create(EMAIL)
+    users["ada"] = {"email": "a@x"}
+    for _ in range(2):
+        with pytest.raises(UniqueViolation):
+            users.put("bob", {"email": "a@x"}, request="sign-up")
+    del users["ada"]
+    assert users.put("bob", {"email": "a@x"}, request="sign-up") == users.read("bob").version
+    assert found(users, "email", "a@x") == ["bob"]
+
+
 def test_twins_with_one_request_id_are_applied_once(simulated, operator, key):
     operator.create(NUMBER)
     twins = [simulated[n].atomic(key, indexes=[NUMBER]).asyncio for n in range(3)]
