@@ -6,7 +6,8 @@ An *entry* is an atomic item in a reserved bucket, whose value is the stored key
 Rules:
     - A write changes an item and its entries in one transaction (``index_upkeep``).
     - An *odd* item, whose value cannot be indexed, has no entries. No write makes one, but one that
-      is there can be replaced or deleted, and blocks no other.
+      is there can be replaced or deleted, and blocks no other. But an item that a bucket object
+      cannot decode keeps its unique value, because that object may have another ``type``.
     - An entry is only a pointer. It counts if the present value of its item has this very entry. So
       one that is *stale*, after a write without the index, neither shows nor blocks anything.
     - An entry expires a little after its item, because other members keep its time.
@@ -140,6 +141,8 @@ class IndexEntries:
             pointer = self.pointer_to(item, after)
             if entry in old and keeps_expiry and (is_complete or _serves(space[entry], pointer)):
                 continue
+            if is_unique and entry not in old:
+                self._check_decoding(space, entry, item)
             if not is_unique or (holder := self.holder_of(space, entry)) in (None, item):
                 changes[entry] = pointer
             elif (
@@ -147,6 +150,16 @@ class IndexEntries:
             ):  # a duplicate from before the index may keep its value
                 raise errors.UniqueViolation(self.index.name, *whole_key(holder))
         return changes
+
+    def _check_decoding(self, space: Workspace, entry: bytes, item: bytes) -> None:
+        """Raise ``UsageError`` if the entry points at another item that the function cannot get."""
+        if self.index.key is None or not (pointer := space[entry].content):
+            return
+        if (other := self.item_in(pointer)) != item and (content := space[other].content):
+            try:
+                calls.decode(self.items, content)
+            except errors.SerializationError as error:
+                raise self._refusal(other, error) from error
 
 
 def _serves(found: KeyCopy, pointer: KeyCopy) -> bool:

@@ -195,6 +195,22 @@ def test_an_odd_item_can_be_changed_and_blocks_nobody(store, users, operator, ke
     assert found(users, "email", "a@x") + found(users, "email", "b@x") == ["eve", "bob"]
 
 
+def test_an_item_of_an_earlier_type_keeps_its_unique_value(store, key):
+    """A deploy whose type had a further field gave the address to a second user."""
+
+    @dataclass
+    class Adult(User):
+        age: int
+
+    indexes = [Index("email", lambda it: it.email, unique=True)]
+    old, new = (store.atomic(key, type=it, indexes=indexes) for it in (User, Adult))
+    old["ada"] = User("a@x")
+    with pytest.raises(UsageError, match=r"'ada'.*age"):
+        new["bob"] = Adult("a@x", 30)
+    new["bob"], new["ada"] = Adult("b@x", 30), Adult("a@x", 36)
+    assert found(new, "email", "a@x") == ["ada"]
+
+
 @pytest.mark.slow
 def test_evictable_and_large_values_are_refused(simulated, operator, key):
     evicting, large = simulated[0].atomic(key, evict=True), LargeBucket(simulated[0].atomic(key))
