@@ -33,10 +33,11 @@ class PagedIterator(Generator[T, None, None]):
     def __class__(self) -> Any:
         return GeneratorType
 
-    @property
-    def gi_code(self) -> Any:
-        """``inspect.isawaitable`` asks each generator for it."""
-        return self.pages.gi_code  # type: ignore[attr-defined]
+    def __getattr__(self, name: str) -> Any:
+        """``inspect`` asks a generator for ``gi_code``, ``gi_running`` and the like."""
+        if not name.startswith("gi_"):
+            raise AttributeError(name)
+        return getattr(self.pages, name)
 
     def __bool__(self) -> bool:
         return self._has_results or self._turn_page()

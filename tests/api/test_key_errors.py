@@ -1,5 +1,7 @@
 """An error in a page names its key, which the caller of a listing cannot know."""
 
+import inspect
+
 import pytest
 
 from dynamokv import REPLACE_NOTHING, Index, InvalidValue
@@ -35,6 +37,10 @@ def test_a_query_names_the_item_and_not_its_entry(kv):
     kv.atomic("indexed", indexes=indexes)["new"] = 7
     found = kv.atomic("indexed", type=int, indexes=indexes).query("all", "all")
     assert [it.value for it in found] == [7], "one odd item does not fail the others"
+    kv.atomic("indexed", indexes=indexes)["a"] = "comes first"
+    found = kv.atomic("indexed", type=int, indexes=indexes).query("all", "all", limit=1)
+    assert inspect.getgeneratorstate(found) == inspect.GEN_CREATED
+    assert [it.value for it in found] == [7]
 
 
 def test_a_key_with_siblings_is_named_once(kv):

@@ -303,7 +303,8 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         Args:
             ttl: seconds until the value expires.
             request: an idempotency key. If you retry the call with the same ``request``, it is
-                applied only once. Each key remembers its last 64 writes, for one minute.
+                applied only once. Each key remembers its last 64 writes, for one minute;
+                32 if they change index entries.
             context: raises ``UsageError``, because an atomic key has no siblings.
 
         Raises:

@@ -7,7 +7,7 @@ Rules:
     - An entry is read only if its key does not name its item. That saves a round, in which the
       entry of a moving item could vanish.
     - An item that cannot be indexed has no entry. It is left out with a warning, or one write
-      without the index would fail the queries for all its neighbours. But if no item of a page can
+      without the index would fail the queries for all its neighbours. But if no item of a query can
       even be decoded, the bucket object may have the wrong type or serializer, so that raises.
     - A page of a stored index counts only if the catalog shows the same index as ready before and
       after it. Otherwise a build or a drop could leave a part of the matches. The first look may
@@ -113,6 +113,8 @@ class QueryPages(AtomicRangePages):
         super().__init__(scope, stem, start, stop, cursor, limit, reverse, None, timeout, through)
         self._hints = QueryHints(bucket, index, sort_key(partition_key), encoded)
         self._is_unchecked = True
+        self._has_decoded = False
+        self._undecoded: SerializationError | None = None
 
     def matches(self, session: Access) -> Call[list[IndexMatch[Any]]]:
         """The next page. It may be empty."""
@@ -203,9 +205,20 @@ class QueryPages(AtomicRangePages):
                 is_here = key != entry and start <= key and (not stop or key < stop)
                 if entry == listed or (is_here and key not in page):
                     page[key] = item, content
-        if not page:
-            _check_decoding(bucket, {it: found.get(split_name(it)[1]) for it in items.values()})
+        self._check_decoding(bucket, {it: found.get(split_name(it)[1]) for it in items.values()})
         return page
+
+    def _check_decoding(self, bucket: Scope, contents: Mapping[bytes, bytes | None]) -> None:
+        """Raise at the end of the query if none of its items could be decoded."""
+        for item, content in contents.items():
+            if self._has_decoded:
+                break
+            try:
+                self._has_decoded = bool(content and _match(bucket, b"", item, content))
+            except SerializationError as error:
+                self._undecoded = self._undecoded or error
+        if self.over and self._undecoded and not self._has_decoded:
+            raise self._undecoded
 
     def _items_of(
         self, session: Access, entries: IndexEntries, keys: list[Key]
@@ -250,20 +263,6 @@ def _encoded_bounds(
     if (stop and start > stop) or (through and start[: len(through)] > through):
         raise UsageError(crossed_bounds(bounds["start"], bounds["stop"], bounds["through"]))
     return encoded
-
-
-def _check_decoding(bucket: Scope, contents: Mapping[bytes, bytes | None]) -> None:
-    """Raise the error of the first of these items, unless one can be decoded."""
-    failures = []
-    for item, content in contents.items():
-        try:
-            if content:
-                _match(bucket, b"", item, content)
-                return
-        except SerializationError as error:
-            failures.append(error)
-    if failures:
-        raise failures[0]
 
 
 def _match(bucket: Scope, entry_key: bytes, item: bytes, content: bytes) -> IndexMatch[Any]:

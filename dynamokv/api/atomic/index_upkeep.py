@@ -25,7 +25,7 @@ from typing import Final
 from dynamokv import errors
 from dynamokv.api.atomic.index_catalog import IndexCatalog, load
 from dynamokv.api.atomic.index_definitions import Index
-from dynamokv.api.atomic.indexes import IndexEntries, check_serializer, index_in
+from dynamokv.api.atomic.indexes import IndexEntries, check_serializer, index_in, warn_if_overruled
 from dynamokv.api.atomic.workspace import KeyCopy, Workspace
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.held_keys import REQUEST_SECONDS_MIN
@@ -148,6 +148,8 @@ class IndexUpkeep:
             own = declared.pop(stored.name, None)
             if stored.state != "dropping":
                 entries = known.by_fields.get(stored.name, own)
+                if own is not None and own is not entries:
+                    warn_if_overruled(own.index, stored, scope)
                 if entries is None or entries.is_unique != stored.unique:
                     entries = index_in(known.catalog, scope, stored.name).entries  # it raises
                 kept += [(entries, stored.state == "ready")]

@@ -26,6 +26,7 @@ from dynamokv.api.atomic.index_definitions import Index, keys_in
 from dynamokv.api.atomic.workspace import KeyCopy, Workspace
 from dynamokv.api.calls import ITEM, ORDINARY, Call, Scope
 from dynamokv.api.key_errors import describe_key
+from dynamokv.api.ordered.plain_bounds import is_first
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.replies import shown, whole_key
 from dynamokv.api.values import CBOR
@@ -33,6 +34,7 @@ from dynamokv.limits import DURATION_MS_MAX, KEY_BYTES_MAX
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import get_logger
 from dynamokv.wire.stored.keys import INDEX_BUCKET, atomic_name, split_name
 
 MARGIN_MS: Final = 5000
@@ -198,6 +200,7 @@ def index_in(catalog: IndexCatalog, scope: Scope, name: str) -> FoundIndex:
     declared = {it.name: it for it in scope.indexes}
     index, stored = declared.get(name), catalog.named(name)
     if stored is not None:
+        warn_if_overruled(index, stored, scope)
         index = stored.definition or _with_function(stored, index, scope)
     if index is None:
         names = sorted({*declared, *(it.name for it in catalog.indexes)})
@@ -206,6 +209,19 @@ def index_in(catalog: IndexCatalog, scope: Scope, name: str) -> FoundIndex:
             "create_index(), or declare it in kv.atomic(name, indexes=[...])"
         )
     return FoundIndex(IndexEntries(index, scope), stored)
+
+
+def warn_if_overruled(declared: Index | None, stored: StoredIndex, scope: Scope) -> None:
+    """Say once that a stored index by fields takes the place of another declaration."""
+    if declared is None or not (stored.field or stored.each):
+        return
+    own = declared.name, declared.field, declared.each, declared.sort_by, declared.unique
+    if own != stored[: len(own)] and is_first(scope, (stored.name, "overruled")):
+        get_logger("dynamokv.indexes").warning(
+            "the bucket %r stores %s, which counts in place of the declared %s: remove the "
+            "declaration, or give it another name",
+            *(scope.bucket, stored.definition, declared),
+        )
 
 
 def _with_function(stored: StoredIndex, declared: Index | None, scope: Scope) -> Index:

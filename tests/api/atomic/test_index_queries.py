@@ -242,3 +242,14 @@ def test_a_remembered_catalog_neither_allows_nor_refuses_a_query(tagged):
         found(tagged, "a")
     step(tagged, begin_to_drop, remove, begin, finish)
     assert found(tagged, "a") == "a"
+
+
+@pytest.mark.parametrize("is_write", [True, False])
+def test_a_declaration_that_a_stored_index_overrules_is_named(simulated, key, caplog, is_write):
+    stored = Index("email", field="email")
+    simulated[0].atomic(key).create_index(stored)
+    for index, warnings in (stored, 0), (Index("email", lambda it: it["email"].lower()), 1):
+        bucket = simulated[1].atomic(key, indexes=[index])
+        for _ in range(2):
+            bucket.put("a", {"email": "A"}) if is_write else list(bucket.query("email", "A"))
+        assert caplog.text.count("remove the declaration") == warnings
