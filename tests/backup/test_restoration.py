@@ -21,7 +21,7 @@ from typing import Any, Final
 import pytest
 
 from dynamokv import BackupError, Overloaded, backup
-from dynamokv.backup import ring_rows, ring_writes
+from dynamokv.backup import ring_rows, ring_writes, snapshot_rows
 from dynamokv.backup.exchange import FORMATS
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_writes import RingWrites
@@ -257,6 +257,7 @@ def test_locks_in_files_of_an_earlier_release_are_skipped(locked, tmp_path, form
     file, call = io.BytesIO(), session_of(locked).call
     with pytest.MonkeyPatch.context() as earlier_release:
         earlier_release.setattr(ring_rows, "is_lock_row", lambda _: False)
+        earlier_release.setattr(snapshot_rows, "is_lock_row", lambda _: False)
         assert backup.create(locked, tmp_path, share=1).keys == 4
         if form in FORMATS:
             assert backup.export_to(locked, file, format=form, share=1) == 4
