@@ -47,7 +47,9 @@ def test_a_client_frees_the_key_of_a_dead_transaction(release, member, reader):
 def test_a_worker_frees_it_through_a_member_that_is_no_owner(
     release, tmp_path, owner, relay, reader
 ):
-    address = release(owner, "join", "127.0.0.1:0", partitions=4, n=1).status()["address"]
+    way_back = {"rollback_to": "0.7.0"} if owner == "new" else {}
+    founder = release(owner, "join", "127.0.0.1:0", partitions=4, n=1, **way_back)
+    address = founder.status()["address"]
     host = {"seeds": [address], "data_dir": str(tmp_path), "shared": True, "partitions": 4, "n": 1}
     member = release(relay, "join", **host)
     until(lambda: not member.status()["changes"], "the relay has its share")
