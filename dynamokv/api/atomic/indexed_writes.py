@@ -7,7 +7,7 @@ Rules:
     - The writes of one item by one handle take turns, so that they keep their order. Earlier writes
       that are still on their way as plain ones are queued first, because the fence may refuse them.
     - Of many writes that run together, as in a batch, only a group at a time begins its
-      transaction. Otherwise all would hold their keys for so long that others abort them.
+      transaction. Otherwise they hold their keys too long, and other callers abort them.
     - The token of a ``request`` id is that of the commit, whose primary is the item. So the item
       remembers it exactly if the write took effect, as it remembers that of a plain write. Each
       attempt asks for the token after its reads, which therefore cannot show an unnoticed twin.

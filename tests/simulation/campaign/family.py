@@ -37,7 +37,7 @@ class Family:
         repeats: a frame may come twice, and so a request.
         delays: a frame may come long after its request has ended.
         wrong_clocks: stamps may be of the future, as far as a clock may be wrong.
-        changes_ring: members come or go for good, or owners change.
+        changes_ring: members join or leave the ring, or owners change.
         changes_n: the ring does not keep the ``n`` of the plan.
         measures_room: members without files get a volume, and partitions ballast (``room.py``).
         stalls: a disk hangs, or is slow enough to count as stalled.

@@ -1,4 +1,4 @@
-"""The leader's plan of moves: when it is made anew, and which of its moves begin.
+"""The leader's plan of moves: when it plans again, and which of its moves begin.
 
 ``Changes`` asks ``due`` for each record that it may propose. ``replan`` says where partitions
 should go, and ``admit`` which of these moves fit now. The others are kept as *waiting*.

@@ -46,7 +46,7 @@ CURE: Final = (
 
 
 class Rooms(Mechanism):
-    """The reports that one member has told and heard.
+    """The room reports that one member has sent and received.
 
     Args:
         on_change: called when ``known`` has changed.

@@ -47,7 +47,7 @@ class BoundedRing(ChangingRing):
         self.reports += sum(type(getattr(it, "message", None)) is StoreRoom for it in effects)
 
     def load(self, counts, value=VALUE):
-        """Write so many values into each partition."""
+        """Write this number of values into each partition."""
         left, locate = dict(counts), self.members[0].state.ring.locate
         for number in range(10**6):
             partition = partition_of(locate(name_of(b"", b"large %d" % number))[0])

@@ -362,7 +362,7 @@ class StoredIndexUsers(TransactionUsers):
     # --- changes of indexes -----------------------------------------------------------------------
 
     def _timeout(self, kv):
-        """A worker may lose its member for good, and would then wait for ever."""
+        """A worker may lose its member permanently, and would then wait for ever."""
         return self.random.choice(TIMEOUTS[kv.session.process in self.world.workers :])
 
     async def _create(self, kv, index=None):
