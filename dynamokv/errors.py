@@ -197,6 +197,8 @@ class ReadFailed(QuorumError, TimeoutError):
 
 class Overloaded(DynamoKVError):
     """The request was rejected because a queue or a member was full, or it timed out while queued.
+    An atomic call also raises this if it lost every conflict until its timeout, or if a transaction
+    held its key for that long, as during a network partition.
     Nothing was changed; retry with backoff, unless ``no_room`` is set."""
 
 
