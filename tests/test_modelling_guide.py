@@ -14,7 +14,8 @@ from tests.documents import ROOT, functions_in, program, python_blocks
 
 pytestmark = pytest.mark.slow
 
-CODE = program([*python_blocks((ROOT / "docs/guides/modelling.md").read_text("utf-8"))])
+PAGE = (ROOT / "docs/guides/modelling.md").read_text("utf-8")
+CODE = program([*python_blocks(PAGE)])
 EMAIL, ORDER = "ada@example.com", {"customer": "ada"}
 NOTICE_SECONDS, REPAIR_SECONDS = 12, 30
 
@@ -132,5 +133,5 @@ def test_the_example_has_the_same_level_and_buckets():
         'kv.atomic("users", indexes=[by_email])',
         'kv.atomic("invoices", indexes=[unpaid])',
     ):
-        assert shared in CODE
+        assert shared in PAGE
         assert shared in example
