@@ -56,6 +56,41 @@ def test_files_that_are_named_exist(name: str) -> None:
         assert (ROOT / path).exists(), f"{name} speaks of {path}"
 
 
+def broken_tables(text: str) -> list[str]:
+    """The first line of each paragraph that has rows of a table, but is not just one table.
+
+    A table needs a blank line on both sides, and a header as wide as the dashes below it.
+    """
+    broken = []
+    for paragraph in re.split(r"\n\s*\n", re.sub(r"(?m)^<!--.*-->$", "", text)):
+        lines = [line.strip() for line in paragraph.strip().splitlines()]
+        rows = [line for line in lines if line.startswith("|")]
+        has_dashes = len(rows) > 1 and re.fullmatch(r"(\| *:?-+:? *)+\|", rows[1])
+        if rows and not (rows == lines and has_dashes and rows[0].count("|") == rows[1].count("|")):
+            broken.append(lines[0])
+    return broken
+
+
+def test_no_table_renders_as_text() -> None:
+    """A paragraph within a table turned the rows below it into running text with bars."""
+    pages = [*PAGES, *ROOT.glob("examples/*/README.md"), ROOT / "benchmarks" / "README.md"]
+    assert not [(page, line) for page in pages for line in broken_tables(prose(page))]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "| a |\n|---|\n| 1 |\n\nA remark.\n| 2 |",
+        "| a |\n|---|\n| 1 |\n\n| 2 |\n| 3 |",
+        "A remark.\n| a |\n|---|\n| 1 |",
+        "| a | b |\n|---|\n| 1 | 2 |",
+    ],
+    ids=["cut by a paragraph", "cut by a blank line", "within a paragraph", "too few dashes"],
+)
+def test_a_broken_table_is_noticed(text: str) -> None:
+    assert len(broken_tables(text)) == 1
+
+
 def test_links_to_docstrings_say_what_to_look_up() -> None:
     """In a checkout, the API's pages lack the docstrings. So a link to one leads to a section, or
     its text is a name for ``help()``."""

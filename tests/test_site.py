@@ -155,6 +155,27 @@ def test_the_search_knows_the_manual_and_the_reference() -> None:
     }
 
 
+@pytest.mark.parametrize(
+    ("word", "location"),
+    [
+        ("FilterExpression", "docs/from-dynamo.html#from-dynamodb"),
+        ("BatchWriteItem", "docs/from-dynamo.html#from-dynamodb"),
+        ("backfill", "docs/guides/indexes.html#adding-an-index-to-a-live-bucket"),
+        ("install", "docs/installation.html"),
+    ],
+)
+def test_the_search_knows_the_words_of_newcomers(word: str, location: str) -> None:
+    index = json.loads((SITE / "search" / "search_index.json").read_text("utf-8"))
+    assert location in {entry["location"] for entry in index["docs"] if word in entry["text"]}
+
+
+def test_no_row_of_a_table_is_shown_as_text() -> None:
+    """The strict build accepts such rows. This also covers the tables of docstrings."""
+    for page, html in pages().items():
+        text = re.sub(r"<pre\b.*?</pre>", "", html, flags=re.DOTALL)
+        assert not re.findall(r"(?m)(?:^|<p>) *\|.*\|", text), page
+
+
 @pytest.fixture
 def build(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[dict[str, str]], Path]:
     """Builds a small repository with these further files, and with the settings of the real one."""
