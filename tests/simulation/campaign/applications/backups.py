@@ -269,7 +269,7 @@ class Backups(TransactionUsers):
     def _restore(self, target: MemoryTarget, name: str, values: dict) -> None:
         if name not in Catalog(target).finished:
             return
-        with Ring(1, partitions=1) as ring:
+        with Ring(1, partitions=2) as ring:  # a fault may scatter the owners of two
             clock = ring[0].session.process.clock
             clock.jump(self.latest_wall_ms() - clock.wall_ms())
             backup.restore(ring[0], target, name=name)
