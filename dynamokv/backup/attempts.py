@@ -10,6 +10,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Final, TypeVar
@@ -20,6 +21,7 @@ from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.snapshot import RingSnapshot, SnapshotLost
 from dynamokv.backup.snapshot_rows import OrdinaryRows, SnapshotRows
 from dynamokv.errors import NoSnapshot
+from dynamokv.types import NodeId
 from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
@@ -54,12 +56,13 @@ def read_at_one_instant(
     present = RingRows(store, pace)
     if not any(map(present.has_atomic_rows, prefixes)):
         return read(OrdinaryRows(store, pace))
+    losses = Counter[NodeId]()
     for attempt, pause_ms in enumerate(PAUSES_MS):
         if attempt:
             pace.wait(FIRST_WAIT_SECONDS * 2 ** (attempt - 1))
         present.confirmed()  # from the answers, an idle client learns the present owners
         try:
-            with closing(RingSnapshot(store, pace)) as snapshot:
+            with closing(RingSnapshot(store, pace, losses)) as snapshot:
                 snapshot.take(pause_ms)
                 return read(SnapshotRows(store, pace, snapshot))
         except SnapshotLost as lost:

@@ -12,6 +12,8 @@ Rules:
       But if all sources have just listed the same head, only one of them sends the value.
     - Sources have the ring version of this process, so they are the owners that it takes them for.
       A partition that is moving needs a majority of its old owners, and one of its next.
+    - Members that have failed earlier snapshots of the task are chosen last. Otherwise one full or
+      faulty disk would end every attempt, though the other owners are a majority.
     - Members end a snapshot that nobody asks about. So it is renewed while a slow target or
       callback holds its reader up, by a thread where the handle allows one.
 """
@@ -20,7 +22,7 @@ from __future__ import annotations
 
 import heapq
 import threading
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
 from functools import cache, partial, reduce
@@ -90,13 +92,16 @@ class SnapshotLost(Exception):
 class RingSnapshot:
     """One snapshot: ``take`` it, read it, and ``close`` it. The first two raise ``SnapshotLost``.
 
+    Args:
+        losses: how many snapshots each member has failed as a source. This one adds to them.
+
     Attributes:
         fingerprints: for each partition, that on which its sources agree, if any.
     """
 
-    def __init__(self, store: BlockingStore, pace: Pacer) -> None:
+    def __init__(self, store: BlockingStore, pace: Pacer, losses: Counter[NodeId]) -> None:
         self.fingerprints: list[bytes] = []
-        self._store, self._pace = Internals(store), pace
+        self._store, self._pace, self._losses = Internals(store), pace, losses
         self._ring = self._store.topology()
         self._ids: dict[NodeId, bytes] = {}  # under which each member knows the snapshot
         self._failures: dict[NodeId, str] = {}
@@ -201,7 +206,7 @@ class RingSnapshot:
         @cache
         def majority(owners: tuple[NodeId, ...]) -> frozenset[NodeId]:
             ((group, count),) = groups_at(Consistency.QUORUM, self._ring, owners, "", members)
-            chosen = sorted(members.intersection(group))[:count]
+            chosen = sorted(members & {*group}, key=lambda it: (self._losses[it], it))[:count]
             return frozenset(chosen if len(chosen) == count else ())
 
         found = []
@@ -246,6 +251,7 @@ class RingSnapshot:
                 return found
             has_ended = any(type(it) is SnapshotReply and it.loss for it in replies.values())
             if has_ended or (pause := next(pauses, None)) is None:
+                self._losses.update(self._failures.keys())
                 raise self._lost()
             self._pace.wait(pause)
 

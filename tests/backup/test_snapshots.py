@@ -4,6 +4,7 @@ import io
 import json
 import math
 import threading
+from collections import Counter
 
 import pytest
 
@@ -254,6 +255,18 @@ def test_after_eight_losses_a_backup_says_that_it_had_none(kv, bank, tmp_path, s
     assert (made.consistent, made.read) == (True, 0)
 
 
+def test_a_source_that_has_lost_a_snapshot_is_passed_over(kv, bank, tmp_path, steps):
+    """All eight attempts chose the same full member, though the other two had room."""
+
+    def change(request, reply):
+        is_lost = (request.member, request.step) == (steps.sent[0].member, SnapshotStep.HEADS)
+        return reply._replace(loss=SnapshotLoss.NO_ROOM) if is_lost else reply
+
+    steps.change = change
+    assert backup.create(kv, tmp_path).consistent
+    assert steps.count(SnapshotStep.PAUSE) == 2 * 3
+
+
 def test_members_of_an_earlier_release_are_not_asked_again(kv, bank, tmp_path, steps):
     steps.change = lambda *_: m.Failed.because(0, m.FailedCode.UNSUPPORTED, "old")
     assert not backup.create(kv, tmp_path).consistent
@@ -301,7 +314,7 @@ def test_a_slow_callback_renews_the_snapshot(ring, kv, bank, tmp_path, steps, mo
 
 def test_a_thread_renews_the_snapshot_while_its_reader_is_blocked(kv, bank, monkeypatch):
     renewed = threading.Event()
-    held = snapshot.RingSnapshot(kv, Pacer(kv, 1))
+    held = snapshot.RingSnapshot(kv, Pacer(kv, 1), Counter())
     monkeypatch.setattr(snapshot, "RENEW_SECONDS", 0.01)
     monkeypatch.setattr(Internals, "allows_threads", lambda _: True)
     monkeypatch.setattr(held, "keep_alive", lambda: held.fingerprints and renewed.set())
@@ -312,7 +325,7 @@ def test_a_thread_renews_the_snapshot_while_its_reader_is_blocked(kv, bank, monk
 
 def test_a_busy_member_slows_the_reader(kv, bank, steps):
     waits = []
-    held = snapshot.RingSnapshot(kv, Pacer(kv, 0.5, waits.append))
+    held = snapshot.RingSnapshot(kv, Pacer(kv, 0.5, waits.append), Counter())
     held.take(250)
     assert (len([*held.heads(b"", ())]), waits) == (len(ACCOUNTS), [])
     steps.change = lambda _, reply: reply._replace(busy=True)
