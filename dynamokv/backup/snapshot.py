@@ -33,8 +33,9 @@ from typing import Any, Final
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call
 from dynamokv.api.internals import Internals
+from dynamokv.api.replies import error_of
 from dynamokv.backup.pace import Pacer
-from dynamokv.errors import DynamoKVError
+from dynamokv.errors import DynamoKVError, Overloaded
 from dynamokv.ring.record import JointOwners, MemberState
 from dynamokv.ring.regions import groups_at
 from dynamokv.types import Consistency, NodeId
@@ -243,7 +244,7 @@ class RingSnapshot:
         self.keep_alive()
         found, pauses = dict[NodeId, SnapshotReply](), iter(RETRY_PAUSES)
         while True:
-            replies = self._pace.run(partial(_send, requests), rests=self._is_busy)
+            replies = self._pace.run(partial(_send_rest, requests, {}), rests=self._is_busy)
             self._failures.clear()
             found |= self._successes(replies)
             if not (requests := [it for it in requests if it.member not in found]):
@@ -286,6 +287,23 @@ def _send(requests: list[SnapshotRequest]) -> Call[dict[NodeId, Any]]:
     """The reply to each request, by its member."""
     replies = (yield requests) if requests else []
     return {NodeId(it.member): reply for it, reply in zip(requests, replies, strict=True)}
+
+
+def _send_rest(
+    requests: list[SnapshotRequest], replies: dict[NodeId, Any]
+) -> Call[dict[NodeId, Any]]:
+    """``_send`` for a ``Pacer``, which repeats it after a refusal for load or by a rate limit. The
+    other ``replies`` are kept, because a low limit may never admit all requests at once."""
+    refusal = None
+    unanswered = [it for it in requests if it.member not in replies]
+    for member, reply in (yield from _send(unanswered)).items():
+        if type(reply) is m.Failed and isinstance(error := error_of(reply), Overloaded):
+            refusal = error
+        else:
+            replies[member] = reply
+    if refusal is not None:
+        raise refusal
+    return replies
 
 
 def _registers_in(copies: list[bytes]) -> list[Register]:

@@ -333,6 +333,26 @@ def test_a_busy_member_slows_the_reader(kv, bank, steps):
     assert waits
 
 
+@pytest.mark.parametrize("limit", ["1/s", "1KiB/s"])
+@pytest.mark.parametrize("is_client", [False, True])
+def test_a_rate_limit_slows_a_backup_and_costs_no_snapshot(
+    ring, kv, bank, tmp_path, steps, limit, is_client
+):
+    refused = set()
+
+    def note(request, reply):
+        if type(reply) is m.Failed:
+            refused.add(request.step)
+        return reply
+
+    steps.change = note
+    for member in ring:
+        member.limit_rate(limit)
+    assert backup.create(kv if is_client else ring[0], tmp_path).consistent
+    assert set() < refused <= {SnapshotStep.HEADS, SnapshotStep.RECORDS}
+    assert (steps.count(SnapshotStep.PAUSE), restored(tmp_path)) == (3, ACCOUNTS)
+
+
 def test_a_value_on_which_the_sources_agree_travels_once(kv, bank, steps):
     assert dict(exported(kv)) == ACCOUNTS
     asked = [key for it in steps.sent if it.step == SnapshotStep.RECORDS for key in it.keys]

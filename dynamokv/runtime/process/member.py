@@ -96,7 +96,7 @@ class MemberRuntime(Runtime):
         # After it has left the ring, the core returns this process's calls as ``Forward`` effects.
         core.forwards = True
         self.executor.handle(e.Forward, self._forward)
-        self.snapshots = Snapshots(core.state, committer, self.executor.perform, self._later)
+        self.snapshots = Snapshots(core.state, committer, self.executor.answer, self._later)
         self.before_close = self._stop = make_stop(self)
 
     def _later(self, seconds: float, action: Callable[[], None]) -> None:

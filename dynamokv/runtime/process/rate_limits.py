@@ -23,6 +23,8 @@ Rules:
     - A watch or a subscription counts as one call when it begins. Waiting takes no tokens.
     - A question of ``explain`` or ``buckets`` reads the store, and counts as a call. Those of
       ``top`` do not count, because it has to show what uses the limit up.
+    - A page of a backup's snapshot counts like a page of a listing of all buckets. Its other steps
+      are free, because a refusal would prolong a pause, or leave images behind.
     - With a limit of the member or of a bucket, even a cached record is read by a request.
     - Without limits, requests go to the core directly and pay nothing.
 """
@@ -47,6 +49,7 @@ from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.atomic import COMMIT, decode_call
 from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.inspection import InspectTopic
+from dynamokv.wire.messages.snapshots import SnapshotStep
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_of_lease_holder
 from dynamokv.wire.stored.keys import is_lease_name
 
@@ -144,13 +147,13 @@ class RateLimits:
         """``Core.step``. Answers may come from any event."""
         if type(event) is e.Forget:
             self._under_way.pop((e.LOCAL, event.ticket), None)
-        return self._taken(self._core.step(event))
+        return self.taken(self._core.step(event))
 
     def request(self, ticket: int, message: Any, /) -> list[Effect]:
         """``Core.request``, if the call is allowed."""
         if type(message) in _LIMITED and (wait := self._wait(e.LOCAL, ticket, message)):
             return [e.Reply(ticket, _refusal(ticket, wait))]
-        return self._taken(self._core.request(ticket, message))
+        return self.taken(self._core.request(ticket, message))
 
     def receive(self, peer: bytes, message: Any, /) -> list[Effect]:
         """``Core.receive``, if a client's request is allowed."""
@@ -162,7 +165,7 @@ class RateLimits:
             and (wait := self._wait(peer, message.id, message))
         ):
             return [e.Send(peer, _refusal(message.id, wait))]
-        return self._taken(self._core.receive(peer, message))
+        return self.taken(self._core.receive(peer, message))
 
     def _wait(self, peer: bytes, id: int, message: Any) -> float:
         """Seconds until a call is allowed. If it is now, its tokens are taken."""
@@ -210,7 +213,7 @@ class RateLimits:
                     counts[bucket] = counts.get(bucket, 0) + 1
         return counts
 
-    def _taken(self, effects: list[Effect]) -> list[Effect]:
+    def taken(self, effects: list[Effect]) -> list[Effect]:
         """Take the bytes of the answers among these effects."""
         if self._under_way:
             for effect in effects:
@@ -231,6 +234,8 @@ def _limited_part(message: Any) -> Any:
         return message if message.names else None
     if type(message) is m.Inspect:
         return None if message.topic in (InspectTopic.ACTIVITY, InspectTopic.WAITS) else message
+    if type(message) is m.SnapshotRequest:
+        return message if message.step in (SnapshotStep.HEADS, SnapshotStep.RECORDS) else None
     if type(message) is m.AtomicRequest:
         # A repeated request was allowed before, and may have been applied.
         return None if message.again or _is_exempt(message) else message
@@ -305,8 +310,9 @@ def limit_core(
     limits = config.rate_limit, config.client_rate_limit, dict(config.bucket_rate_limits)
     core.state.load.has_rate_limits = any(limits)
     if not any(limits):
-        executor.core = core
+        executor.core, executor.count_answers = core, list
         return
     if not isinstance(executor.core, RateLimits):
         executor.core = RateLimits(core, client_of)
+        executor.count_answers = executor.core.taken
     executor.core.limit(*limits)

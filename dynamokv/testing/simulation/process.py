@@ -177,7 +177,7 @@ class Process:
         self.latencies = self.executor.latencies
         self.executor.handle(e.Observe, self._inspect)
         if self.committer is not None:
-            parts = self.member_state, self.committer, self.executor.perform, self._after_seconds
+            parts = self.member_state, self.committer, self.executor.answer, self._after_seconds
             self.snapshots = Snapshots(*parts)
             if has_images(self.committer.engine):
                 self.snapshots.sweep()

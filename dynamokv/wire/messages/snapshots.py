@@ -75,11 +75,10 @@ _Id: TypeAlias = Annotated[bytes, Bounds(most=SNAPSHOT_ID_BYTES, is_data=False)]
 _AtomicRow: TypeAlias = Annotated[bytes, Bounds(test=is_atomic_row)]
 
 
-@message(176, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS)
+@message(176, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.RATE_LIMITED)
 class SnapshotRequest(NamedTuple):
     """One step for one member. ``snapshot`` is the id from its answer to ``PAUSE``. Fields that
-    the step does not use are 0 or empty. No rate limit counts it: a refusal would prolong a pause.
-    """
+    the step does not use are 0 or empty. Rate limits count only ``HEADS`` and ``RECORDS``."""
 
     id: int
     version: int

@@ -103,11 +103,16 @@ def test_later_writes_do_not_show_whoever_asks():
         changes_stay_hidden(ring[0], other)
 
 
-def test_no_rate_limit_counts_the_steps():
-    with Ring(1, rate_limit=20) as ring:
-        backup = changes_stay_hidden(ring[0])
-        assert all(len(backup.values()) == 3 for _ in range(20))
-        assert ring[0].metrics()["counters"]["rate_limited"] == 0
+@pytest.mark.parametrize("limit", ["2/s", "1KiB/s"])
+@pytest.mark.parametrize("is_client", [False, True])
+def test_a_rate_limit_counts_the_pages_and_refuses_no_other_step(ring, limit, is_client):
+    """A backup read all atomic keys at full speed, whatever the limit."""
+    ring[0].atomic("a").put("k", random.Random(1).randbytes(5000))
+    backup = Backup(ring.client() if is_client else ring[0])
+    ring[0].limit_rate(limit)
+    assert backup.cut().values()
+    assert backup.ask(Step.HEADS).code == backup.ask(Step.RECORDS).code == FailedCode.RATE_LIMITED
+    assert backup.cut().ask(Step.END).loss == Loss.NONE
 
 
 @pytest.mark.slow
