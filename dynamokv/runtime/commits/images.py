@@ -46,9 +46,13 @@ PAGE_SECONDS: Final = 0.05
 """A read ends at the first of these bounds, but takes at least one row. The time is for cold disks.
 Images are also written in pieces of that size."""
 
-SMALL_SHARE: Final = 1 / 32
-"""Images may take half of a store's free room, or this share of its bound, because a cache is
-always nearly full. They end when only this share is free, so that no write is refused for them."""
+FREE_SHARE_MIN: Final = 1 / 16
+"""Images may take half of a store's free room. They end before a batch leaves less than this share
+of the bound free, so that no write is refused for them: cache entries are refused at 1/20."""
+
+READ_SECONDS_MAX: Final = 2.0
+"""The longest that a batch waits for the reads of its images. They follow one another, so a large
+batch on a cold disk would outlast the timeouts of its writes."""
 
 VOLUME_RESERVE_BYTES: Final = 256 * MiB
 """If an engine reports no bound, images may take half of what its volume has free beyond this."""
@@ -133,33 +137,36 @@ class Images:
 
     def _keep(self, batch: Sequence[Row]) -> None:
         images: list[Row] = []
-        size_bytes = 0
+        size_bytes, until = 0, self._clock() + READ_SECONDS_MAX
         for key in filter(row_keys.is_atomic_row, dict(batch)):
+            if self._clock() > until:
+                raise StorageError(f"the reads for one batch take over {READ_SECONDS_MAX:g} s")
             if self._heads.get(self.prefix + key) is None:
                 row = self._engine.get(key) or b""
                 images.append((self.prefix + key, row))
                 size_bytes += len(self.prefix) + len(key) + len(row)
             if size_bytes >= PAGE_BYTES:  # a batch of deletes may replace gigabytes
-                self._store(images, size_bytes)
-                images, size_bytes = [], 0
+                left = until - self._clock()  # a write stall would hold the batch up anyway
+                self._store(images, size_bytes, batch)
+                images, size_bytes, until = [], 0, self._clock() + left
                 if self.loss:
                     return
         if images or self.size_bytes:  # other rows may need the room of the images too
-            self._store(images, size_bytes)
+            self._store(images, size_bytes, batch)
 
-    def _store(self, images: list[Row], size_bytes: int) -> None:
-        if self.size_bytes + size_bytes > self._bytes_max(size_bytes):
+    def _store(self, images: list[Row], size_bytes: int, batch: Sequence[Row]) -> None:
+        if self.size_bytes + size_bytes > self._bytes_max(size_bytes, batch):
             self.lose(SnapshotLoss.NO_ROOM)
         elif images:
             self.size_bytes += size_bytes
             self._engine.apply(images, sync=False)
 
-    def _bytes_max(self, added_bytes: int) -> float:
-        """The most that the images may take, once these bytes are added to the store."""
+    def _bytes_max(self, added_bytes: int, batch: Sequence[Row]) -> float:
+        """The most that the images may take, once these bytes are added before this batch."""
         if (store := self._bounded) is not None and (limit_bytes := store.limit_bytes) < inf:
             free_bytes = limit_bytes * (1 - store.used_share) - added_bytes
-            small_bytes = limit_bytes * SMALL_SHARE
-            return max(small_bytes, free_bytes / 2) if free_bytes >= small_bytes else 0
+            left_bytes = free_bytes - sum([len(row) for _, row in batch if row])
+            return free_bytes / 2 if left_bytes >= limit_bytes * FREE_SHARE_MIN else 0
         if self._directory is None:
             return UNMEASURED_BYTES_MAX
         volume = os.statvfs(self._directory)

@@ -93,7 +93,7 @@ def test_a_page_is_bounded_by_bytes_and_by_time():
     assert len(cut(MemoryEngine(), rows, clock=times.__next__).records([*rows])) == 1
 
 
-@pytest.mark.parametrize(("count", "kept"), [(20, 20), (70, 9), (93, 3), (98, 0)])
+@pytest.mark.parametrize(("count", "kept"), [(20, 20), (70, 9), (89, 3), (94, 0)])
 def test_images_end_before_they_fill_a_bounded_store(count, kept):
     engine = BoundedMemoryEngine(1_000_000, lambda _: False)
     images = cut(engine, {key_of(n): bytes(9800) for n in range(count)})
@@ -102,6 +102,23 @@ def test_images_end_before_they_fill_a_bounded_store(count, kept):
     assert len(engine.rows) - count == pytest.approx(kept, abs=1)
     assert images.loss == (SnapshotLoss.NONE if kept == count else SnapshotLoss.NO_ROOM)
     assert engine.used_share < 1
+
+
+def test_images_end_before_a_large_batch_needs_their_room():
+    engine = BoundedMemoryEngine(1_000_000, lambda _: False)
+    images = cut(engine, {key_of(0): bytes(100_000)})
+    write(engine, images, (key_of(0), b"new"), (key_of(1), bytes(900_000)))
+    assert (images.loss, engine.used_share < 1) == (SnapshotLoss.NO_ROOM, True)
+
+
+def test_a_batch_does_not_wait_long_for_the_reads_of_a_slow_disk(monkeypatch):
+    """A thousand cold rows held all writes up for longer than their timeout."""
+    engine, reads = MemoryEngine(), []
+    monkeypatch.setattr(engine, "get", reads.append)
+    images = cut(engine, {}, clock=lambda: len(reads) * 0.01)
+    write(engine, images, *[(key_of(n), b"new") for n in range(1000)])
+    assert (images.loss, len(engine.rows)) == (SnapshotLoss.DISK_ERROR, 1000)
+    assert len(reads) < 300
 
 
 def test_images_make_way_for_other_rows():

@@ -283,6 +283,20 @@ def test_images_give_way_in_a_bounded_store_and_are_no_data_for_moves(tmp_path):
         until(lambda: not images_in(node), "no images")
 
 
+@pytest.mark.slow
+def test_images_take_no_room_that_a_cache_entry_needs():
+    """They filled a store from 93 to 96 %, and it refused cache entries until the backup ended."""
+    with dynamokv.Node(address="127.0.0.1:0", memory_bytes_max="2MiB") as node:
+        bucket, noise, count = node.atomic("a"), random.Random(1).randbytes, 0
+        while queue_of(node).engine.used_share < 0.93:
+            bucket.put(str(count := count + 1), noise(10_000))
+        backup = Backup(node).cut()
+        for number in range(1, 6):
+            bucket.put(str(number), noise(10_000))
+        node.atomic("cache", evict=True).put("entry", noise(1000))
+        assert backup.loss() == Loss.NO_ROOM
+
+
 def test_a_clear_after_the_pause_does_not_show(ring):
     cache = ring[0].atomic("cache", evict=True)
     cache.put("entry", b"old")
