@@ -32,6 +32,9 @@ PAUSES_MS: Final = (250, 500, 1000, 1000, 1000, 1000, 1000, 1000)
 FIRST_WAIT_SECONDS: Final = 0.25
 """Before the second attempt. It doubles, so all waits together outlast a member's restart."""
 
+QUIET_ATTEMPTS: Final = 2
+"""One loss is routine. Later attempts are warned of, or the task would seem to hang."""
+
 RISK: Final = "it may hold half a transaction, or an index that differs from its items"
 
 _log = get_logger("dynamokv.backup")
@@ -56,9 +59,12 @@ def read_at_one_instant(
     present = RingRows(store, pace)
     if not any(map(present.has_atomic_rows, prefixes)):
         return read(OrdinaryRows(store, pace))
-    losses = Counter[NodeId]()
+    losses, reason = Counter[NodeId](), ""
     for attempt, pause_ms in enumerate(PAUSES_MS):
         if attempt:
+            say = _log.info if attempt < QUIET_ATTEMPTS else _log.warning
+            text = "this %s has lost its snapshot (%s), and begins attempt %d of %d"
+            say(text, task, reason, attempt + 1, len(PAUSES_MS))
             pace.wait(FIRST_WAIT_SECONDS * 2 ** (attempt - 1))
         present.confirmed()  # from the answers, an idle client learns the present owners
         try:
@@ -67,7 +73,6 @@ def read_at_one_instant(
                 return read(SnapshotRows(store, pace, snapshot))
         except SnapshotLost as lost:
             reason = lost.reason
-            _log.info("this %s has lost its snapshot: %s", task, reason)
             if lost.is_final:
                 break
     cure = "repeat it when `status --check` passes, and all members run 0.8 or later"

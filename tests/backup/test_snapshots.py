@@ -249,7 +249,8 @@ def test_after_eight_losses_a_backup_says_that_it_had_none(kv, bank, tmp_path, s
     assert not backup.create(kv, tmp_path).consistent
     assert [it.consistent for it in backup.find(tmp_path)] == [False]
     assert restored(tmp_path) == ACCOUNTS
-    assert ["no snapshot" in it.message for it in caplog.records] == [True, True]
+    assert caplog.text.count("no snapshot") == 2
+    assert [it for it in range(9) if f"attempt {it} of 8" in caplog.text] == [3, 4, 5, 6, 7, 8]
     steps.lose(None)
     made = backup.create(kv, tmp_path)
     assert (made.consistent, made.read) == (True, 0)
