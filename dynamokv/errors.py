@@ -164,6 +164,9 @@ class QuorumError(DynamoKVError):
             text += f"; failed: {', '.join(self.failed)}"
         return one_line(f"{text}; {self.detail}" if self.detail else text)
 
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({str(self)!r})"
+
 
 class Unavailable(QuorumError):
     """Too few owners are reachable, so nothing was changed. It is safe to retry."""
