@@ -103,12 +103,13 @@ def _share(
     memtables: Sequence[Memtable],
     also: Callable[[Row], bool] | None = None,
 ) -> float:
-    found = 0
+    found, verdicts = 0, dict[tuple[int, bytes], bool]()  # a large row is drawn many times
     for table, place in _samples(view, tables, samples):
         key, size_bytes = table.key_at(place)
-        found += _is_unseen(view, memtables, table, key, is_marker=size_bytes is None) or (
-            also is not None and also(table.row_at(place))
-        )
+        if (row := (table.meta.number, key)) not in verdicts:
+            is_unseen = _is_unseen(view, memtables, table, key, is_marker=size_bytes is None)
+            verdicts[row] = is_unseen or (also is not None and also(table.row_at(place)))
+        found += verdicts[row]
     return found / samples
 
 
