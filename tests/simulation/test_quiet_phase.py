@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
-from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.protocol.base.effects import Effect, Event, Send
 from dynamokv.protocol.coordinator import quorum
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
+from dynamokv.wire.messages import Identify
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import Watcher, play, replay
 
@@ -47,7 +49,7 @@ def test_a_storm_of_frames_that_nobody_asked_for() -> None:
     def chatter(process: Process) -> None:
         if process.alive:
             for peer in process.endpoint.links:
-                process.endpoint.send(peer, b"so what")
+                process.do(partial(process.executor.perform, [Send(peer, Identify(0))]))
             process.world.schedule.after(10 * MILLISECOND, lambda: chatter(process))
 
     def begin(process: Process, event: Event | None, effects: list[Effect]) -> None:
