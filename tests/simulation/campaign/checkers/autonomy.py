@@ -1,5 +1,9 @@
 """A call at ``LOCAL_QUORUM`` depends on no other region. If its own region serves and is well, it
-succeeds, is not sloppy, and ends sooner than any round trip between two regions."""
+succeeds, is not sloppy, and ends sooner than any round trip between two regions.
+
+The puts of one process keep their order. So a put's time counts from the end of an earlier put of
+its key at another level, which may need other regions.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +33,7 @@ class RegionsAreAutonomous:
         self._world, plan = world, world.plan
         self._users: dict[str, list[Process]] = {}
         self._stirred_ns = dict.fromkeys(world.regions, -CALM_NS)
+        self._ended_ns: dict[tuple[Process, bytes], int] = {}  # of puts at other levels
         is_roomy = plan.in_flight_max > 8 and not plan.bounds
         is_spared = all(it.spares_sites or it.name in RESTARTS for it in plan.kinds)
         self._applies = plan.durable and is_roomy and is_spared
@@ -41,8 +46,9 @@ class RegionsAreAutonomous:
         """A call begins."""
         world, region, began_ns = self._world, self._world.site_of(user), self._world.now_ns
         is_plain = type(request) in (m.GetRequest, m.PutRequest)
+        keys = [(user, name) for name in request.names] if type(request) is m.PutRequest else []
         if not (self._is_well(user) and is_plain and request.level == Consistency.LOCAL_QUORUM):
-            return lambda _: None
+            return lambda _: self._ended_ns.update(dict.fromkeys(keys, world.now_ns))
         epochs = self._epochs(region)
         # With copies in one region only, the call is one at QUORUM, and waits for lease holders.
         record = self._users[region][0].state.ring.topology
@@ -51,7 +57,7 @@ class RegionsAreAutonomous:
         def on_answer(reply: m.Message) -> None:
             if not self._is_well(user):
                 return
-            took_ns = world.now_ns - began_ns
+            took_ns = world.now_ns - max([began_ns, *(self._ended_ns.get(it, 0) for it in keys)])
             world.happened["regional calls in a cut"] += bool(world.network.cuts)
             if type(reply) is m.Failed:
                 is_wrong = reply.code != m.FailedCode.REGROUP
