@@ -10,6 +10,7 @@ from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.causality.vector_clock import Context, Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
 from dynamokv.merkle.messages import Question
+from dynamokv.ports import Bounded
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.base.process_state import Settings
@@ -70,6 +71,7 @@ class Bench:
         topology: RingRecord | None,
         *,
         store: Store | None = None,
+        bounded: Bounded | None = None,
         forgot: bool = False,
         **settings: Any,
     ) -> None:
@@ -89,6 +91,7 @@ class Bench:
             clock=clock,
             rng=Random(0),
             hybrid=HybridClock(last=0, drift_max_ms=CLOCK_DRIFT_MAX_MS),
+            bounded=bounded,
             forgot=forgot,
             table=DictTable(clock),
         )

@@ -10,6 +10,8 @@ Rules:
     - Only the first phase of a copy is held back. A joint one lacks only the latest writes, and
       requests wait for it. Nor is the way back of a member that has stepped aside, which has kept
       its rows.
+    - A way back leads only to partitions that the member has owned. The record looks the same if a
+      hurried leave has left one owner, and the next one has to copy everything.
     - While it deletes partitions that have moved away, the member only waits. Otherwise it reports
       its unfinished copies as *stopped*. The leader then aborts their moves, which frees the rows.
     - A stopped copy that had got rows counts as twice as large from then on. So a partition that
@@ -28,7 +30,8 @@ from dynamokv.protocol.base.effects import Effect, JoinFailed, Report
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
-from dynamokv.ring.record_plan import stepped_aside
+from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record_plan import home_of, residents_of, stepped_aside
 from dynamokv.ring.room import MemberRoom, partition_bytes, reserve_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import JoinReason
@@ -74,7 +77,7 @@ class RoomGuard(Mechanism):
         store = self._store = state.store.bounded
         self._lasting = store if isinstance(store, HasLastingData) else None
         self._owned = self._held = self._stopped = frozenset[int]()
-        self._has_held_back = False
+        self._has_held_back = self._has_seen_record = False
         self._refused: dict[int, int] = {}  # by partition, the size of records that did not fit
         self._growth = 1.0  # what the store needs for a byte of the latest records
         self._short_since = inf
@@ -107,9 +110,19 @@ class RoomGuard(Mechanism):
         if self._store is None or (record := state.ring.topology) is None:
             return
         owned = [p for p, owners in enumerate(record.owners) if me in owners]
-        way_back = self._copies.moving if me in stepped_aside(record) else ()
+        way_back = self._owned_before(record) if me in stepped_aside(record) else ()
         self._owned = frozenset([*owned, *way_back])
         self._held |= self._owned
+        self._has_seen_record = True
+
+    def _owned_before(self, record: RingRecord) -> list[int]:
+        """The partitions that move to this member, and were its own until then. A restart forgets
+        that, so a member of two then assumes it of all whose rows it has kept."""
+        state, moving = self._state, self._copies.moving
+        if self._has_seen_record:
+            return [it for it in moving if it in self._owned]
+        is_pair = len(residents_of(home_of(record, state.node_id))) == 2
+        return [it for it in moving if is_pair and state.ring.holds(it)]
 
     def upkeep(self, now: float) -> list[Effect]:
         """Measure the room, and stop or resume the copies."""

@@ -2,10 +2,14 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from dynamokv.protocol.repair.range_transfer.room_guard import STOP_SECONDS, RoomGuard
+from dynamokv.storage.memory import BoundedMemoryEngine
 from dynamokv.wire.messages.blocks import FetchBlock
 from tests.protocol.repair.range_transfer.copying import PARTITION, Copying
 from tests.protocol.repair.range_transfer.streaming import Streaming
+from tests.ring.records import ids, settled_record
 
 LIMIT = 10**6
 
@@ -47,3 +51,28 @@ def test_a_stream_fetches_nothing_until_there_is_room(monkeypatch):
     assert not ring.seen["new", FetchBlock]
     is_full = False
     assert ring.settle() == ring.counters["streamed_rows"]
+
+
+def shrunk_and_growing(members, taker):
+    """Two records: a partition shrinks to member 0; that settles, and a move to a second begins."""
+    joint = settled_record(members, partitions=4).begun({0: ids(0)}).joint([0])
+    return joint, joint.batched(lambda it: it.settled([0]), lambda it: it.begun({0: ids(0, taker)}))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(("members", "has_kept_rows"), [(2, True), (4, False)])
+def test_only_a_member_that_has_kept_its_rows_becomes_the_second_owner_without_room(
+    members, has_kept_rows, restarts
+):
+    """After a hurried leave, a new second owner passed for one that had stepped aside, and its
+    copy filled it beyond its limit."""
+    bounded = BoundedMemoryEngine(LIMIT, lambda _: False)
+    (taker,) = ids(members - 1)
+    joint, growing = shrunk_and_growing(members, members - 1)
+    member = Copying(joint, node_id=taker, bounded=bounded)
+    member.learn(growing)
+    member.settle()
+    if restarts:
+        member = Copying(growing, node_id=taker, store=member.store, bounded=bounded)
+    assert member.state.ring.holds(0)
+    assert member.node.room_guard.refuses(0, [bytes(LIMIT)]) != has_kept_rows
