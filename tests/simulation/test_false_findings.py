@@ -11,12 +11,26 @@ until nothing expires while it compares.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import replay
 from tests.simulation.campaign.world import World
+
+SPLIT_WITH_WRONG_CLOCKS = Plan(
+    seed=191487158,
+    members=9,
+    hot_keys=1,
+    cold_keys=0,
+    operations_per_second=0.0,
+    seconds=3.95,
+    families=(("settled split", 1.0), ("clock offset", 1.0)),
+    applications={"sloppy levels": 3, "sets": 2},
+    aftermath=False,
+)
 
 MOVING = (
     Plan(
@@ -230,3 +244,15 @@ def test_a_removed_member_is_started_once_when_the_ring_settles() -> None:
             aftermath=False,
         )
     )
+
+
+@pytest.mark.slow
+def test_a_sloppy_write_may_fail_if_its_side_refuses_its_timestamp() -> None:
+    """Clocks differed by more than ``max_clock_drift``, and the write still had to succeed."""
+    replay(replace(SPLIT_WITH_WRONG_CLOCKS, seed=13, members=5, partitions=1, seconds=4.0))
+
+
+@pytest.mark.slow
+def test_a_read_may_miss_a_sloppy_write_whose_timestamp_the_owners_refused() -> None:
+    """A fallback member took it in their place, and they still had to know it."""
+    replay(replace(SPLIT_WITH_WRONG_CLOCKS, read_lease=0.25, begins_with_leases=True))

@@ -3,6 +3,8 @@ pass their contexts to each other. The checkers of all keys judge them, and thes
 
     - In a settled split, a sloppy put succeeds if its side has enough members, with room for hints.
     - There, a read at ``SLOPPY_QUORUM`` knows the earlier writes of its side at that level.
+    - A write is excused from both if its side refuses a timestamp meanwhile (``max_clock_drift``),
+      unless enough owners take it. A member that refuses is passed over, but still answers reads.
     - With exact clocks, the sibling that was written later is the newer one.
     - A level is refused only beside an earlier release.
 """
@@ -48,7 +50,8 @@ PASSING_FAULTS: Final = frozenset(
         *("join", "leave", "replaced member", "clock offset", "stale contexts", "wrong contexts"),
     }
 )
-"""Besides splits, those that can fail no call while a round holds them back."""
+"""Besides splits, those that can fail no call while a round holds them back. A clock offset
+can, but only by a refused timestamp."""
 
 RARE_STATES: Final = (
     *("coordinated by a fallback member", "reads without an owner", "NO_COPY", "sloppy batches"),
@@ -70,14 +73,25 @@ def settled_side(world: World, caller: Process, level: int) -> object:
     return (split.struck, side) if len(side) >= replicas_needed(level, plan.n) else None
 
 
+def _watch_timestamps(world: World, at: Process) -> Callable[[], bool]:
+    """Returns a function that tells whether the caller's side has refused a timestamp since now."""
+    side = world.round.side_of(at) if isinstance(world.round, SettledSplit) else ()
+
+    def refusals() -> int:
+        return sum(it.state.counters["clock_drift_refused"] for it in side)
+
+    before = refusals()
+    return lambda: refusals() > before
+
+
 def demand_success(world: World, at: Process, level: int, what: str) -> Callable[[object], None]:
     """A write begins. Returns a function that judges its failure, or None, when it ends."""
-    side = settled_side(world, at, level)
+    side, has_refused = settled_side(world, at, level), _watch_timestamps(world, at)
 
     def judge(failure: object) -> None:
         if side and side == settled_side(world, at, level):
             world.happened[f"{what}s that had to succeed"] += 1
-            if failure is not None:
+            if failure is not None and not has_refused():
                 text = f"the {what} of {at.name} at {level!r} fails in a settled split: {failure!r}"
                 world.history.report(Rule.LIVENESS, b"", text)
 
@@ -144,12 +158,13 @@ class SloppyUsers(Application):
     ) -> None:
         world, is_strict = self.world, self.random.random() < 0.1
         side, judge = self._side(at, level), demand_success(world, at, level, "put")
+        has_refused = _watch_timestamps(world, at)
 
         def done(reply: m.Message) -> None:
             is_done = self._has_succeeded(level, names, reply)
             if not (delete or is_strict):
                 judge(None if is_done else reply)
-            if is_done and side:
+            if is_done and side and not (reply.sloppy and has_refused()):
                 for name, receipt in zip(names, reply.contexts, strict=True):
                     if minted := world.history.of(_row(at, name)).named_by(receipt):
                         self._written[side, _row(at, name)] |= minted.bit
