@@ -60,8 +60,8 @@ class Index(Generic[V]):
         if not (is_named and has_one_source and (key is None or callable(key))):
             raise UsageError(
                 "an index takes a name, and one of field=, each= and a function, as in "
-                "Index('email', field='email') or Index('email', lambda user: user['email']). For a "
-                "range over all items, let the function return ('all', sort key)"
+                "Index('email', field='email') or Index('email', lambda user: user['email']). "
+                "For a range over all items, let the function return ('all', sort key)"
             )
         if type(unique) is not bool:
             raise UsageError(f"unique must be True or False, not {repr_of(unique):.60}")
