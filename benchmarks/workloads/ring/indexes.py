@@ -21,16 +21,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+import dynamokv
 from benchmarks.harness import machine
 from benchmarks.harness.cluster import cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.stores import Store
-from dynamokv import AsyncAtomicBucket, DynamoKVError, Index, IndexReport
+from dynamokv import AsyncAtomicBucket, DynamoKVError
 from dynamokv.bench.child import ChildFailed
 from dynamokv.limits import MiB
 
 BUCKET: Final = "users"
-INDEX: Final = Index[Any]("city", field="city", sort_by="age")
 CITIES: Final = 100
 BATCH_ITEMS: Final = 1000
 
@@ -130,11 +130,16 @@ async def _fill(store: Store, items: int) -> float:
     return seconds
 
 
+def _index() -> dynamokv.Index[Any]:
+    """No constant, because --against imports this module with releases that lack such indexes."""
+    return dynamokv.Index("city", field="city", sort_by="age")
+
+
 async def _build_half(store: Store, items: int, log: Path) -> None:
     """Note this process's memory in a file, and have it killed within the step after the half."""
     marks = [items / 10, items / 2]
 
-    def on_step(report: IndexReport) -> None:
+    def on_step(report: dynamokv.IndexReport) -> None:
         while marks and report.items >= marks[0]:
             del marks[0]
             with log.open("a", encoding="ascii") as file:
@@ -142,12 +147,12 @@ async def _build_half(store: Store, items: int, log: Path) -> None:
             if not marks:
                 asyncio.get_running_loop().call_later(0.1, signal.raise_signal, signal.SIGKILL)
 
-    await store.handle.atomic(BUCKET).create_index(INDEX, progress=on_step)
+    await store.handle.atomic(BUCKET).create_index(_index(), progress=on_step)
     await asyncio.Event().wait()  # a small build may end before the signal
 
 
 async def _build(store: Store) -> None:
-    await store.handle.atomic(BUCKET).create_index(INDEX)
+    await store.handle.atomic(BUCKET).create_index(_index())
 
 
 async def _compare(store: Store) -> tuple[int, int]:
