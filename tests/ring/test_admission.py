@@ -28,6 +28,14 @@ def test_the_partitions_with_the_fewest_copies_get_the_room():
     assert admitted(record, (0, 1, 3), rooms=rooms) == [15, 0]
 
 
+def test_a_move_without_room_holds_up_no_other():
+    """Member 3 is full, and only the last partition needs no room there."""
+    record = replace(THREE, n=3, owners=(ids(0, 1, 2),) * 15 + (ids(0, 2, 3),))
+    source, full = ids(0, 3)
+    rooms = {source: MemberRoom(100, 999, frozenset([0])), full: MemberRoom(0, 0, frozenset())}
+    assert admitted(record, (0, 1, 3), rooms=rooms) == [15]
+
+
 def test_an_eighth_of_the_partitions_gets_extra_copies_at_a_time():
     assert admitted(THREE, range(6)) == [0, 1]
     begun = THREE.begun({0: ids(*range(6))})

@@ -48,7 +48,7 @@ COPIES = (
             "following = planned[partition]",
             "if ledger.lacks(partition, following := planned[partition]): break",
         ),
-        _RAISE,
+        "ring/test_admission.py::test_a_move_without_room_holds_up_no_other",
     ),
     Mutant(
         "a raise never ends",
