@@ -61,7 +61,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 .DEFAULT_GOAL := help
 .PHONY: help install demo examples test test-changed test-slow coverage test-all programs chaos
 .PHONY: everything check docs conformance mac newest lowest lowest-tests nogil nogil-tests
-.PHONY: sim reworded mutants model nemesis fuzz bench scale format lock clean
+.PHONY: sim reworded mutants model nemesis fuzz bench figures scale format lock clean
 .NOTPARALLEL:
 
 help: ## this list
@@ -193,6 +193,9 @@ fuzz: $(HAS)-test $(HAS)-fuzz ## look for input that breaks a parser: SECONDS=60
 
 bench: $(HAS)-test $(HAS)-bench ## YCSB, beside Redis, etcd and MongoDB where they are installed
 	@$(PY) -m benchmarks ycsb
+
+figures: $(HAS)-dev $(HAS)-bench ## measure all figures of the documentation; needs root and an idle hour
+	@$(PY) -m benchmarks.published
 
 scale: $(HAS)-test ## what a ring costs its members as it grows, in virtual time
 	@$(PY) -m benchmarks scale --write-docs

@@ -8,11 +8,12 @@ import dataclasses
 import importlib.util
 import inspect
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
+from benchmarks import published
 from benchmarks.harness import against, report, revisions, stores
 from benchmarks.harness.figures import Results, Row, progress
 from benchmarks.harness.machine import OtherProcesses
@@ -68,16 +69,24 @@ def main(given: Sequence[str]) -> int:
     document["others_share"] = share = others.cpu_share()
     print(*report.table(rows), "", *report.missed(rows), *notes, report.noise(share), sep="\n")
 
+    missed = [row.target for row in rows if row.target and row.verdict != "met"]
+    is_wrong = any(target.required for target in missed)
     files = {options.output: report.as_json(document, rows)}
-    for workload in workloads:
-        if options.write_docs and hasattr(workload, "pages"):
-            files |= workload.pages({row.name: row for row in rows}, report.source(document))
+    if options.write_docs and not is_wrong:
+        files |= _published(document, rows)
     options.output.parent.mkdir(parents=True, exist_ok=True)
     for path, text in files.items():
         path.write_text(text, "utf-8")
     print(f"written to {', '.join(map(str, files))}")
-    missed = [row.target for row in rows if row.target and row.verdict != "met"]
-    return int(any(options.check or target.required for target in missed))
+    return int(is_wrong or bool(options.check and missed))
+
+
+def _published(document: Mapping[str, Any], rows: Sequence[Row]) -> dict[Path, str]:
+    """The record of the published figures with this run, and the pages that show it."""
+    from benchmarks.published import pages, record  # here, because they import other workloads
+
+    runs = record.with_run(record.load(), document, rows)
+    return {record.PATH: record.as_json(runs), **pages.drawn(runs)}
 
 
 def _named(given: Sequence[str]) -> tuple[str, list[str]]:
@@ -137,7 +146,7 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
     add_exclusive("--quick", const="QUICK", help="only check that it works, in seconds", **size)
     if hasattr(workload, "SHORT"):
         add_exclusive("--short", const="SHORT", help="a shorter run with valid figures", **size)
-    if workload is None or hasattr(workload, "pages"):
+    if workload is None or workload.__name__.rpartition(".")[2] in published.WORKLOADS:
         add("--write-docs", action="store_true", help="update the figures in docs/")
     if workload:
         counts = parser.add_argument_group("size of the run", inspect.getdoc(workload.Counts))

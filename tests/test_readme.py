@@ -52,7 +52,7 @@ def test_the_first_program_runs_as_pasted(options: list[str], tmp_path: Path) ->
     )
     assert (run.returncode, complaints(run.stderr).replace(">>>", "").strip()) == (0, "")
     assert run.stdout.splitlines() == expected_output(code)
-    assert expected_output(code) == ["{'city': 'London'}", "['milk', 'tea']", "2"]
+    assert expected_output(code) == ["{'city': 'London'}"]
 
 
 def test_every_other_block_has_a_test() -> None:

@@ -78,10 +78,6 @@ class Row:
         return self if is_wrong else replace(self, target=None)
 
 
-Rows = Mapping[str, Row]
-"""Rows by name."""
-
-
 class Results:
     """Collects what a workload measures.
 

@@ -69,13 +69,6 @@ def headline(document: Mapping[str, Any]) -> list[str]:
     return lines
 
 
-def source(document: Mapping[str, Any]) -> str:
-    """The sentence below a table in the documentation. The page names its machine only once."""
-    command = f"python -m benchmarks {document['command']}".strip()
-    stores = document.get("stores")
-    return f"`{command}`, with {_listed(stores)}." if stores else f"`{command}`."
-
-
 def table(rows: Sequence[Row]) -> list[str]:
     """One line for each row, under the headings of the groups."""
     widths = [max(map(len, column)) for column in zip(COLUMNS, *map(_cells, rows), strict=True)]

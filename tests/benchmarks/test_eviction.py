@@ -8,8 +8,7 @@ from random import Random
 import pytest
 
 from benchmarks.__main__ import main
-from benchmarks.harness import page, servers
-from benchmarks.harness.figures import Row
+from benchmarks.harness import servers
 from benchmarks.workloads.pages import eviction
 from benchmarks.workloads.pages.eviction import traces
 
@@ -34,14 +33,6 @@ def test_a_trace_of_sizes_reads_one_entry_in_each_request(part, sizes):
     assert [sum(it.is_read for it in request) for request in trace] == [1] * 3000
     found = {it.size_bytes for request in trace for it in request}
     assert (min(found), max(found)) == sizes
-
-
-def test_only_a_run_with_redis_writes_the_table():
-    rows = {name: Row(name, figure, (3.0,)) for name, figure in eviction.FIGURES.items()}
-    text = eviction.pages(rows, "its source")[page.DETAILS]
-    assert "| on disk, one killed | scans | 3.00 |" in text
-    assert "| on disk | many small ones | 3.00 | 3.00 |" in text
-    assert not eviction.pages({name: rows[name] for name in rows if "redis" not in name}, "")
 
 
 @pytest.mark.program

@@ -1,12 +1,10 @@
-"""The scale workload: a small simulated ring, the model of large rings, and their page."""
+"""The scale workload: a small simulated ring, and the model of large rings."""
 
 import asyncio
 from dataclasses import replace
-from xml.etree import ElementTree
 
 import pytest
 
-from benchmarks.harness import page
 from benchmarks.harness.figures import Results
 from benchmarks.workloads import scale
 from benchmarks.workloads.scale import model
@@ -42,16 +40,3 @@ def test_joins_move_the_share_of_the_newcomer_and_keep_the_balance():
         record, copies = model.joined(record, newcomer)
         assert abs(copies - model.shares(record)[newcomer.node_id]) <= 2
         assert model.imbalance(record) <= 1.10
-
-
-@pytest.mark.slow
-def test_the_page_and_its_charts_show_what_was_measured(rows):
-    files = scale.pages(rows, "the source")
-    assert all(path.exists() for path in files)
-    text, *charts = files.values()
-    rest, join = (set(ElementTree.fromstring(svg).itertext()) for svg in charts)
-    assert "|  | 5 members | 6 members |\n|---|--:|--:|\n| partitions | 64 | 64 |\n" in text
-    assert text.count("\n") == page.details().count("\n")
-    assert "6 members" in rest
-    assert "6 members" not in join
-    assert {"records", "probes", "copies"} <= join

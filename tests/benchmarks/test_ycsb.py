@@ -206,4 +206,6 @@ def test_a_raised_ring_is_compared_with_an_unraised_one_and_with_rings_of_three(
         for other in "unraised", "control":
             ratio = found[f"{group}.dynamokv.cpu"] / found[f"{group}.{other}.cpu"]
             assert found[f"{group}.{other}.ratio"] == pytest.approx(ratio, rel=0.01)
+        capacity = found[f"{group}.dynamokv.capacity"]
+        assert capacity == pytest.approx(2 / found[f"{group}.control.ratio"])
     assert found["ycsb.failed"] == 0

@@ -11,12 +11,9 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Final
 
-from benchmarks.harness import page
-from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
-from benchmarks.harness.report import shown
+from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.workloads.scale import model
 from dynamokv.protocol.base.effects import BallotStored, Effect, Event, Write
 from dynamokv.ring.record import RingRecord
@@ -278,32 +275,4 @@ def _of_record(record: RingRecord) -> dict[str, float]:
         "imbalance": model.imbalance(record),
         "memory": model.LoneMember(record).memory / KILOBYTE,
         "plan": 1000 * model.plan_seconds(record),
-    }
-
-
-def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """The table of costs, with a column for each size of ring, and its two charts."""
-    rings: dict[str, dict[str, float]] = {}
-    for name, row in rows.items():
-        rings.setdefault(row.figure.group, {})[name.split(".", 2)[2]] = row.median
-
-    def line(name: str) -> list[str]:
-        cells = (shown(values[name]) if name in values else "" for values in rings.values())
-        return [", ".join(filter(None, TABLE[name])), *cells]
-
-    def chart(title: str, prefix: str, kinds: tuple[str, ...]) -> str:
-        groups = {
-            ring: {kind: values[prefix + kind] for kind in kinds if prefix + kind in values}
-            for ring, values in rings.items()
-        }
-        return page.bars(title, {ring: bars for ring, bars in groups.items() if bars})
-
-    rest = chart("Bytes per second that an idle member sends", "", ("gossip", "copies"))
-    join = chart("KB that all members send for one join, without rows", "join.", JOIN_KINDS)
-    return {
-        page.DETAILS: page.replaced(
-            page.details(), "scale", page.table(("", *rings), map(line, TABLE)), source
-        ),
-        page.PERFORMANCE.with_name("scaling-rest.svg"): rest,
-        page.PERFORMANCE.with_name("scaling-join.svg"): join,
     }

@@ -18,10 +18,10 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, Final
 
-from benchmarks.harness import machine, page, servers
+from benchmarks.harness import servers
 from benchmarks.harness.calls import MILLISECONDS, percentile
 from benchmarks.harness.cluster import cluster, free_ports
-from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
+from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
 from benchmarks.workloads.services import apps, web
 from benchmarks.workloads.services.apps import Plan, Shape, Turn
 from dynamokv.bench.child import Child, Processes
@@ -221,25 +221,3 @@ async def _take(children: Sequence[Child], turn: Turn) -> dict[str, float]:
         "p99": percentile((request.get for request in requests), 0.99) * MILLISECONDS,
         "work": sum(one.steps for one in requests) + sum(tally.steps for tally in tallies),
     }
-
-
-def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """A row of the performance page for each shape that was measured.
-
-    Free-threaded Python has rows of its own, and leaves the other rows and their source alone.
-    """
-    suffix = ", free-threaded Python" if machine.is_free_threaded() else ""
-
-    def median(shape: str, store: str, part: str) -> str:
-        row = rows.get(f"services.{shape}.{store}.{part}")
-        return page.two_digits(row.median) if row else ""
-
-    text, measured = page.performance(), [it for it in SHAPES if median(it, "redis", "mean")]
-    for part in "mean", "p99":
-        lines = [
-            (SHAPES[shape].title + suffix, *(median(shape, it, part) for it in ("redis", *OURS)))
-            for shape in measured
-        ]
-        text = page.with_rows(text, f"services-{part}", lines)
-    details = page.details() if suffix else page.replaced(page.details(), "services-source", source)
-    return {page.PERFORMANCE: text, page.DETAILS: details}

@@ -22,10 +22,8 @@ from importlib import metadata
 from pathlib import Path
 from typing import Final, TypeVar
 
-from benchmarks.harness import page
-from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
+from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
 from benchmarks.harness.machine import HAS_PROC, resident_bytes, with_peak_memory
-from benchmarks.harness.report import shown
 from benchmarks.workloads.storage import large, life
 from benchmarks.workloads.storage.engines import ENGINES, Budget
 from benchmarks.workloads.storage.steps import Steps, key_of
@@ -242,22 +240,3 @@ async def _memory(engine: str, rows: int, results: Results) -> None:
     results.add(f"storage.memory.{engine}", growth / MiB)
     if engine == "lsm":
         results.add("storage.memory.lsm.over_bound", growth / Budget().bytes_max)
-
-
-def pages(rows: Rows, source: str) -> dict[Path, str]:
-    if rows.keys().isdisjoint(FIGURES):
-        return {}
-    labels = {
-        "put": "put",
-        "synced": "put of 64 rows, synced",
-        "random": "get of random rows",
-        "hot": "get of 100 hot rows",
-        "scan": "scan",
-    }
-    columns = ("lsm.rate", "rocksdict.rate")
-    lines = (
-        (label, *(shown(rows[f"storage.1KB.{step}.{column}"].median) for column in columns))
-        for step, label in labels.items()
-    )
-    table = page.table(("", "lsm", "rocksdb"), lines)
-    return {page.DETAILS: page.replaced(page.details(), "storage", table, source)}

@@ -25,15 +25,14 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
 
-from benchmarks.harness import background, local_reads, network, page, servers
-from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
+from benchmarks.harness import background, local_reads, network, servers
+from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
 from benchmarks.harness.network import LOOPBACK, Network
 from benchmarks.workloads.ycsb import deployments, layers, raised, sizes
 from benchmarks.workloads.ycsb.deployments import OURS, TITLES, Deployment
@@ -41,7 +40,6 @@ from benchmarks.workloads.ycsb.peers import PEERS
 from dynamokv.bench.child import Processes
 from dynamokv.bench.load import CALLERS, Outcomes
 from dynamokv.bench.ycsb import P99_TARGETS_MS
-from dynamokv.version import VERSION
 
 CASES: Final = {
     "A1": "A, one caller",
@@ -104,11 +102,6 @@ ROWS: Final = {
     },
     **{f"layer.{name}": (label, "µs") for name, label in layers.LABELS.items()},
 }
-PAGES: Final = {"peers": page.PERFORMANCE, "latency": page.PERFORMANCE, "rings": page.README}
-"""Where the table of a part is, if not in the benchmarks' README."""
-
-RINGS_CAPTION: Final = f"This table is from a separate run, of version {VERSION}."
-CHART: Final = page.PERFORMANCE.with_name("ycsb.svg")
 WORK: Final = "background work in the sustained turn, of the member that did least"
 
 FIGURES: Final = {
@@ -371,36 +364,3 @@ def _report(group: str, rates: Rates, results: Results) -> None:
         results.add(f"{group}.{name}", rate)
         if name != OURS and rate:
             results.add(f"{group}.{name}.ratio", rates[OURS] / rate)
-
-
-def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """The measured rows of each part's table, and the README's chart."""
-    medians = {name: page.two_digits(row.median) for name, row in rows.items()}
-    texts = {it: it.read_text("utf-8") for it in (page.README, page.PERFORMANCE, page.DETAILS)}
-    for name, part in PARTS.items():
-        figures = {
-            CASES[case]: [f"ycsb.{name}.{case}.{store}" for store in (OURS, *part.others)]
-            for case in part.cases
-        }
-        if name == "layers":
-            figures = {
-                label: [f"ycsb.layers.{case}.layer.{layer}" for case in part.cases]
-                for layer, label in layers.LABELS.items()
-            }
-        lines = [[label, *(medians.get(it, "") for it in own)] for label, own in figures.items()]
-        # The part ``steady`` compares revisions, and has no table.
-        if name != "steady" and (measured := [line for line in lines if line[1]]):
-            path, caption = PAGES.get(name, page.DETAILS), RINGS_CAPTION * (name == "rings")
-            texts[path] = page.with_rows(texts[path], f"ycsb-{name}", measured, caption)
-            if name == "peers":
-                texts[page.DETAILS] = page.replaced(texts[page.DETAILS], "ycsb-source", source)
-    with suppress(KeyError):  # The chart needs all of its workloads and stores.
-        rates = {
-            CASES[case]: {
-                TITLES[it]: rows[f"ycsb.peers.{case}.{it}"].median for it in (OURS, *PEERS)
-            }
-            for case in "ABCF"
-        }
-        title = "YCSB: calls a second (each workload has its own scale)"
-        texts[CHART] = page.bars(title, rates, one_scale=False)
-    return texts

@@ -32,7 +32,7 @@ ROWS: Final = {
     **{f"{it}.ratio": (f"CPU time a call / {title}", "x") for it, title in OTHERS.items()},
     **{
         f"{side}.{name}": (label + suffix, unit)
-        for name, (label, unit) in (sizes.COSTS | local_reads.SHARES).items()
+        for name, (label, unit) in (sizes.COSTS | sizes.CAPACITY | local_reads.SHARES).items()
         for side, suffix in SUFFIXES.items()
     },
     "idle": sizes.ROWS["idle"],

@@ -54,11 +54,14 @@ COSTS: Final = {
     "messages": ("messages a call", "frames"),
     "rate": ("throughput", "ops/s"),
 }
+CAPACITY: Final = {"capacity": ("calls with a core each / those of three members", "x")}
+"""An estimate: the number of the control's rings, times its CPU time a call over the ring's."""
+
 ROWS: Final = {
     **{f"{it}.ratio": (f"CPU time a call / {title}'s", "x") for it, title in OTHERS.items()},
     **{
         f"{side}.{name}": (label + suffix, unit)
-        for name, (label, unit) in (COSTS | local_reads.SHARES).items()
+        for name, (label, unit) in (COSTS | CAPACITY | local_reads.SHARES).items()
         for side, suffix in SUFFIXES.items()
     },
     "idle": ("the waiting rings' share of all CPU time", "%"),
@@ -197,6 +200,9 @@ async def compare(
                 results.add(f"{group}.{name}.{figure}", share)
             if name != OURS:
                 results.add(f"{group}.{name}.ratio", costs[OURS].cpu / cost.cpu)
+            if "control" in costs and name != "control":
+                capacity = len(sides["control"].rings) * costs["control"].cpu / cost.cpu
+                results.add(f"{group}.{name}.capacity", capacity)
         results.add(f"{group}.idle", max(cost.idle for cost in costs.values()))
 
 

@@ -30,9 +30,8 @@ from random import Random
 from statistics import mean
 from typing import Any, Final
 
-from benchmarks.harness import page, report
 from benchmarks.harness.cluster import Cluster, free_ports
-from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
+from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.redis_client import has_redis
 from benchmarks.harness.servers import HOST
 from benchmarks.workloads.pages.eviction import host, traces
@@ -373,34 +372,3 @@ def _bytes_in(folder: Path) -> int:
             with contextlib.suppress(FileNotFoundError):
                 total += entry.stat().st_size
     return total
-
-
-COLUMNS: Final = {"hits": "dynamokv", "lru": "exact LRU", "redis.hits": "Redis"}
-SIZE_LABELS: Final = "50 B to 2 MB", "many small ones", "changing midway"
-
-
-def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """The tables in the benchmarks' README, if all parts were measured, and Redis too."""
-    places = {one: text for one, text in PLACES.items() if f"eviction.{one}.up.set.ratio" in rows}
-    if not places or any(name.split(".")[1] in places for name in FIGURES.keys() - rows.keys()):
-        return {}
-
-    def cell(*name: str) -> str:
-        return report.shown(rows[".".join(("eviction", *name))].median)
-
-    hits = [
-        (f"{where}, {how}", trace, *(cell(place, state, trace, figure) for figure in COLUMNS))
-        for place, where in places.items()
-        for state, how in STATES.items()
-        for trace in TRACES
-    ]
-    of_sizes = [
-        (where, label, *(cell(place, "sizes", part, it) for it in ("hits", "redis.hits")))
-        for place, where in places.items()
-        for part, label in zip(SIZES, SIZE_LABELS, strict=True)
-    ]
-    tables = (
-        page.table(("ring", "requests", *COLUMNS.values()), hits, 2),
-        page.table(("ring", "sizes", "dynamokv", "Redis"), of_sizes, 2),
-    )
-    return {page.DETAILS: page.replaced(page.details(), "eviction", *tables, source)}
