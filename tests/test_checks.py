@@ -71,7 +71,7 @@ def test_the_two_parts_of_everything_have_each_check(tmp_path):
     (first, usual), (second, long) = ci_run(tmp_path), ci_run(tmp_path, "--long")
     assert (first, second) == (0, 0)
     targets = set(re.findall(r"(?m)^([a-z%-]+):[^#\n]*## ", (ROOT / "Makefile").read_text()))
-    no_checks = {"help", "install", "format", "lock", "clean", "bench", "scale"}
+    no_checks = {"help", "install", "format", "lock", "clean", "bench", "figures", "scale"}
     made_of_others = {"test-all", "test-changed", "everything", "python%"}
     by_hand = {"fuzz", "model", "nemesis", "newest", "nogil", "reworded"}
     steps = set(re.findall(r"(?: s  make |TARGETS=)([a-z-]+)", usual + long))
