@@ -1,4 +1,4 @@
-"""What application code starts on a thread of dynamokv has the application's signal mask."""
+"""Logging handlers and callback threads have the application's signal mask."""
 
 import pytest
 
@@ -7,9 +7,10 @@ from tests.documents import run_python
 pytestmark = pytest.mark.slow
 
 PRELUDE = """
-import gc, multiprocessing, os, signal, subprocess, sys, threading
+import logging, multiprocessing, os, signal, subprocess, sys, threading
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
-from dynamokv.util.threads import OwnThread
+from dynamokv.util.logs import get_logger
+from dynamokv.util.threads import CallbackThread, OwnThread
 
 ASK = signal.pthread_sigmask, signal.SIG_BLOCK, ()
 signal.pthread_sigmask(signal.SIG_SETMASK, {signal.SIGUSR2})
@@ -17,14 +18,24 @@ signal.pthread_sigmask(signal.SIG_SETMASK, {signal.SIGUSR2})
 def mask():
     return signal.pthread_sigmask(signal.SIG_BLOCK, ())
 
-def on_own_thread(job):
+def in_handler(job):
+    class Handler(logging.Handler):
+        def emit(self, record):
+            results.append(job())
+
+    results, log = [], get_logger("dynamokv.test")
+    log.handlers = [Handler()]
+    log.warning("a record")
+    return results[0]
+
+def on_own_thread(job, kind=lambda run: OwnThread("test", run)):
     outcome = Future()
     def run():
         try:
             outcome.set_result(job())
         except BaseException as error:
             outcome.set_exception(error)
-    OwnThread("test", run).start()
+    kind(run).start()
     return outcome.result()
 
 def in_pool(pool):
@@ -52,34 +63,27 @@ def run(program, folder):
 def test_the_mask_is_neither_inherited_nor_lost(tmp_path, start):
     """A logging handler started a thread of a pool, whose later programs ignored SIGTERM."""
     program = f"""
-theirs, ours = on_own_thread(lambda: on_own_thread(lambda: ({start}, mask())))
+theirs, ours = on_own_thread(lambda: on_own_thread(lambda: (in_handler(lambda: {start}), mask())))
 assert theirs == {{signal.SIGUSR2}}, theirs
 assert signal.SIGHUP in ours
 """
     run(program, tmp_path)
 
 
-def test_a_finalizer_starts_threads_without_the_mask(tmp_path):
+def test_a_callback_thread_starts_without_the_mask(tmp_path):
     program = """
-class Cycle:
-    def __del__(self):
-        masks.append(in_pool(ThreadPoolExecutor()))
-
-gc.disable()
-masks, cycle = [], Cycle()
-cycle.itself, cycle = cycle, None
-on_own_thread(gc.collect)
-assert masks == [{signal.SIGUSR2}], masks
+theirs = on_own_thread(lambda: on_own_thread(mask, lambda run: CallbackThread(target=run)))
+assert theirs == {signal.SIGUSR2}, theirs
 """
     run(program, tmp_path)
 
 
-def test_a_start_does_not_let_a_pending_signal_in(tmp_path):
+def test_a_logging_handler_does_not_let_a_pending_signal_in(tmp_path):
     program = """
 def start_later():
     began.set()
     asked.wait()
-    in_program(), in_pool(ThreadPoolExecutor())
+    in_handler(in_program)
 
 began, asked = threading.Event(), threading.Event()
 (thread := OwnThread("test", start_later)).start()
