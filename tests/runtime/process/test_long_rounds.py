@@ -356,18 +356,25 @@ def test_an_error_is_logged_in_the_next_round_and_reaches_no_caller(run):
     run(main)
 
 
-def test_ctrl_c_reaches_the_caller_only_after_the_work():
-    ended = []
+def test_ctrl_c_reaches_the_caller_through_the_handler_of_the_application():
+    """The handler was exchanged for each turn, which removed one that C code had set."""
+    handlers = []
+
+    def press_ctrl_c():
+        handlers.append(signal.getsignal(signal.SIGINT))
+        if len(handlers) == 1:
+            signal.raise_signal(signal.SIGINT)
 
     async def main():
-        async with serving(lambda: ended.append(signal.raise_signal(signal.SIGINT))) as (kv, began):
+        async with serving(press_ctrl_c) as (kv, began):
             before = signal.signal(signal.SIGINT, signal.default_int_handler)
             try:
                 with pytest.raises(KeyboardInterrupt):
                     await read_until(kv, lambda: len(began) > 1)
             finally:
-                assert signal.signal(signal.SIGINT, before) is signal.default_int_handler
-            assert ended
+                signal.signal(signal.SIGINT, before)
+            assert handlers[0] is signal.default_int_handler
+            await kv.put("afterwards", 1)
 
     asyncio.run(main())
 
