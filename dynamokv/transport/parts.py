@@ -35,8 +35,8 @@ def keep_heap() -> None:
     By default glibc returns it after each frame, and the kernel clears every page again, which is
     half of the cost of a large value. glibc keeps twice the largest block that was ever freed
     (``M_TRIM_THRESHOLD`` in mallopt(3)), so one block is allocated, left untouched, and freed. With
-    other C libraries this has no effect. It is done once in a process: a second block would come
-    from the heap, and glibc would clear it.
+    other C libraries this has no effect. It is done once in a process, at its first large frame: a
+    second block would come from the heap, and glibc would clear it.
     """
     bytes(KEPT_BYTES)
 
@@ -45,6 +45,7 @@ def send(socket: zmq.Socket[bytes], frame: bytes) -> None:
     """Queue a frame. Raises ``zmq.Again`` if the queue is full."""
     start = 0
     while len(frame) - start > PART_BYTES:
+        keep_heap()
         nonblocking.send(socket, frame[start : start + PART_BYTES], more=True)
         start += PART_BYTES
     nonblocking.send(socket, frame[start:])
@@ -54,6 +55,7 @@ def join(parts: list[bytes]) -> bytes | None:
     """The frame that was sent as these parts; None if the message is not one of this library."""
     if len(parts) == 1:
         return parts[0]
+    keep_heap()
     *full, last = map(len, parts)
     if set(full) != {PART_BYTES} or not 0 < last <= PART_BYTES:
         return None
