@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Sequence
+from contextvars import Context
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, Unpack
@@ -102,7 +104,7 @@ class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
     async def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
         await self._run(calls.nothing())
-        await self._session.here().catch_up()
+        await asyncio.create_task(self._session.here().catch_up(), context=Context())
         return await super().ring()
 
     async def _open(self) -> None:

@@ -11,6 +11,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager, suppress
+from contextvars import Context
 from importlib.util import module_from_spec
 from threading import TIMEOUT_MAX
 from types import BuiltinFunctionType
@@ -32,7 +33,7 @@ class _ThreadTimerHandle(asyncio.TimerHandle):
     def __init__(
         self, loop: asyncio.AbstractEventLoop, when: float, callback: Callable[[], object]
     ) -> None:
-        super().__init__(when, callback, (), loop)
+        super().__init__(when, callback, (), loop, Context())
 
         def post() -> None:
             with suppress(RuntimeError):  # the loop is closed
@@ -50,9 +51,12 @@ class _ThreadTimerHandle(asyncio.TimerHandle):
 def call_at(
     loop: asyncio.AbstractEventLoop, when: float, callback: Callable[[], object]
 ) -> asyncio.TimerHandle:
-    """``loop.call_at``. If the loop's clock is frozen, a thread waits for the time that is left.
-    The loop's own timer would not even fire after the test, because it is set for a date."""
-    handle = loop.call_at(when, callback)
+    """``loop.call_at``, without the context variables of the caller, which a timer may outlive.
+
+    If the loop's clock is frozen, a thread waits for the time that is left. The loop's own timer
+    would not even fire after the test, because it is set for a date.
+    """
+    handle = loop.call_at(when, callback, context=Context())
     if type(time.monotonic) is BuiltinFunctionType or not _is_frozen(loop):
         return handle
     handle.cancel()

@@ -4,6 +4,7 @@ It checks arguments, and knows which lease a caller means. The subclasses only a
 
 Rules:
     - Any thread or task may release a lock, as with ``threading.Lock``.
+    - ``on_lost`` has the context variables of the call that acquired the lock.
     - ``on_lost`` acts for the owner of the lost lease. After it has released, the owner's own
       release does nothing. Otherwise that would free the lock of the object's next user.
 """
@@ -14,6 +15,7 @@ import abc
 import contextlib
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextvars import copy_context
 from functools import partial
 from typing import TypeVar
 from weakref import WeakSet
@@ -99,9 +101,10 @@ class Holder(Handle, abc.ABC):
     def _new(self, kind: type[L]) -> L:
         scheduler = self._session.scheduler()
         call_application = self._way_to_application(scheduler)
+        context = copy_context()
 
         def on_lost(lease: Lease) -> None:
-            call_application(partial(self._call_on_lost, lease))
+            call_application(partial(context.copy().run, self._call_on_lost, lease))
 
         return kind(scheduler, self._terms, self._queues.setdefault(scheduler, deque()), on_lost)
 

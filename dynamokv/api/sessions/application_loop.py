@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Coroutine
+from contextvars import Context
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -79,7 +80,7 @@ class ApplicationLoop:
     def post(self, callback: Callable[..., object], *arguments: Any) -> None:
         """Schedule a callback on the loop. Raises ``ClosedError`` if the loop is closed."""
         try:
-            self._loop.call_soon_threadsafe(callback, *arguments)
+            self._loop.call_soon_threadsafe(callback, *arguments, context=Context())
         except RuntimeError as error:
             raise_interrupt(error)
             raise ClosedError(STOPPED) from None

@@ -12,6 +12,9 @@ once, closed once, and refused in a forked child.
 A *view* is the other API of a handle: ``kv.blocking`` brings threads to the connection of an
 asyncio handle, and ``kv.asyncio`` brings tasks of any loop to that of a blocking one.
 
+The runtime's work belongs to no caller, and its sockets and timers outlive a web request. So every
+way into the runtime, from its opening to the start of a request, runs in an empty ``Context``.
+
 Many reads need no request. The runtime's *read table* holds copies of records that read leases keep
 current, and any thread may look into it. The methods for such hits repeat the first test of
 ``running`` inline, because a further function call would be a large part of their time.
@@ -23,6 +26,7 @@ import asyncio
 import atexit
 import contextlib
 from collections.abc import Callable, Coroutine
+from contextvars import Context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
@@ -41,6 +45,7 @@ from dynamokv.api.sessions.waiters import (
 )
 from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed, UsageError
 from dynamokv.runtime.latency import Latencies
+from dynamokv.runtime.process import readiness
 from dynamokv.runtime.process.loop import Hooks, Runtime
 from dynamokv.runtime.process.management import manage
 from dynamokv.runtime.servers.detection import at_exit, is_web_server
@@ -320,7 +325,10 @@ class RingConnection(Access):
 
     async def _run(self, opener: Coroutine[Any, Any, Runtime]) -> None:
         """Take the runtime that this opens, unless the connection is closed meanwhile."""
-        self._opening_task = asyncio.create_task(opener)
+        context = Context()
+        context.run(readiness.on_start.set, readiness.on_start.get())
+        context.run(stopping.is_retried.set, stopping.is_retried.get())
+        self._opening_task = asyncio.create_task(opener, context=context)
         try:
             runtime = await self._opening_task
         except SETUP_ERRORS as error:
@@ -341,7 +349,7 @@ class RingConnection(Access):
             # A member sets ``needs_successor`` when it has lost its place in the ring.
             if self._again is not None:
                 cast("MemberRuntime", runtime).needs_successor.add_done_callback(
-                    self._on_place_lost
+                    self._on_place_lost, context=context
                 )
             # Some servers skip ``atexit``, but it has data to hand over, or read leases to return.
             if runtime.before_close is not None or runtime.table is not None:
@@ -382,7 +390,7 @@ class RingConnection(Access):
                 switch_interval.restore(self)
                 await runtime.abandon()  # closes its sockets and threads without that loop
                 return
-            self._closing_task = asyncio.create_task(self._close(runtime))
+            self._closing_task = asyncio.create_task(self._close(runtime), context=Context())
         if self._closing_task is not None and not self._closing_task.done():
             # If this call is cancelled, the closing continues.
             await asyncio.shield(self._closing_task)
@@ -557,7 +565,7 @@ class RingConnection(Access):
 
     def _view(self, function: Callable[..., T], *arguments: Any) -> T:
         if self.thread is None:  # an asyncio handle, whose callers are on the loop
-            return function(*arguments)
+            return Context().run(function, *arguments)
         try:
             return self.thread.call(function, *arguments, seconds=VIEW_SECONDS)
         except TimeoutError as error:

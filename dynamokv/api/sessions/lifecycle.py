@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from contextvars import Context
 from enum import Enum, auto
 from types import TracebackType
 from typing import Any, Final
@@ -190,7 +191,7 @@ class ConnectionState:
     ) -> None:
         """Make attempts. ``on_failed`` is called if the opening fails before it has started."""
         self.enter(Life.OPENING)
-        self._task = task = asyncio.create_task(self._open(attempt, on_failed))
+        self._task = task = asyncio.create_task(self._open(attempt, on_failed), context=Context())
         task.add_done_callback(self._on_done)
         if self.startup_wait is not None:
             loop = task.get_loop()

@@ -20,6 +20,7 @@ import contextlib
 import time
 from asyncio import Future
 from collections.abc import Callable, Iterable
+from contextvars import Context
 from functools import partial
 from itertools import compress
 from typing import Any, TypeVar, cast
@@ -131,7 +132,7 @@ async def suspend_task(
         if bridge is None:
             for message in messages:
                 future: Future[Any] = Future(loop=runtime.loop)
-                tickets[future] = runtime.calls.submit(message, future)
+                tickets[future] = Context().run(runtime.calls.submit, message, future)
             # No timeout: if this loop runs at all, it answers each request by its deadline.
             replies = [await it for it in tickets] if len(tickets) != 1 else [await future]
             if monotonic() > runtime.serve_at:
@@ -153,7 +154,7 @@ async def suspend_task(
         elif isinstance(error, GeneratorExit):
             raise  # from the garbage collector, whose thread may not be the loop's
         else:
-            _forget(runtime, tickets.values())
+            Context().run(_forget, runtime, tickets.values())
         for future in tickets:
             if not future.cancel() and not future.cancelled():
                 future.exception()  # or asyncio would log it as never retrieved

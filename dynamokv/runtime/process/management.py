@@ -25,6 +25,7 @@ import asyncio
 import math
 from collections.abc import Generator, Sequence
 from contextlib import closing
+from contextvars import Context
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from dynamokv import limits
@@ -406,17 +407,15 @@ class _LoopCaller:
 
     def send(self, request: m.Message) -> int:
         calls, reply = self._runtime.calls, self._runtime.loop.create_future()
-        if type(request) is m.ManageRequest:
-            ticket = calls.manage(request, reply)
-        else:
-            ticket = calls.submit(request, reply)
+        submit = calls.manage if type(request) is m.ManageRequest else calls.submit
+        ticket = Context().run(submit, request, reply)
         self._replies[ticket] = reply
         return ticket
 
     def forget(self, ticket: int) -> None:
         # Cancelling a finished future keeps asyncio from logging an error that nobody has read.
         if self._replies.pop(ticket).cancel():
-            self._runtime.calls.forget(ticket)
+            Context().run(self._runtime.calls.forget, ticket)
 
     def own_view(self) -> RingView | None:
         return RingView.decode(document) if (document := self._runtime.describe()) else None

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -172,7 +173,7 @@ class WorkerRuntime(DirectRuntime):
     async def refresh(self) -> None:
         """Fetch the member's status and metrics."""
         future: asyncio.Future[Any] = self.loop.create_future()
-        self.calls.submit(m.StatusRequest(0, 0, ASK_MS), future)
+        Context().run(self.calls.submit, m.StatusRequest(0, 0, ASK_MS), future)
         reply = await future
         if type(reply) is m.StatusReply:
             self.document = codec.decode(reply.document)
@@ -242,7 +243,7 @@ class WorkerRuntime(DirectRuntime):
 
     def _refresh_soon(self) -> None:
         if self._asking is None or self._asking.done():
-            self._asking = self.loop.create_task(self.refresh())
+            self._asking = self.loop.create_task(self.refresh(), context=Context())
 
     # --- closing ----------------------------------------------------------------------------------
 
@@ -294,7 +295,7 @@ class WorkerRuntime(DirectRuntime):
             return _unanswered(request, started, began_ms)
         if getattr(reply, "epoch", 0) > self.state.ring.epoch:
             with ignoring(RuntimeError):  # the loop is closed
-                self.loop.call_soon_threadsafe(self._ask_topology)
+                self.loop.call_soon_threadsafe(self._ask_topology, context=Context())
         return reply
 
     def note_interrupt(self, futures: list[ThreadFuture]) -> None:

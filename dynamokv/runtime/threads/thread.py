@@ -23,6 +23,7 @@ import math
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
+from contextvars import Context
 from functools import partial
 from typing import Any, TypeVar
 
@@ -144,7 +145,7 @@ class LoopThread:
         callback may still have run then, which makes no difference, because everything is closed by
         then."""
         try:
-            self.loop.call_soon_threadsafe(callback, *arguments)
+            self.loop.call_soon_threadsafe(callback, *arguments, context=Context())
         except RuntimeError as error:  # the loop is closed
             raise_interrupt(error)
             raise ClosedError(CLOSED) from None

@@ -30,7 +30,7 @@ class Clock:
     def _timer_handle_cancelled(self, timer: asyncio.TimerHandle) -> None:
         self.timers.remove(timer)
 
-    def call_at(self, at: float, call: Callable[..., None], *arguments: Any) -> Any:
+    def call_at(self, at: float, call: Callable[..., None], *arguments: Any, context: Any) -> Any:
         loop: Any = self
         self.armed += 1
         timer: Any = asyncio.TimerHandle(at, call, arguments, loop)
