@@ -105,6 +105,8 @@ async def app(scope, receive, send):
         ("uvicorn --lifespan=off", 1),
         ("uvicorn --lifespan=off", 2),
         (f"{GUNICORN} --preload --graceful-timeout=600", 1),
+        (f"{GUNICORN} --preload --graceful-timeout=600 --reuse-port", 1),
+        ("granian --interface=asginl", 1),
     ],
 )
 def test_the_member_leaves_during_a_request_which_it_still_serves(program, workers, tmp_path):
@@ -155,9 +157,10 @@ app = get_asgi_application()
         ("uvicorn --workers=1", JOINS_FOR_DJANGO),
         ("uvicorn", JOINS_IN_LIFESPAN),
         ("hypercorn", JOINS_IN_LIFESPAN),
-        ("granian --interface=asgi --workers=1", JOINS_IN_LIFESPAN),
+        ("granian --interface=asgi --workers=1", JOINS_IN_LIFESPAN.replace("=None", "=1")),
+        ("granian --interface=wsgi --workers=1", JOINS_AT_IMPORT),
     ],
-    ids=["gunicorn", "django", "uvicorn", "hypercorn", "granian"],
+    ids=["gunicorn", "django", "uvicorn", "hypercorn", "granian", "granian loads"],
 )
 def test_a_server_that_is_stopped_while_it_joins_leaves_and_ends(command, web, tmp_path):
     """It waited for the join until it was killed, and took its partitions with it."""

@@ -48,6 +48,7 @@ from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.process import readiness
 from dynamokv.runtime.process.loop import Hooks, Runtime
 from dynamokv.runtime.process.management import manage
+from dynamokv.runtime.servers import uvicorn
 from dynamokv.runtime.servers.detection import at_exit, is_web_server
 from dynamokv.runtime.shutdown import stopping
 from dynamokv.runtime.system import switch_interval
@@ -217,7 +218,6 @@ class RingConnection(Access):
     def begin(self, thread_name: str) -> None:
         """Begin to open on a thread of its own, for the blocking API. The caller has to ``end`` the
         connection if this raises."""
-        self._prepare_for_stop()
         self.thread = LoopThread(thread_name)
         self._shares_thread = is_patched()
         _started.add(self)
@@ -227,11 +227,6 @@ class RingConnection(Access):
             # An opening that fails at once has ended the thread, and ``error`` has the reason.
             if self.lifecycle.error is None:
                 raise
-
-    def _prepare_for_stop(self) -> None:
-        """Close when the web server stops. That may happen in the middle of the join."""
-        if self._hands_over:
-            at_exit(_end_started)
 
     def _on_failed(self) -> None:
         """End the thread, because there may be no caller that waits."""
@@ -295,8 +290,8 @@ class RingConnection(Access):
         async with self._opening:
             if self._runtime is None and self.life is not Life.CLOSED:
                 self.note_loop()
-                if self.thread is None:
-                    self._prepare_for_stop()
+                if self._hands_over:  # the server may stop in the middle of the join
+                    at_exit(self, _end_started)
                 # Hooks must not refer to ``self``, or the loop would keep a dropped handle alive.
                 scheduler: LoopScheduler | None = None
                 hooks = Hooks(
@@ -353,7 +348,7 @@ class RingConnection(Access):
                 )
             # Some servers skip ``atexit``, but it has data to hand over, or read leases to return.
             if runtime.before_close is not None or runtime.table is not None:
-                at_exit(_end_started)
+                at_exit(self, _end_started)
             self.lifecycle.enter(Life.OPEN)
         finally:
             self._opening_task = None
@@ -388,10 +383,13 @@ class RingConnection(Access):
         if runtime is not None:
             if runtime.loop.is_closed():
                 switch_interval.restore(self)
+                uvicorn.release(self)
                 await runtime.abandon()  # closes its sockets and threads without that loop
                 return
             self._closing_task = asyncio.create_task(self._close(runtime), context=Context())
-        if self._closing_task is not None and not self._closing_task.done():
+        if self._closing_task is None:
+            uvicorn.release(self)
+        elif not self._closing_task.done():
             # If this call is cancelled, the closing continues.
             await asyncio.shield(self._closing_task)
 
@@ -403,6 +401,7 @@ class RingConnection(Access):
                 await runtime.before_close.run()  # the member may hand its data to the others
         finally:
             switch_interval.restore(self)
+            uvicorn.release(self)
             await runtime.close()
 
     # --- reads without a request ------------------------------------------------------------------

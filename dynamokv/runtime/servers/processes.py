@@ -62,6 +62,14 @@ def open_file(process: int | str, descriptor: int) -> str:
     return ""
 
 
+def listeners(port: int) -> dict[int, str]:
+    """The descriptors of this process that listen on a TCP port, with their ``open_file``."""
+    pattern = rf"(?m):{port:04X} \S+ 0A(?: +\S+){{5}} +(\d+)"
+    sockets = {f"socket:[{it}]" for it in re.findall(pattern, _read("net/tcp") + _read("net/tcp6"))}
+    descriptors = (int(path.name) for path in PROCESSES.glob("self/fd/*"))
+    return {it: name for it in descriptors if (name := open_file("self", it)) in sockets}
+
+
 def handles(process: int | str, *numbers: int) -> bool:
     """Whether the main thread blocks one of these signals, as it does while their handler runs."""
     blocked = re.search(r"SigBlk:\s*(\w+)", _read(f"{process}/status"))

@@ -102,7 +102,7 @@ class MemberStop:
             member.state.change_settings(leave_on_exit=True)
         member.core.state.topology_listeners.append(self._note_company)
         member.background.every("stop", POLL_SECONDS, self._poll)
-        uvicorn.delay_for(self)
+        uvicorn.delayers[id(self)] = self
 
     # --- the close --------------------------------------------------------------------------------
 

@@ -32,7 +32,7 @@ async def serve():
     import uvicorn
     kv = await join("join_async")
     async def stop():
-        raise_signal(SIGTERM)
+        asyncio.get_running_loop().call_later(0.2, raise_signal, SIGTERM)
     config = uvicorn.Config(print, port=0, lifespan="off", ws="none", callback_notify=stop)
     await uvicorn.Server(config).serve()
 
