@@ -111,6 +111,32 @@ def test_a_server_imports_the_path_of_a_lent_handle_at_its_start(project):
         waiting.until(project.has_member, "the member listens")
 
 
+def test_a_server_that_is_not_recognised_starts_the_member_at_its_first_request(project):
+    code = """
+        from django.core.wsgi import get_wsgi_application
+        from django.test import RequestFactory
+
+        print("booted", application := get_wsgi_application())
+        input()
+        application(RequestFactory().get("/no/page").environ, print)
+        input()
+    """
+    with project.start("-c", SETUP + dedent(code)) as process:
+        assert process.stdout.readline().startswith("booted")
+        assert not project.has_member()
+        print(file=process.stdin, flush=True)
+        waiting.until(project.has_member, "the member listens")
+        process.communicate("\n")
+
+
+@pytest.mark.parametrize("module", ["", "import django; django.setup()"])
+def test_a_server_boots_although_the_path_of_its_handle_cannot_be_imported_yet(project, module):
+    (project.folder / "own.py").write_text(module)
+    project.write_settings({"store": "own.kv"})
+    with project.start("-c", server("wsgi")) as process:
+        assert process.stdout.readline() == "booted\n"
+
+
 def test_a_shell_attaches_and_does_not_take_the_member_over(project):
     code = "from django.core.cache import cache; print(cache.add('a', 1)); input()"
     command = ["-m", "django", "shell", "-v0", "-c", code]
