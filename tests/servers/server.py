@@ -34,10 +34,13 @@ class Server:
         self.process = process
         self._url = f"http://{address}"
 
+    def open(self, path):
+        return build_opener(ProxyHandler({})).open(self._url + path, timeout=SECONDS)
+
     def get(self, path="/"):
         """The words of the answer. None if the server does not listen."""
         try:
-            with build_opener(ProxyHandler({})).open(self._url + path, timeout=SECONDS) as answer:
+            with self.open(path) as answer:
                 return answer.read().decode().split()
         except OSError as error:
             if isinstance(getattr(error, "reason", None), ConnectionRefusedError):

@@ -7,11 +7,12 @@ from contextlib import contextmanager
 import pytest
 
 import dynamokv
+from dynamokv.runtime.shutdown.leaving import POLL_SECONDS
 from tests.servers.server import SECONDS, has_ended, serving
 from tests.support import needs
 from tests.support.half_joins import HALF_WAY, await_alone, await_owners
 from tests.support.ports import free_addresses
-from tests.waiting import until
+from tests.waiting import pass_time, until
 
 pytestmark = [pytest.mark.program, needs.proc]
 
@@ -91,8 +92,9 @@ kv.start()
 async def app(scope, receive, send):
     assert scope["type"] == "http"
     await send(dict(type="http.response.start", status=200, headers=[]))
-    await send(dict(type="http.response.body", body=str(os.getpid()).encode()))
-    while scope["path"] == "/stuck":
+    is_stuck, body = scope["path"] == "/stuck", str(os.getpid()).encode()
+    await send(dict(type="http.response.body", body=body, more_body=is_stuck))
+    while is_stuck:
         if pathlib.Path("left").exists():
             kv["served"] = True
         await asyncio.sleep(0.1)
@@ -116,11 +118,12 @@ def test_the_member_leaves_during_a_request_which_it_still_serves(program, worke
         url = f"dynamokv://{tmp_path}/host?address={free_addresses(1)[0]}&seeds={first.address}"
         with serving(tmp_path, STREAMS.format(url=f"{url}&leave_on_exit=on"), command) as server:
             server.answers_of(workers)
-            server.get("/stuck")
-            server.process.terminate()
-            await_alone(first)
-            (tmp_path / "left").touch()
-            until(lambda: first.get("served"), "the request writes", SECONDS)
+            with server.open("/stuck"):
+                pass_time(2 * POLL_SECONDS)  # the member has to see granian's listener first
+                server.process.terminate()
+                await_alone(first)
+                (tmp_path / "left").touch()
+                until(lambda: first.get("served"), "the request writes", SECONDS)
             assert list(first.status()["members"]) == [first.node_id]
 
 
@@ -158,7 +161,7 @@ app = get_asgi_application()
         ("uvicorn", JOINS_IN_LIFESPAN),
         ("hypercorn", JOINS_IN_LIFESPAN),
         ("granian --interface=asgi --workers=1", JOINS_IN_LIFESPAN.replace("=None", "=1")),
-        ("granian --interface=wsgi --workers=1", JOINS_AT_IMPORT),
+        ("granian --interface=wsgi --workers=1 --workers-kill-timeout=5", JOINS_AT_IMPORT),
     ],
     ids=["gunicorn", "django", "uvicorn", "hypercorn", "granian", "granian loads"],
 )
