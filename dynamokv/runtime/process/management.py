@@ -407,8 +407,10 @@ class _LoopCaller:
 
     def send(self, request: m.Message) -> int:
         calls, reply = self._runtime.calls, self._runtime.loop.create_future()
-        submit = calls.manage if type(request) is m.ManageRequest else calls.submit
-        ticket = Context().run(submit, request, reply)
+        if type(request) is m.ManageRequest:
+            ticket = Context().run(calls.manage, request, reply)
+        else:
+            ticket = Context().run(calls.submit, request, reply)
         self._replies[ticket] = reply
         return ticket
 

@@ -525,7 +525,7 @@ class _Loop:
         self.call_soon = partial(process.later, 0)
         self._process = process
 
-    def call_at(self, at: float, action: Callable[[], None]) -> SimulatedTimer:
+    def call_at(self, at: float, action: Callable[[], None], **_: object) -> SimulatedTimer:
         process, timer = self._process, SimulatedTimer(action)
         process.later(process.clock.due_ns(at) - process.world.schedule.now_ns, timer.fire)
         return timer
