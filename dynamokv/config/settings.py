@@ -463,7 +463,7 @@ class NodeConfig(CommonConfig):
     All members must agree to the collection. A shorter period frees space sooner."""
 
     rollback_to: str | None = None
-    """An earlier release, from ``"0.3.0"`` to ``"0.7.0"``, to keep a rollback possible.
+    """An earlier release, from ``"0.3.0"`` to ``"0.8.0"``, to keep a rollback possible.
 
     While any member has this setting, the ring stores nothing which that release would misread, and
     refuses the calls that it lacks."""

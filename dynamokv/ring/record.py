@@ -40,6 +40,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.errors import recover_advice
+from dynamokv.ring.zones import odd, safe_counts
 from dynamokv.types import CLUSTER_ID_BYTES, NODE_ID_BYTES, ClusterId, NodeId
 
 U64_MAX: Final = 2**64 - 1
@@ -323,8 +324,13 @@ CHANGE_OF_N_LEVEL: Final = 18
 FENCES_LEVEL: Final = 18
 """From this level on, buckets can have fences. Earlier releases would let any writer pass."""
 
-VOTERS_MAX: Final = 5
-"""Two of five voters may be down. More voters would make each change slower."""
+MORE_VOTERS_LEVEL: Final = 19
+"""From this level on, there may be as many voters as copies. Earlier releases refuse such a
+record."""
+
+USUAL_VOTERS: Final = 5
+"""Two of five voters may be down. More voters make each change slower, so only a ring with more
+copies of each key has them."""
 
 RECOVERY_BITS: Final = 31
 """Random bits in the epoch of a forced recovery. Two recoveries on two sides of a network cut then
@@ -350,7 +356,7 @@ class RingRecord:
             is secret, and never printed.
         durable: whether the ring was founded with data directories.
         members: 1 or more, in join order.
-        voters: the members that vote on the next record: 1, 3 or 5, in ascending order.
+        voters: the members that vote on the next record: an odd number, in ascending order.
         owners: for each partition its owners, the primary first. A region has more than n of them
             only while n is being lowered.
         versions: for each partition the epoch at which those who count for it last changed.
@@ -437,9 +443,11 @@ class RingRecord:
 
     def _check_voters(self) -> None:
         able = {member.node_id for member in self.members if member.state is not MemberState.LOST}
-        if type(self.voters) is not tuple or len(self.voters) not in range(1, VOTERS_MAX + 1, 2):
+        most = self.voters_max
+        if type(self.voters) is not tuple or len(self.voters) not in range(1, most + 1, 2):
             raise ValueError(
-                f"voters must be a tuple of 1, 3 or 5 node ids, not {shown(self.voters)}"
+                f"voters must be a tuple of an odd number of node ids, up to {most}, not "
+                f"{shown(self.voters)}"
             )
         if not able.issuperset(self.voters):
             raise ValueError("a voter is lost or not a member: choose other voters first")
@@ -477,6 +485,11 @@ class RingRecord:
         if self.level < CHANGE_OF_N_LEVEL:
             return self.n
         return limits.REPLICAS_MAX // max(1, len(self.regions))
+
+    @property
+    def voters_max(self) -> int:
+        """The most voters that all members can read."""
+        return USUAL_VOTERS if self.level < MORE_VOTERS_LEVEL else limits.REPLICAS_MAX
 
     @property
     def widest(self) -> int:
@@ -862,10 +875,13 @@ def choose_voters(
 ) -> tuple[NodeId, ...]:
     """The voters among the candidates, the members that are able to vote now.
 
-    They are the largest odd number up to 5, spread evenly over the regions, and then the zones.
-    Of two regions, the first so has the majority. Present voters stay if possible. Leaving members
-    vote only if there are no others, or as the third beside two while they own partitions: a single
-    voter is chosen last, when the moves have shown that it lives.
+    They survive what the owners of a partition survive, so that a ring which serves can also mend
+    itself. So they are the largest odd number up to five, or up to the copies of a key, that does
+    not give one zone the majority. They are spread evenly over the regions, and then the zones.
+    Of two regions, the first so has the majority. Present voters stay if possible.
+
+    Leaving members vote only if there are no others, or to make an even number odd while they own
+    partitions. So a single voter is chosen last, when the moves have shown that it lives.
 
     Args:
         members: those of the next record, if they are others.
@@ -875,7 +891,8 @@ def choose_voters(
     staying = [member for member in able if member.state is MemberState.UP]
     leaving = [member for member in able if member.state is MemberState.LEAVING]
     able = staying or leaving
-    if len(staying) == 2:
+    copies = max(map(len, record.owners))
+    if staying and len(staying) % 2 == 0 and len(staying) < max(copies, limits.SAFE_COPIES):
         owning = set[NodeId]().union(*record.owners).intersection(record.voters)
         able = staying + [member for member in leaving if member.node_id in owning][:1]
     if not able:
@@ -885,7 +902,11 @@ def choose_voters(
     able = _in_turns(able, lambda member: (member.region, member.zone or member.node_id))
     able.sort(key=lambda member: (record.regions or ("",)).index(member.region))
     able = _in_turns(able, lambda member: member.region)
-    count = min(VOTERS_MAX, (len(able) - 1) | 1)
+    most = min(max(USUAL_VOTERS, copies, record.copies), record.voters_max, len(able))
+    counts = range(1, most + 1, 2)
+    # With several regions, it is a region that they have to outlive.
+    safe = counts if len(record.regions) > 1 else safe_counts(able, counts)
+    count = max(*safe, odd(min(copies, most)))
     return tuple(sorted(member.node_id for member in able[:count]))
 
 

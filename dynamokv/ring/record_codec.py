@@ -51,17 +51,22 @@ FORMAT_WITH_TRANSACTIONS: Final = 6
 FORMAT_WITH_CHANGING_N: Final = 7
 """For levels above ``FORMAT_6_LEVEL_MAX``: a member of 0.7.0 takes ``n`` for a constant. It has
 ``regrouping_held`` and the fences after the level."""
-NEWEST_FORMAT: Final = FORMAT_WITH_CHANGING_N
+FORMAT_WITH_MORE_VOTERS: Final = 8
+"""The same fields, for levels above ``FORMAT_7_LEVEL_MAX``: a member of 0.8.0 would take a record
+with more than five voters for damage."""
+NEWEST_FORMAT: Final = FORMAT_WITH_MORE_VOTERS
 
 FORMAT_4_LEVEL_MAX: Final = 14
 FORMAT_5_LEVEL_MAX: Final = 15
 FORMAT_6_LEVEL_MAX: Final = 17
+FORMAT_7_LEVEL_MAX: Final = 18
 
 _LEVELS: Final = {
     FORMAT_WITH_LEVEL: (1, FORMAT_4_LEVEL_MAX),
     FORMAT_WITH_KEY_KINDS: (FORMAT_4_LEVEL_MAX + 1, U64_MAX),
     FORMAT_WITH_TRANSACTIONS: (FORMAT_5_LEVEL_MAX + 1, U64_MAX),
-    FORMAT_WITH_CHANGING_N: (FORMAT_6_LEVEL_MAX + 1, U64_MAX),
+    FORMAT_WITH_CHANGING_N: (FORMAT_6_LEVEL_MAX + 1, FORMAT_7_LEVEL_MAX),
+    FORMAT_WITH_MORE_VOTERS: (FORMAT_7_LEVEL_MAX + 1, U64_MAX),
 }
 """The lowest and the highest level that is read in each format."""
 

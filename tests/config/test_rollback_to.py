@@ -11,7 +11,7 @@ def test_the_five_releases_before_this_one_are_accepted(short):
         assert NodeConfig(rollback_to=value).rollback_to == f"{short}.0"
 
 
-@pytest.mark.parametrize("value", ["0.2.0", "0.8.0", "yes", True])
+@pytest.mark.parametrize("value", ["0.2.0", "0.9.0", "yes", True])
 def test_any_other_value_is_refused(value):
     with pytest.raises(ConfigError, match=r"rollback_to .*'0\.3\.0' or '0\.4\.0'"):
         NodeConfig(rollback_to=value)

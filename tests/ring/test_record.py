@@ -241,7 +241,7 @@ def test_the_largest_odd_number_votes(members: int, voters: int) -> None:
 
 @pytest.mark.parametrize(
     ("zones", "chosen"),
-    [("aaabc", "aaabc"), ("aaab", "aab"), ("aaaabbbbc", "aabbc"), ("aa  ", "a  ")],
+    [("aaabc", "abc"), ("aaab", "aab"), ("aaaabbbbc", "aabbc"), ("aa  ", "a  ")],
 )
 def test_voters_are_spread_over_the_zones(zones: str, chosen: str) -> None:
     """A member without a zone shares none."""
@@ -362,14 +362,14 @@ REFUSED: list[tuple[str, Callable[[RingRecord], RingRecord], str]] = [
     ("no members", put(members=()), "1 to 1024 members, not 0"),
     ("too many", put(members=MEMBERS * 400), "1 to 1024 members, not 1200"),
     ("member twice", put(members=(*MEMBERS, MEMBERS[0])), "two members have the same node_id"),
-    ("voters are a list", put(voters=[node_id(0)]), "voters must be a tuple of 1, 3 or 5"),
+    ("voters are a list", put(voters=[node_id(0)]), "voters must be a tuple of an odd"),
     (
         "no voters",
         put(voters=()),
-        "voters must be a tuple of 1, 3 or 5 node ids, not tuple of length 0",
+        "voters must be a tuple of an odd number of node ids, up to 5, not tuple of length 0",
     ),
-    ("two voters", put(voters=ids(0, 1)), "voters must be a tuple of 1, 3 or 5"),
-    ("seven voters", put(voters=ids(*range(7))), "voters must be a tuple of 1, 3 or 5"),
+    ("two voters", put(voters=ids(0, 1)), "voters must be a tuple of an odd"),
+    ("seven voters", put(voters=ids(*range(7))), "voters must be a tuple of an odd"),
     ("voter twice", put(voters=ids(0, 0, 0)), "voters must be distinct"),
     ("order of voters", put(voters=tuple(sorted(ids(0, 1, 2)))[::-1]), "in ascending order"),
     ("voter is a stranger", put(voters=ids(9)), "a voter is lost or not a member"),

@@ -242,10 +242,10 @@ REFUSED: list[tuple[str, Damage, str]] = [
     ("no list", lambda fields: None, "ring record must be a list of 1 to 64 items, not None"),
     ("a map", lambda fields: {}, "ring record must be a list of 1 to 64 items, not dict"),
     ("endless", lambda fields: fields * 9, "ring record must be a list of 1 to 64 items"),
-    ("a newer format", put(0, 8), "reads ring records of format 1 to 7, not 8"),
-    ("format is true", put(0, True), "reads ring records of format 1 to 7, not True"),
+    ("a newer format", put(0, 9), "reads ring records of format 1 to 8, not 9"),
+    ("format is true", put(0, True), "reads ring records of format 1 to 8, not True"),
     ("a field more", lambda fields: [*fields, 0], "a list of 14 to 14 items, not list of length"),
-    ("a newer one with more", lambda fields: [8, *fields], "format 1 to 7, not 8"),
+    ("a newer one with more", lambda fields: [9, *fields], "format 1 to 8, not 9"),
     ("cluster id", put(1, b"short"), "cluster_id must have 16 bytes"),
     ("epoch", put(3, "1"), "epoch must be an integer from 1 to .* not str"),
     ("partitions", put(4, 2**32), "partitions must be an integer from 1 to 32768"),
@@ -375,7 +375,7 @@ def test_a_level_at_which_n_can_change_has_the_seventh_format() -> None:
     held = replace(EXAMPLE.needing(18), regrouping_held=True, fences=((b"users", 3),))
     golden = (ROOT / "tests" / "golden" / "record-ring-v7.bin").read_bytes()
     assert codec.encode(encode(held)) == golden
-    for record in (held, CLEARED.needing(18), IN_REGIONS.needing(19)):
+    for record in (held, CLEARED.needing(18), IN_REGIONS.needing(18)):
         number, *fields, level, is_held, fences = encode(record)
         assert number == 7
         assert decode(encode(record)) == record
@@ -384,6 +384,20 @@ def test_a_level_at_which_n_can_change_has_the_seventh_format() -> None:
         for added, wrong in (([17, is_held], "level"), ([level, 1], "held"), ([level], "list")):
             with pytest.raises(ValueError, match=wrong):
                 decode([7, *fields, *added, fences])
+
+
+def test_a_level_with_more_voters_has_the_eighth_format() -> None:
+    members = tuple(RingMember(bytes([it]) * 16, f"{it}:7401", "", 1) for it in range(7))
+    voters = tuple(member.node_id for member in members)
+    record = replace(EXAMPLE.needing(19), members=EXAMPLE.members + members, voters=voters)
+    golden = (ROOT / "tests" / "golden" / "record-ring-v8.bin").read_bytes()
+    assert codec.encode(encode(record)) == golden
+    number, *fields = codec.decode(golden)
+    assert (number, decode([number, *fields])) == (8, record)
+    with pytest.raises(ValueError, match="level"):
+        decode([7, *fields])
+    with pytest.raises(ValueError, match="voters"):
+        replace(record, level=18)
 
 
 @pytest.mark.parametrize(
@@ -415,5 +429,5 @@ def test_a_fence_needs_its_level_ends_all_ballots_and_outlives_a_recovery() -> N
 
 def test_a_stored_record_of_a_later_release_does_not_count_as_damage() -> None:
     """The member told its operator to move a sound data directory aside."""
-    with pytest.raises(ConversionError, match=r"format 8 .* keep the directory"):
-        read_stored([8, *encode(EXAMPLE)[1:]])
+    with pytest.raises(ConversionError, match=r"format 9 .* keep the directory"):
+        read_stored([9, *encode(EXAMPLE)[1:]])

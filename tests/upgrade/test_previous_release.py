@@ -8,6 +8,7 @@ from tests.upgrade.test_under_load import Ring, assert_client_understood_all
 from tests.upgrade.transfers import transfer
 from tests.waiting import SECONDS, until
 
+RELEASE_0_8 = "a995271e"
 RELEASE_0_7, RELEASE_0_6, RELEASE_0_5, RELEASE_0_4 = "39f6115b", "54eef91f", "2b447205", "a8c0bafc"
 
 SMALL = {"partitions": 8, "durability": "os"}
@@ -33,7 +34,7 @@ class RingWithTransactions(Ring):
 
 @pytest.mark.chaos
 @pytest.mark.parametrize(
-    "old_source", [RELEASE_0_7, RELEASE_0_6, RELEASE_0_5, RELEASE_0_4], indirect=True
+    "old_source", [RELEASE_0_8, RELEASE_0_7, RELEASE_0_6, RELEASE_0_5, RELEASE_0_4], indirect=True
 )
 @pytest.mark.parametrize(
     ("size", "settings"),
@@ -48,7 +49,7 @@ def test_a_ring_is_upgraded_under_load(old_release, tmp_path, size, settings):
 
 
 @pytest.mark.chaos
-@pytest.mark.parametrize("old_source", [RELEASE_0_7], indirect=True)
+@pytest.mark.parametrize("old_source", [RELEASE_0_8, RELEASE_0_7], indirect=True)
 def test_transactions_go_on_while_members_leave_and_return_upgraded(old_release, tmp_path):
     with RingWithTransactions(old_release, tmp_path, 3, leave_on_exit=True, **SMALL) as ring:
         for number in range(3):

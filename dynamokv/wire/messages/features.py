@@ -37,12 +37,13 @@ class Feature(IntEnum):
     REGROUPING = 17
     RELEASE_0_8 = OWN_FAULTS = CHANGE_OF_N = ROOM = 18
     STORED_INDEXES = ONE_WRITE_COMMITS = LARGE_INTENTS = SNAPSHOTS = 18
+    RELEASE_0_9 = MORE_VOTERS = 19
 
 
 FEATURE_LEVEL: Final = max(Feature).value
 """The level of this release."""
 
-FINISHED_LEVEL: Final = Feature.RELEASE_0_8.value
+FINISHED_LEVEL: Final = Feature.RELEASE_0_9.value
 """The level of a ring whose upgrade is finished."""
 
 RELEASES: Final = {
@@ -52,7 +53,8 @@ RELEASES: Final = {
     "0.5.0": 14,
     "0.6.0": 15,
     "0.7.0": 17,
-    VERSION: 18,
+    "0.8.0": 18,
+    VERSION: 19,
 }
 """The level of each release, the oldest first."""
 

@@ -1,5 +1,7 @@
 """The level of a ring rises when a member needs that, and keeps earlier releases out."""
 
+from dataclasses import replace
+
 import pytest
 
 from dynamokv.protocol.base import effects as e
@@ -24,6 +26,7 @@ from dynamokv.wire.messages.features import (
 from tests.protocol.membership.changing_ring import ChangingRing, in_order, record_of
 from tests.protocol.single_client import MEMBERS, RING, Asking, shown
 from tests.protocol.single_node import CLIENT, SingleNode, only, reply, sent
+from tests.ring.records import settled_record
 from tests.support.upgraded import founded_earlier
 
 KEEP = {"rollback_to": "0.3.0"}
@@ -63,7 +66,7 @@ def test_the_level_rises_only_when_a_member_needs_that(asker):
     assert record_of(member).versions == (before.epoch + 1,) * 2
     assert member.state.ring.may_use(Feature.FLOORS)
     assert not member.state.ring.wants_level
-    assert rollback_text(rollback(member.state)) == "rollback to 0.7.0: possible"
+    assert rollback_text(rollback(member.state)) == "rollback to 0.8.0: possible"
     ring.check()
 
 
@@ -89,9 +92,10 @@ def test_this_release_is_listed_with_its_level():
 @pytest.mark.parametrize(
     ("own", "of_peer", "level", "text"),
     [
-        ("", VERSION, 0, "0.7.0: possible"),
-        ("", VERSION, 17, "0.7.0: possible"),
-        ("", VERSION, 18, "0.7.0: not possible"),
+        ("", VERSION, 0, "0.8.0: possible"),
+        ("", VERSION, 18, "0.8.0: possible"),
+        ("", VERSION, 19, "0.8.0: not possible"),
+        ("0.8.0", VERSION, 18, "0.8.0: possible, and kept so"),
         ("", "0.7.0", 16, "0.7.0: possible, and kept so"),
         ("0.7.0", VERSION, 17, "0.7.0: possible, and kept so"),
         ("0.5.0", VERSION, RAISED_LEVEL, "0.5.0: possible, and kept so"),
@@ -290,9 +294,15 @@ def test_a_client_learns_of_the_level_in_a_format_that_it_reads():
     assert "0.6.0" in why_too_old(lone.state.ring.record, 14)
 
 
-def test_a_client_of_0_7_gets_the_format_of_its_release():
+def test_a_client_gets_the_format_of_its_release():
     gossip = with_level(FEATURE_LEVEL).node.life.gossip
-    assert [gossip.topology_for(CLIENT, level)[0] for level in (17, 18)] == [6, 7]
+    assert [gossip.topology_for(CLIENT, level)[0] for level in (17, 18, 19)] == [6, 7, 8]
+
+
+def test_a_client_of_0_8_gets_no_more_than_five_voters():
+    record = replace(settled_record(7, n=7), level=FEATURE_LEVEL)
+    gossip = SingleNode(topology=record.with_voters(record.region_of)).node.life.gossip
+    assert [len(decode(gossip.topology_for(CLIENT, it)).voters) for it in (18, 19)] == [5, 7]
 
 
 @pytest.mark.parametrize(

@@ -32,6 +32,7 @@ LAST_TAGS: Final = {
     "0.5.0": 146,
     "0.6.0": 155,
     "0.7.0": 157,
+    "0.8.0": 177,
 }
 """Tags are append-only, so a release knows the messages up to this one."""
 

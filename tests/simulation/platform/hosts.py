@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from dynamokv import limits
 from dynamokv.config import parsing
-from dynamokv.ring.record import VOTERS_MAX, MemberState
+from dynamokv.ring.record import USUAL_VOTERS, MemberState
 from dynamokv.runtime.process.seeds import SeedLookUps
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
@@ -156,7 +156,7 @@ class SimulatedHosts:
             return "its members are not those of the hosts"
         if any(record.moves) or record.replicas < min(record.n, len(members)):
             return "partitions move, or lack owners"
-        if len(record.voters) < min(VOTERS_MAX, (len(members) - 1) | 1):
+        if len(record.voters) < min(USUAL_VOTERS, (len(members) - 1) | 1):
             return "it has too few voters"
         return next(differing_owners(members), "")
 

@@ -510,7 +510,7 @@ class Changes:
         be more."""
         up = self.state.peers.up
         kept = {it for it in after.voters if not self._is_silent(it, limits.VOTER_SECONDS, now)}
-        # ``voters_of`` lists the members that may vote, and ``choose_voters`` picks up to five.
+        # ``voters_of`` lists the members that may vote, and ``choose_voters`` picks among them.
         able = {it for it in voters_of(after) if it in up or it in kept}
         # If the voters change anyway, none is chosen that is down.
         if able & up and choose_voters(after, able) != after.voters:

@@ -10,7 +10,8 @@ Rules:
       directory was copied (``joining/remembered.py``).
     - A client or worker gets the record in a format that its release reads. Releases before 0.8
       refuse more owners than ``n``, so they get the higher number until a lowering has ended. That
-      is safe, because they too count a quorum among the owners.
+      is safe, because they too count a quorum among the owners. Those before 0.9 get five voters at
+      most, and call none of them for a vote.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.features import needed_level
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import USUAL_VOTERS, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.ring.regions import without_regions
 from dynamokv.types import NodeId
@@ -75,7 +76,10 @@ class TopologyGossip:
         # With the level, a client passes over the members that the ring refuses.
         needed = min(needed_level(topology)[0], level) if level >= Feature.RING_LEVELS else 0
         n = topology.n if needed >= Feature.CHANGE_OF_N else topology.widest
-        shown = replace(topology, n=n, context_key=b"", clears=(), fences=(), level=int(needed))
+        voters = topology.voters[: None if needed >= Feature.MORE_VOTERS else USUAL_VOTERS]
+        shown = replace(
+            topology, n=n, voters=voters, context_key=b"", clears=(), fences=(), level=int(needed)
+        )
         return encode(shown)
 
     def on_known_epoch(self, peer: bytes, message: KnownEpoch) -> list[Effect]:

@@ -1,0 +1,47 @@
+"""Majorities across zones: how many copies, or voters, outlive the loss of any one zone.
+
+Both are spread evenly over the zones (``quotas.py``). A majority outlives a zone that has fewer
+than half of them. With zones of 2, 1 and 1 members, three copies do, but four do not.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+from typing import Protocol
+
+from dynamokv import limits
+from dynamokv.types import NodeId
+
+
+class Placed(Protocol):
+    """A member, as far as zones are concerned."""
+
+    @property
+    def node_id(self) -> NodeId: ...
+
+    @property
+    def zone(self) -> str:
+        """Empty for a member that is a zone of its own."""
+
+
+def safe_counts(members: Iterable[Placed], counts: Iterable[int]) -> list[int]:
+    """Those of the counts that outlive any zone. All of them do no harm if three do not either."""
+    sizes = Counter(member.zone or member.node_id for member in members).values()
+
+    def outlives(count: int) -> bool:
+        return sum([min(size, (count - 1) // 2) for size in sizes]) >= count
+
+    is_at_stake = outlives(limits.SAFE_COPIES)
+    return [it for it in counts if it <= limits.SAFE_COPIES or outlives(it) or not is_at_stake]
+
+
+def fatal_zone(members: Iterable[Placed], group: Collection[NodeId]) -> str:
+    """A zone without which these members have no majority; empty if there is none."""
+    sizes = Counter(it.zone for it in members if it.zone and it.node_id in group)
+    return next((zone for zone, size in sizes.most_common(1) if 2 * size >= len(group)), "")
+
+
+def odd(count: int) -> int:
+    """The smallest number of copies whose majority outlives as many failures as that of these."""
+    return (count - 1) | 1
