@@ -177,6 +177,8 @@ class AsyncManagement(AsyncStore):
                 ``zone`` and ``weight`` of new members, and in ``up`` the members that count as up
                 although they are down. If regrouping would move more afterwards, ``regrouping``
                 has ``copies``, ``moving`` and ``of`` for that, and the ``owner_sets`` at its end.
+                ``caveats`` has a text for each region in which copies would be left out, or would
+                make one zone indispensable.
                 A member before 0.8 answers only with these three and ``regrouping``.
 
         Raises:
@@ -368,6 +370,8 @@ class BlockingManagement(BlockingStore):
                 ``zone`` and ``weight`` of new members, and in ``up`` the members that count as up
                 although they are down. If regrouping would move more afterwards, ``regrouping``
                 has ``copies``, ``moving`` and ``of`` for that, and the ``owner_sets`` at its end.
+                ``caveats`` has a text for each region in which copies would be left out, or would
+                make one zone indispensable.
                 A member before 0.8 answers only with these three and ``regrouping``.
 
         Raises:

@@ -74,6 +74,7 @@ def plan(arguments: argparse.Namespace) -> int:
     lines = [f"{moves['moving']} of {moves['of']} copies would move", *_receivers(moves)]
     if "assumes" in moves:  # a member of an earlier release does not say
         lines += [*_sizes(moves), _assumptions(moves["assumes"], joining=arguments.joining > 0)]
+    lines += moves.get("caveats", ())
     if later := moves.get("regrouping"):
         count, sets = later["moving"], later["owner_sets"]
         lines.append(f"regrouping would move {count} more, and leave {sets} sets of owners")

@@ -30,6 +30,7 @@ from dynamokv.protocol.replica.saved_trees import SavedTrees
 from dynamokv.protocol.replica.store import ReplicaStore
 from dynamokv.protocol.replica.trees import MerkleTrees
 from dynamokv.ring.consistent_hashing import position_of
+from dynamokv.ring.extra_copies import placed_n
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import home_of
 from dynamokv.types import Actor, NodeId
@@ -128,10 +129,10 @@ class NodeState(ProcessState):
         if not self.ring.owns_data:
             self.is_arriving = self.is_new = True
         elif self.is_new:
-            owner_sets = home_of(topology, self.node_id).owners
-            fewest = min([len(it) for it in owner_sets if self.node_id not in it] or [topology.n])
+            home = home_of(topology, self.node_id)
+            fewest = min([len(it) for it in home.owners if self.node_id not in it] or [topology.n])
             self.is_arriving &= fewest < topology.safe_n
-            self.is_new = fewest < topology.n
+            self.is_new = fewest < placed_n(home)
         held = filter(self.ring.holds, range(topology.partitions)) if self.node_id else ()
         self.trees.adopt(topology, held)
         self.saved_trees.load(self.dots.actor, topology.partitions)

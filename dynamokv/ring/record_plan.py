@@ -9,6 +9,7 @@ from typing import TypeAlias
 
 from dynamokv import limits
 from dynamokv.ring import planner
+from dynamokv.ring.extra_copies import placed_n
 from dynamokv.ring.record import MemberState, MovePhase, RingMember, RingRecord
 from dynamokv.ring.regions import Owners, Region, region_in, regions_in
 from dynamokv.types import NodeId
@@ -63,12 +64,13 @@ def in_each_region(record: RingRecord, plan: Callable[[Region], Moves]) -> Moves
     for name, region in regions_in(record).items():
         staying = {member.node_id for member in region.members if member.state is MemberState.UP}
         planned = plan(region) if staying else dict.fromkeys(range(record.partitions), ())
+        wanted = placed_n(region)
         plans[name] = {
             partition: following
             for partition, following in planned.items()
             if record.moves[partition] is None
             or region.moves[partition] is not None
-            or len(staying.intersection(region.owners[partition])) < record.n
+            or len(staying.intersection(region.owners[partition])) < wanted
         }
     found = {}
     for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
@@ -91,19 +93,18 @@ def plan_region(
     """The planner's moves within a region. A member that owns nothing yet gets partitions only
     while it can be reached. ``states``: in place of those in the record."""
     owning = {owner for owners in region.owners for owner in owners}
+    known = [it for it in region.members if it.node_id in up or it.node_id in owning]
+    n = placed_n(region._replace(members=tuple(known)))
     members = [
         candidate(member, durable=region.durable)._replace(down=member.node_id not in up)
-        for member in region.members
-        if member.node_id in up or member.node_id in owning
+        for member in known
     ]
     if states:
         members = [it._replace(state=states.get(it.node_id, it.state)) for it in members]
     moving = {partition for partition, move in enumerate(region.moves) if move is not None}
     pairs = zip(region.owners, region.moves, strict=True)
     owners = [owners if move is None else move.next_owners for owners, move in pairs]
-    moves = planner.plan(
-        members, owners, region.n, moves_max=len(owners), moving=moving, regroup=regroup
-    )
+    moves = planner.plan(members, owners, n, moves_max=len(owners), moving=moving, regroup=regroup)
     return {move.partition: move.owners for move in moves}
 
 
@@ -129,7 +130,7 @@ def has_share(record: RingRecord, node_id: NodeId) -> bool:
     members = [candidate(it, durable=record.durable) for it in region.members if record.may_own(it)]
     pairs = zip(region.owners, region.moves, strict=True)
     owners = [owners if move is None else move.next_owners for owners, move in pairs]
-    moves = planner.plan(members, owners, record.n, moves_max=len(owners))
+    moves = planner.plan(members, owners, placed_n(region), moves_max=len(owners))
     return any(node_id in move.owners for move in moves)
 
 

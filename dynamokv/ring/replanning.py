@@ -27,10 +27,12 @@ from __future__ import annotations
 from collections.abc import Set
 
 from dynamokv import limits
+from dynamokv.ring.extra_copies import placed_n
 from dynamokv.ring.planner import PlannedState
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_plan import in_each_region, plan_region, residents_of
 from dynamokv.ring.regions import Owners, Region
+from dynamokv.ring.zones import fatal_zone
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 
@@ -81,6 +83,7 @@ class Replanning:
         self.present = presence.up | presence.awaited
         self.residents = residents_of(record)
         self.departing = {m.node_id for m in record.members if m.state is not MemberState.UP}
+        self.placed_n = placed_n(record)
         self.safe_n = min(record.n, limits.SAFE_COPIES)
         self.exiting = self.departing & presence.exiting
         self.hurried = self.exiting & presence.urgent
@@ -127,15 +130,21 @@ class Replanning:
             owners = record.owners[partition]
             # An owner that is away keeps its place, if the others are a quorum without it.
             others = [owner for owner in owners if owner in avoided and owner not in chosen]
-            following = (*chosen, *others)[: record.n]
+            following = (*chosen, *others)[: self.placed_n]
             if not _has_quorum(following, self.presence.up):
                 following = tuple([owner for owner in chosen if owner not in avoided])
             loses_owner = not self.departing.isdisjoint(owners)
             is_enough = len(following) >= min(len(owners), self.safe_n) or not is_patient
-            helps = len(following) > len(owners) or (loses_owner and is_enough)
+            helps = self._gains(owners, following) or (loses_owner and is_enough)
             if helps and self._has_sources(owners):
                 found[partition] = following
         return found
+
+    def _gains(self, owners: Owners, following: Owners) -> bool:
+        """Whether these are more copies, and no extra one makes a zone indispensable."""
+        members, is_extra = self.record.members, len(following) > self.safe_n
+        is_riskier = is_extra and fatal_zone(members, following) and not fatal_zone(members, owners)
+        return len(following) > len(owners) and not is_riskier
 
     def _most_pressing(self, planned: dict[int, Owners]) -> dict[int, Owners]:
         """Without the moves that would take bandwidth from a hand-over."""
@@ -180,7 +189,7 @@ class Replanning:
         return following
 
     def _needs_move(self, owners: Owners) -> bool:
-        return len(owners) < self.record.n or not self.departing.isdisjoint(owners)
+        return len(owners) < self.placed_n or not self.departing.isdisjoint(owners)
 
     def _is_unsafe(self, owners: Owners) -> bool:
         return len(owners) < self.safe_n or not self.departing.isdisjoint(owners)

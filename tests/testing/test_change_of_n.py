@@ -38,6 +38,39 @@ def test_n_is_raised_and_lowered_by_members_and_clients(caplog):
     assert "changed from 3 to 9" in caplog.text
 
 
+def test_a_copy_that_would_make_a_zone_indispensable_is_left_out():
+    with Ring(4, zones=["north", "south", "west", "north"], partitions=8) as ring:
+        kv = ring.nodes_in("west")[0]
+        (caveat,) = kv.plan(n=4)["caveats"]
+        kv.change_n(4)
+        assert "'north'" in caveat
+        assert (kv.status()["advice"], owner_counts(kv)) == (caveat, {3})
+        ring.cut_off("north")
+        ring.advance(12)
+        kv.batch_put(ROWS).raise_for_errors()
+        ring.heal()
+        ring.add(zone="south")
+        kv.change_n(5)
+        assert (kv.status()["advice"], owner_counts(kv)) == ("", {5})
+
+
+def test_a_ring_of_seven_mends_itself_after_its_first_three_hosts_crash():
+    with Ring(3, n=9, partitions=8, remove_after=10) as ring:
+        hosts = [*ring, *(ring.add() for _ in range(4))]
+        hosts[3].change_n(9)
+        for host in hosts[:3]:
+            ring.crash(host)
+        ring.advance(60)
+        assert ring.add().status()["away"] == {}
+
+
+def test_a_ring_with_too_few_voters_names_the_cure():
+    with Ring(7, n=7, partitions=8, rollback_to="0.8.0") as ring:
+        status = ring[0].status()
+        assert sum(it["voter"] for it in status["members"].values()) == 5
+        assert "finish-upgrade" in status["advice"]
+
+
 @pytest.mark.parametrize("n", [True, "6", 0, 10, 4.0, None])
 def test_a_bad_n_is_refused(n):
     with Ring(1, partitions=8) as ring, pytest.raises(dynamokv.UsageError, match="1 to 9"):

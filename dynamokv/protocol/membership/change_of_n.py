@@ -13,8 +13,8 @@ Rules:
     - The ring needs ``Feature.CHANGE_OF_N``, which closes the way back to earlier releases. So the
       caller is told to raise the level only if ``n`` has to change, and nothing else is in the way.
     - A raise for which the members have no room is refused at once.
-    - A call ends when no partition has more than ``n`` owners in a region, and none fewer while
-      that region has more members. It waits for members that are down.
+    - A call ends when no partition has more than ``n`` owners in a region, and none lacks a copy
+      that the region would place. It waits for members that are down.
     - Only a waiting call is repeated. A change that is in the record needs no caller.
 """
 
@@ -31,6 +31,7 @@ from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
 from dynamokv.protocol.membership.plans import why_no_room, with_level
 from dynamokv.protocol.membership.replies import cannot_serve, done, give_up, refused
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.extra_copies import placed_by_region
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.wire.messages import JoinAnswer, ManageRequest, WantN
 from dynamokv.wire.messages.features import Feature
@@ -151,7 +152,8 @@ class ChangeOfN:
 
 
 def _owners_match(record: RingRecord) -> bool:
-    """Whether each partition has ``n`` owners in each region, or all the members that stay."""
+    """Whether each partition has its ``placed_n`` in each region, or all the members that stay."""
+    wanted = placed_by_region(record)
     staying = Counter(it.region for it in record.members if it.state is MemberState.UP)
     parts = [part for owners in set(record.owners) for part in record.by_region(owners).items()]
-    return all(min(record.n, staying[name]) <= len(owners) <= record.n for name, owners in parts)
+    return all(min(wanted[at], staying[at]) <= len(owners) <= wanted[at] for at, owners in parts)

@@ -21,6 +21,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.protocol.membership.agreeing.rooms import Rooms
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.extra_copies import caveats
 from dynamokv.ring.record import CHANGE_OF_N_LEVEL, MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import due_regions, plan_moves
 from dynamokv.ring.room import lacking, partition_bytes
@@ -81,6 +82,7 @@ def plan_of(
         "dropped": _copies_moved(changed, record, names)["moving"],
         "bytes": round(size * result["moving"]) if rooms.known else None,
         "fits": not lacks,
+        "caveats": caveats(changed),
         "lacking_bytes": {names[node_id]: count for node_id, count in lacks.items()},
         "assumes": {"n": after.n, "region": region, "zone": zone, "weight": weight, "up": down},
     }

@@ -1,4 +1,5 @@
-"""The advice to raise ``n``, for ``status``: what more copies would gain and cost.
+"""Advice on ``n``, for ``status``: what keeps copies from adding safety, or else what more copies
+would gain and cost.
 
 A member reads locally only the keys that it owns, or has borrowed. More copies save it reads from
 other hosts, but it has to store more of the ring's writes. One member judges that by its own recent
@@ -10,6 +11,7 @@ Rules:
       costs about as much as a read from other hosts. Workload B of YCSB passes, and A does not.
     - Only the callers of the member's own host count. A client owns no keys, whatever ``n`` is.
     - All data has to fit on each member, and ``change-n`` must be possible now.
+    - It advises no copy that the ring would leave out (``ring/extra_copies.py``).
 """
 
 from __future__ import annotations
@@ -18,8 +20,11 @@ from typing import TYPE_CHECKING, Final
 
 from dynamokv import limits
 from dynamokv.protocol.extensions.leases.traffic import WINDOW_SECONDS, Traffic
-from dynamokv.ring.record import MemberState
+from dynamokv.ring.extra_copies import caveats, placed_n, takers_of
+from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record_plan import home_of
 from dynamokv.ring.room import lacking_for_all, partition_bytes
+from dynamokv.ring.zones import odd
 from dynamokv.wire.messages.features import Feature
 
 if TYPE_CHECKING:
@@ -33,14 +38,31 @@ SAVED_SHARE_MIN: Final = 1 / 5
 
 
 def advice(core: MemberNode) -> str:
+    """What the operator should know or do about the copies; mostly empty."""
+    if (record := core.state.ring.topology) is None:
+        return ""
+    return "; ".join([*caveats(record), *_too_few_voters(record)]) or _to_raise_n(core, record)
+
+
+def _too_few_voters(record: RingRecord) -> list[str]:
+    copies = max(map(len, record.owners))
+    text = (
+        f"keys survive {(copies - 1) // 2} crashes, but the {record.voters_max} voters do not, and "
+        "no member could then join or be removed: upgrade all members, and run "
+        "`python -m dynamokv finish-upgrade`"
+    )
+    return [text] if odd(copies) > record.voters_max else []
+
+
+def _to_raise_n(core: MemberNode, record: RingRecord) -> str:
     """What a larger ``n`` would gain and cost, and how to get it; empty if that would not pay."""
     state, traffic = core.state, core.read_leases.recent_traffic()
-    record, rooms = state.ring.topology, core.life.changes.rooms.known
-    if record is None or traffic.not_owned < SAVED_MIN or any(record.moves):
+    rooms = core.life.changes.rooms.known
+    if traffic.not_owned < SAVED_MIN or any(record.moves):
         return ""
-    staying = [it for it in record.members if it.state is MemberState.UP]
-    members = sum(it.region == state.ring.region for it in staying)
-    n = min(members, limits.REPLICAS_MAX // max(1, len(record.regions)))
+    home = home_of(record, state.node_id)
+    members = len(takers_of(home))
+    n = min(members, placed_n(home._replace(n=limits.REPLICAS_MAX // max(1, len(record.regions)))))
     owned = sum(state.node_id in it for it in record.owners) / record.partitions
     if n <= record.n or n < limits.SAFE_COPIES or not owned:
         return ""

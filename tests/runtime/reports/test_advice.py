@@ -51,6 +51,15 @@ def test_a_member_that_owns_every_key_saves_nothing():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("zones", "advised"), [("abca", None), ("abcaab", 5)])
+def test_no_copy_is_advised_that_would_make_a_zone_indispensable(zones, advised):
+    with ring_of(len(zones), zones=list(zones)) as ring:
+        read(ring[0])
+        text = advice_of(ring[0])
+        assert f"--n {advised}" in text if advised else not text
+
+
+@pytest.mark.slow
 def test_the_advice_names_gain_cost_and_command_and_ends_with_its_traffic(monkeypatch, capsys):
     with ring_of() as ring:
         node, client = ring[0], ring.client()

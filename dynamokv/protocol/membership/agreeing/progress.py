@@ -20,6 +20,7 @@ from dynamokv.protocol.membership.health.alerts import why_undecidable
 from dynamokv.protocol.membership.leaving.lost_owners import lost_members, without_quorum
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.extra_copies import placed_by_region
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_plan import Moves
 from dynamokv.ring.regions import have_all_writes
@@ -43,14 +44,15 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
     topology = life.state.ring.topology
     if topology is None:
         return {}
-    waiting = _waiting(life)
+    waiting, wanted = _waiting(life), placed_by_region(topology)
+    fewest = min(wanted.values())
     # By member, the number of partitions that move to it, and of those that it drops as surplus.
     coming, dropping = Counter[NodeId](), Counter[NodeId]()
     for partition, following in (_begun(topology) | waiting).items():
         owners = topology.owners[partition]
         coming.update(set(following).difference(owners))
-        if len(owners) > topology.n:
-            surplus = [it for it in topology.by_region(owners).values() if len(it) > topology.n]
+        if len(owners) > fewest:
+            surplus = [it for at, it in topology.by_region(owners).items() if len(it) > wanted[at]]
             dropping.update(set[NodeId]().union(*surplus).difference(following))
     owned = Counter(owner for owners in topology.owners for owner in owners)
     rows = _rows_of_partition(life.state)
