@@ -36,6 +36,11 @@ from dynamokv.wire.stored.keys import partition_of
 PAUSE_SECONDS: Final = 0.05
 """Time between two attempts. One that finds its owners down sends nothing."""
 
+BACKOFF_SHARE: Final = 1 / 4
+BACKOFF_SECONDS_MAX: Final = 0.5
+"""A repeated write of an atomic key costs a whole round of Paxos. So while such writes keep
+failing, their pause grows to this share of the time since the first failure."""
+
 LAST_ATTEMPT_SECONDS: Final = 0.25
 """No retry begins with less time than this. An attempt that timed out would turn "not applied" into
 "perhaps applied"."""
@@ -137,6 +142,7 @@ class Retries:
         self.due = inf
         self._state = state
         self._closed_at = inf  # the last request id before ``close``
+        self._failing_since = self._failing_until = -inf  # of repeated atomic writes
         # By ticket, the original deadline of each call that has waited at least once.
         self._deadlines: OrderedDict[int, float] = OrderedDict()
 
@@ -181,11 +187,21 @@ class Retries:
             # process, and would return here for ever. It gets the original failure.
             is_own = call.id > self._closed_at and getattr(call.request, "again", False)
             return [Reply(ticket, failure if is_own else call.failure)]
+        if call.failure.code == m.FailedCode.REPEAT:
+            turn = max(turn, min(self._backed_off(now), call.deadline - LAST_ATTEMPT_SECONDS))
         self.waiting[ticket] = call._replace(deadline=deadlines.setdefault(ticket, call.deadline))
         # Resetting ``idle_until`` makes the node work out anew when it has to wake up.
         self.due, state.deadlines.idle_until = min(self.due, turn), -inf
         state.load.admission.enter(call.id, now, message_bytes(call.request), reads=False)
         return []
+
+    def _backed_off(self, now: float) -> float:
+        """When to repeat an atomic write. Each repetition is a new call, so all share one pause."""
+        if now > self._failing_until:
+            self._failing_since = now
+        turn = now + min(BACKOFF_SHARE * (now - self._failing_since), BACKOFF_SECONDS_MAX)
+        self._failing_until = turn + LAST_ATTEMPT_SECONDS
+        return turn
 
     def release(self, now: float) -> list[Effect]:
         """Begin the next attempt of each waiting call. If too little time is left, or the caller

@@ -206,6 +206,22 @@ def test_an_atomic_write_under_way_is_repeated_if_that_can_tell_its_outcome(caus
         assert failed(client.after(0.1)) == FailedCode.REPEAT
 
 
+def test_an_atomic_write_that_keeps_failing_is_repeated_ever_more_slowly() -> None:
+    """While a move waited for a wrong clock, each call made twenty rounds of Paxos a second."""
+    client = Asking(restart_seconds=100.0)
+
+    def pause_after_failure() -> int:
+        [(owner, sent_one)] = sent(m.AtomicRequest, client.step(e.Request(1, increment(1)))).items()
+        client.receive(owner, m.Failed.because(sent_one.id, FailedCode.INDETERMINATE, ""))
+        return next(count for count in range(1, 99) if not no_reply(client.after(0.051)))
+
+    pauses = [pause_after_failure() for _ in range(20)]
+    assert pauses == sorted(pauses)
+    assert (pauses[0], pauses[-1]) == (1, 10)
+    client.after(1.0)
+    assert pause_after_failure() == 1
+
+
 @pytest.mark.slow
 def test_a_waiting_call_holds_its_place_until_it_is_cancelled() -> None:
     lone = member(up=[], in_flight_max=1)
