@@ -36,13 +36,12 @@ class MoveRate:
         self._moves: tuple[PartitionMove | None, ...] = ()  # those of the present topology
         # For each topology that has brought progress: its time, and all work done until then.
         self._steps: deque[tuple[float, float]] = deque(maxlen=STEPS)
-        # The waiting moves, if they are known, and the members that were up then.
-        self._waiting: tuple[Moves, frozenset[NodeId]] | None = None
+        # The last plan: its record, the members that were up, and its moves, begun or not.
+        self._plan: tuple[RingRecord, frozenset[NodeId], Moves] | None = None
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         topology, now = self._ring.topology, self._clock.monotonic()
         before, self._moves = self._moves, topology.moves if topology is not None else ()
-        self._waiting = None
         if (
             topology is None or not any(before) or not any(self._moves)
         ):  # moves begin, or have ended
@@ -52,12 +51,17 @@ class MoveRate:
             self._steps.append((now, self._steps[-1][1] + done))
 
     def waiting(self, up: Set[NodeId]) -> Moves:
-        """The moves that have yet to begin. They are planned once for each topology."""
-        if self._waiting is None or self._waiting[1] != up:
-            record = self._ring.record
-            moves = plan_moves(record, up)
-            self._waiting = {p: it for p, it in moves.items() if not record.moves[p]}, frozenset(up)
-        return self._waiting[0]
+        """The moves that have yet to begin. A plan holds up requests, so it is kept for as long as
+        partitions move among the same members."""
+        record = self._ring.record
+        if self._plan is None or self._plan[1] != up or not _goes_on(self._plan[0], record):
+            self._plan = record, frozenset(up), begun(record) | plan_moves(record, up)
+        old, _, moves = self._plan
+        return {
+            p: following
+            for p, following in moves.items()
+            if not record.moves[p] and record.owners[p] == old.owners[p]
+        }
 
     def per_second(self) -> float | None:
         """Partitions per second; None until one has made a step."""
@@ -71,6 +75,17 @@ class MoveRate:
         """Until all moves have ended, and this many that have not begun, at the present rate."""
         rate = self.per_second()
         return (waiting + sum(map(_work, filter(None, self._moves)))) / rate if rate else None
+
+
+def begun(record: RingRecord) -> Moves:
+    """The moves of a record."""
+    return {partition: move.next_owners for partition, move in enumerate(record.moves) if move}
+
+
+def _goes_on(old: RingRecord, record: RingRecord) -> bool:
+    """Whether a record is this one, or a later step of the same change."""
+    is_alike = (record.members, record.regions, record.n) == (old.members, old.regions, old.n)
+    return record is old or (is_alike and any(record.moves))
 
 
 def _work(move: PartitionMove) -> float:

@@ -12,19 +12,21 @@ Rules:
 
 from __future__ import annotations
 
-from collections import Counter
-from typing import Any, Final
+from collections import Counter, defaultdict
+from functools import cached_property
+from typing import Any, Final, TypeAlias
 
 from dynamokv.errors import recover_advice
+from dynamokv.protocol.membership.agreeing.move_rate import begun
 from dynamokv.protocol.membership.health.alerts import why_undecidable
 from dynamokv.protocol.membership.leaving.lost_owners import lost_members, without_quorum
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.extra_copies import placed_by_region
-from dynamokv.ring.record import MemberState, RingRecord
+from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import Moves
-from dynamokv.ring.regions import have_all_writes
-from dynamokv.ring.room import RoomLedger
+from dynamokv.ring.regions import Owners, have_all_writes
+from dynamokv.ring.room import RoomLedger, lacking_for_all
 from dynamokv.types import NodeId
 from dynamokv.wire.status import StatusOfChange
 
@@ -35,6 +37,12 @@ _CHANGES: Final = {
 }
 
 _DROPPING: Final = "dropping copies"
+_WRONG_CLOCK: Final = (
+    "whose clock is wrong, so that copies of recent writes are refused: synchronize the clocks of "
+    "the hosts"
+)
+
+_ByRole: TypeAlias = defaultdict[tuple[NodeId, bool], set[NodeId]]
 
 
 def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
@@ -48,7 +56,7 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
     fewest = min(wanted.values())
     # By member, the number of partitions that move to it, and of those that it drops as surplus.
     coming, dropping = Counter[NodeId](), Counter[NodeId]()
-    for partition, following in (_begun(topology) | waiting).items():
+    for partition, following in (begun(topology) | waiting).items():
         owners = topology.owners[partition]
         coming.update(set(following).difference(owners))
         if len(owners) > fewest:
@@ -57,6 +65,7 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
     owned = Counter(owner for owners in topology.owners for owner in owners)
     rows = _rows_of_partition(life.state)
     rate, moving = life.move_rate.per_second(), sum(map(bool, topology.moves)) + len(waiting)
+    obstacles, seconds_left = _Obstacles(life, waiting), life.move_rate.seconds_left(len(waiting))
     found: dict[str, StatusOfChange] = {}
     for member in topology.members:
         node_id, change = member.node_id, _CHANGES[member.state]
@@ -68,20 +77,16 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
             left, change = dropping[node_id], _DROPPING
         else:
             continue
-        blocked = blocked_by(life, node_id, leaves=change != _CHANGES[MemberState.UP])
+        blocked = obstacles.of(node_id, leaves=change != _CHANGES[MemberState.UP])
         found[node_id.hex()] = {
             "change": change,
             "partitions": left,
             "rows": None if rows is None else round(left * rows),
             "rows_per_second": rate * min(1, left / moving) * rows if rate and rows else None,
-            "seconds_left": None if blocked else life.move_rate.seconds_left(len(waiting)),
+            "seconds_left": None if blocked else seconds_left,
             "blocked_by": blocked,
         }
     return found
-
-
-def _begun(record: RingRecord) -> Moves:
-    return {partition: move.next_owners for partition, move in enumerate(record.moves) if move}
 
 
 def _waiting(life: Lifecycle) -> Moves:
@@ -106,56 +111,100 @@ def _rows_of_partition(state: NodeState) -> float | None:
 
 def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
     """What the partitions of this member wait for; empty while they make progress."""
-    state, topology = life.state, life.state.ring.record
-    if undecided := why_undecidable(state):
-        return undecided
-    if hints := life.changes.hint_reports.hints_left(node_id):
-        text = f"it has {hints:,} hints to hand on, which may be the only copies of writes"
-        cure = ": start it; remove it from the ring if it is permanently gone"
-        return text if node_id in state.peers.up else text + cure
-    lost = lost_members(topology)
-    # The partitions whose remaining owners may lack an acknowledged write.
-    if incomplete := without_quorum(topology, lost):
-        return (
-            f"{len(incomplete)} partitions have too few owners to copy from: start the members "
-            f"that are down; {recover_advice(state.contact)}"
-        )
-    # This member's store is at its size limit, so it cannot take partitions.
-    if (bound := state.health.memory_full) and node_id == state.node_id and not leaves:
-        return bound.text
-    return _awaited(life, node_id, leaves=leaves)
+    return _Obstacles(life, _waiting(life)).of(node_id, leaves=leaves)
 
 
-def _awaited(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
-    """Names the members that the moves of this one wait for: because they are down, their disks
-    refuse writes, or they have no room."""
-    state, topology, rooms = life.state, life.state.ring.record, life.changes.rooms
-    lost, waiting = lost_members(topology), _waiting(life)
-    ledger = RoomLedger(topology, rooms.known)
-    working = state.peers.up - state.peers.full - lost
-    needed, crowded = set[NodeId](), set[NodeId]()
-    for partition, following in (_begun(topology) | waiting).items():
-        owners = topology.owners[partition]
-        new = set(following).difference(owners)
-        if node_id not in (owners if leaves else new):
-            continue
-        if partition in waiting and not leaves:
-            new = {node_id}  # the move can go around the others
-        needed |= new
+class _Obstacles:
+    """What the moves of a ring wait for, found in one pass for all members."""
+
+    def __init__(self, life: Lifecycle, waiting: Moves) -> None:
+        state, record = life.state, life.state.ring.record
+        self._life, self._lost = life, lost_members(record)
+        self._working = state.peers.up - state.peers.full - self._lost
+        self._wrong_clocks = life.reach.vitals.wrong_clocks()
+        # By member, and whether it gives the partitions or takes them: those that its moves need,
+        # those whose clocks matter to them, and those without room for them.
+        self._needed: _ByRole = defaultdict(set)
+        self._involved: _ByRole = defaultdict(set)
+        self._crowded: _ByRole = defaultdict(set)
+        moves = begun(record) | waiting
+        if self._wrong_clocks or not self._working.issuperset(record.region_of):
+            kinds = {(record.owners[p], following, p in waiting) for p, following in moves.items()}
+            for kind in kinds:
+                self._note_members(*kind)
+        rooms = life.changes.rooms.known
+        has_stopped = any(it.large or it.stopped for it in rooms.values())
+        if moves and (has_stopped or lacking_for_all(record, rooms)):
+            self._note_rooms(moves)
+
+    def _note_members(self, owners: Owners, following: Owners, is_waiting: bool) -> None:
+        record, working = self._life.state.ring.record, self._working
+        new, old = set(following).difference(owners), set[NodeId]()
         # The owners count only if those that work may lack an acknowledged write, or are no quorum.
-        if not have_all_writes(topology, owners, working):
-            needed.update(owners)
-        parts = topology.by_region(following).values()
+        if not have_all_writes(record, owners, working):
+            old.update(owners)
+        parts = record.by_region(following).values()
         if any(2 * len(working.intersection(part)) <= len(part) for part in parts):
-            needed.update(following)
-        crowded.update(it for it in new if rooms.is_stopped(partition, [it]))
-        if not ledger.book(partition, tuple(new)):
-            crowded |= ledger.lacks(partition, new)
-    if down := sorted(map(state.ring.address_of, needed - lost - state.peers.up)):
-        return f"waits for {', '.join(down)}, which cannot be reached"
-    if full := sorted(map(state.ring.address_of, (needed - lost) & state.peers.full)):
-        return f"waits for {', '.join(full)}, whose disk refuses writes: free space there"
-    return rooms.awaited(crowded)
+            old.update(following)
+        for member in (*owners, *new):
+            gives = member not in new
+            # A move that has not begun can go around the other new owners.
+            self._needed[member, gives] |= old | (new if gives or not is_waiting else {member})
+            self._involved[member, gives].update(owners, new)
+
+    def _note_rooms(self, moves: Moves) -> None:
+        record, rooms = self._life.state.ring.record, self._life.changes.rooms
+        ledger = RoomLedger(record, rooms.known)
+        for partition, following in moves.items():
+            owners = record.owners[partition]
+            new = set(following).difference(owners)
+            crowded = {
+                it
+                for it in new
+                if rooms.is_stopped(partition, [it]) or not ledger.book(partition, (it,))
+            }
+            for member in (*owners, *new) if crowded else ():
+                gives = member not in new
+                needs_all = gives or record.moves[partition]
+                self._crowded[member, gives] |= crowded if needs_all else crowded & {member}
+
+    @cached_property
+    def _of_all(self) -> str:
+        """Why no move can end."""
+        state = self._life.state
+        # The partitions whose remaining owners may lack an acknowledged write.
+        if self._lost and (incomplete := without_quorum(state.ring.record, self._lost)):
+            return (
+                f"{len(incomplete)} partitions have too few owners to copy from: start the members "
+                f"that are down; {recover_advice(state.contact)}"
+            )
+        return ""
+
+    def of(self, node_id: NodeId, *, leaves: bool) -> str:
+        """``blocked_by``."""
+        state, role = self._life.state, (node_id, leaves)
+        if undecided := why_undecidable(state):
+            return undecided
+        if hints := self._life.changes.hint_reports.hints_left(node_id):
+            text = f"it has {hints:,} hints to hand on, which may be the only copies of writes"
+            cure = ": start it; remove it from the ring if it is permanently gone"
+            return text if node_id in state.peers.up else text + cure
+        if self._of_all:
+            return self._of_all
+        # This member's store is at its size limit, so it cannot take partitions.
+        if (bound := state.health.memory_full) and node_id == state.node_id and not leaves:
+            return bound.text
+        needed = self._needed[role] - self._lost
+        causes = (
+            (needed - state.peers.up, "which cannot be reached"),
+            (needed & state.peers.full, "whose disk refuses writes: free space there"),
+            (self._involved[role] & self._wrong_clocks, _WRONG_CLOCK),
+        )
+        for members, cause in causes:
+            if members:
+                names = ", ".join(sorted(map(state.ring.address_of, members)))
+                return f"waits for {names}, {cause}"
+        return self._life.changes.rooms.awaited(self._crowded[role])
 
 
 def filling(life: Lifecycle) -> dict[str, Any] | None:
@@ -170,7 +219,8 @@ def filling(life: Lifecycle) -> dict[str, Any] | None:
     # start, so their values from when the copying ``began`` are taken off.
     rows = state.counters["repaired_by_exchange_fetched"] - copies.rows_before
     size = state.counters["copied_bytes"] - copies.bytes_before
-    waiting, blocked = _waiting(life), blocked_by(life, state.node_id, leaves=False)
+    waiting = _waiting(life)
+    blocked = _Obstacles(life, waiting).of(state.node_id, leaves=False)
     sources = {owner for partition in new for owner in state.ring.owners[partition]}
     return {
         "replaces": False,

@@ -64,6 +64,13 @@ class VitalSigns(Mechanism):
         # The lower median is above 0 only if more than half of the leads are.
         return leads[(len(leads) - 1) // 2] if leads else 0
 
+    def wrong_clocks(self) -> set[bytes]:
+        """The members that refuse this one's writes, or whose writes it refuses. If most of the
+        others are such, it is this member instead."""
+        known = self.ahead_ms.keys() | self._own_lead_ms.keys()
+        apart = {it for it in known if self.ahead_ms.get(it) or self._own_lead_ms.get(it)}
+        return {self._state.node_id} if 2 * len(apart) > len(known) else apart
+
     def why_ahead(self) -> str:
         """The same as a text for operators."""
         if not self.own_lead_ms:

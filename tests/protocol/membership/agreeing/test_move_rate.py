@@ -5,6 +5,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.protocol.membership.agreeing.move_rate import JOINT_WORK
+from dynamokv.wire.messages.vitals import ClockLead
 from tests.protocol.fakes import Store
 from tests.protocol.repair.anti_entropy.pair import held, row
 from tests.protocol.repair.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
@@ -43,6 +44,19 @@ def test_the_time_left_grows_while_nothing_moves_and_is_unknown_while_blocked():
     source.wait(2.0)
     assert change(source)["seconds_left"] == pytest.approx(2 * before, rel=0.1)
     source.step(e.PeerDown(NEW))
+    assert change(source)["seconds_left"] is None
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_a_move_names_the_wrong_clock_that_it_waits_for(is_own):
+    """It promised an end within seconds, for as long as the clock was wrong."""
+    source, ring, others = source_of_four_moves()
+    source.learn(ring.joint(others))
+    me, peers = source.state.node_id, source.state.peers.up - {source.state.node_id}
+    for peer in peers:
+        source.receive(peer, ClockLead(60_000 if is_own or peer == NEW else 0))
+    address = source.state.ring.address_of(me if is_own else NEW)
+    assert change(source)["blocked_by"].startswith(f"waits for {address}, whose clock")
     assert change(source)["seconds_left"] is None
 
 
