@@ -36,6 +36,14 @@ Rules:
       So is one that has just returned, because it may not have reported a doubt yet.
     - One that was given up stays missing for the members that were away with it. No move has
       restored what it held as a hint, so they may have the only copies.
+    - That ends whenever such a member is *covered*: the missing holders and the given-up ones are
+      together less than its quorum, so that it could be removed but for the time. Each of its
+      writes is then on a sound holder, and it counts as having gone away only now. If the write was
+      on a quorum of owners, each move leaves it on a quorum of the next ones. If hints counted,
+      handoff and anti-entropy spread it, as after any removal. Otherwise hosts that die one by one
+      would add up to a quorum, although they were never missing together.
+    - Releases before 0.9 count given-up members for ever. So their count holds only until this
+      member, or a later release that tells it, knows better.
     - With regions, the time counts only while most members of the absent one's region are reached,
       and the numbers above are those of each region. So a broken link removes nobody.
     - Members without a data directory have a rule of their own (``agreeing/changes.py``).
@@ -82,9 +90,9 @@ class Removals:
         self._addresses: dict[NodeId, str] = {}  # of those away: a removal takes them off the ring
         self._returned_at: dict[NodeId, float] = {}
         # For each member that is away: the holders that went away too, and have not returned, and
-        # how many more had been given up before this process started.
+        # how many more had been given up before this process started. Both since it was covered.
         self._away_with: dict[NodeId, set[NodeId]] = {}
-        self._given_up_earlier: dict[NodeId, int] = {}
+        self._given_up_earlier: dict[NodeId, tuple[bool, int]] = {}  # whether exact, and how many
         self._quorum_then: dict[NodeId, int] = {}  # the write quorum when each went away
         self._logged: dict[NodeId, str] = {}  # why each overdue member stays, as last logged
         self._displaced = state.peers.displaced
@@ -125,7 +133,7 @@ class Removals:
             for peer in gone
         ]
         is_cut_off = self._count(record, now)
-        self._note_away_with(record)
+        self._note_away_with(record, now)
         before, self._logged = self._logged, {}
         for peer in self._away_since:
             if is_cut_off or self._seconds_left(peer, now) <= 0:
@@ -152,7 +160,7 @@ class Removals:
         self._ticked_at = now
         return is_cut_off
 
-    def _note_away_with(self, record: RingRecord) -> None:
+    def _note_away_with(self, record: RingRecord, now: float) -> None:
         """Remember with whom each absent member could have formed a write quorum."""
         away, region_of = self._away(record, also=self._displaced), record.region_of
         absent = self._holders(record) - (self.state.peers.up - self._displaced) if away else set()
@@ -167,6 +175,19 @@ class Removals:
         self._quorum_then = {it: self._quorum_of(record, it) for it in away}
         earlier = self._given_up_earlier
         self._given_up_earlier = {peer: earlier[peer] for peer in away if peer in earlier}
+        missing = absent and absent | self._missing(record, now)
+        for peer in away:
+            if self._is_covered(record, peer, missing | {peer}):
+                self._away_with[peer], self._given_up_earlier[peer] = set(), (True, 0)
+                present = replicas_needed(Consistency.QUORUM, min(record.replicas, record.n))
+                self._quorum_then[peer] = max(self._quorum_then[peer], present)
+
+    def _is_covered(self, record: RingRecord, peer: NodeId, missing: set[NodeId]) -> bool:
+        """Whether each write that this member has acknowledged is on a holder that is not missing,
+        and was not given up."""
+        spare = self._quorum_of(record, peer) - 1 - self._given_up(peer, besides=missing)
+        most = max(map(len, record.by_region(missing).values()), default=0)
+        return most <= spare and not without_quorum(record, missing)
 
     def _quorum_of(self, record: RingRecord, peer: NodeId) -> int:
         """The fewest holders of a write that this absent member has acknowledged."""
@@ -177,7 +198,7 @@ class Removals:
     def _given_up(self, peer: NodeId, besides: Collection[NodeId] = ()) -> int:
         """How many holders that were away with this member have been given up."""
         gone = self._away_with.get(peer, set()).difference(self.state.ring.member_ids, besides)
-        return len(gone) + self._given_up_earlier.get(peer, 0)
+        return len(gone) + self._given_up_earlier.get(peer, (False, 0))[1]
 
     def _tell_returned(self, now: float) -> list[Effect]:
         """Tell the members that have just returned for how long each absent one has been away, how
@@ -189,7 +210,11 @@ class Removals:
             for member, since in self._away_since.items()
             if self._is_declared_down(member)
         ]
-        losses = [GivenUp(it, count) for it in self._away_with if (count := self._given_up(it))]
+        losses = [
+            GivenUp(it, count)
+            for it in self._away_with
+            if (count := self._given_up(it)) or it in self._given_up_earlier
+        ]
         quorums = [QuorumThen(*it) for it in self._quorum_then.items()]
         news: dict[Feature, Sequence[Absence | GivenUp | QuorumThen]] = {
             Feature.HAND_OVER: absences,
@@ -212,12 +237,12 @@ class Removals:
             self._away_since[member] = min(since, self._away_since[member])
         return []
 
-    def on_given_up(self, _: bytes, message: GivenUp) -> list[Effect]:
+    def on_given_up(self, sender: bytes, message: GivenUp) -> list[Effect]:
         """Take over how many holders were given up while that member was away."""
         member = NodeId(message.member)
         if member in self._away_with and member not in self.state.peers.seen_up:
-            known = self._given_up_earlier.get(member, 0)
-            self._given_up_earlier[member] = max(known, message.others)
+            told = self.state.features.supports(sender, Feature.MORE_VOTERS), message.others
+            self._given_up_earlier[member] = max(self._given_up_earlier.get(member, told), told)
         return []
 
     def on_quorum_then(self, _: bytes, message: QuorumThen) -> list[Effect]:
@@ -276,8 +301,7 @@ class Removals:
         # Every write quorum has an owner. So a write is at risk only if an owner is missing, or may
         # be among those that were away with this member.
         has_owner = given_up or self._away_with.get(peer) or missing & _owners(record)
-        spare = self._quorum_of(record, peer) - 1 - given_up
-        if peer not in missing or not has_owner or _is_survived(record, missing, spare):
+        if peer not in missing or not has_owner or self._is_covered(record, peer, missing):
             return ""
         if others := sorted(m.address for m in record.members if m.node_id in missing - {peer}):
             return (
@@ -347,13 +371,6 @@ def _owners(record: RingRecord) -> set[NodeId]:
 def _needed(record: RingRecord) -> set[NodeId]:
     """The members that vote, or own a partition."""
     return _owners(record).union(record.voters)
-
-
-def _is_survived(record: RingRecord, missing: set[NodeId], spare: int) -> bool:
-    """Whether every write that a quorum has acknowledged is on another member than these, if it can
-    do without ``spare`` of its holders in a region."""
-    most = max(map(len, record.by_region(missing).values()), default=0)
-    return most <= spare and not without_quorum(record, missing)
 
 
 def too_few_without(peers: Peers, record: RingRecord, node_id: NodeId) -> str:

@@ -129,6 +129,36 @@ def test_dead_hosts_are_removed_one_after_the_other(hosts, dead):
         until_well(ring, first, hosts - dead, "second")
 
 
+@pytest.mark.parametrize(
+    ("n", "gap", "restarts"), [(9, 0.4, False), (7, 0.4, False), (5, 0.7, False), (9, 0.7, True)]
+)
+def test_hosts_that_die_one_by_one_are_all_removed(n, gap, restarts):
+    """Those that had been removed added up to a quorum, so one dead host stayed an owner."""
+    with Ring(9, n=n, partitions=4, remove_after=2 * AFTER) as ring:
+        first, *others = ring.nodes
+        write(first, "first")
+        for host in others[:2:-1]:
+            ring.crash(host)
+            ring.advance(2 * AFTER * gap)
+            if restarts:
+                ring.crash(first)
+                ring.restart(first)
+        until_well(ring, first, 4)
+
+
+def test_a_host_that_died_in_a_smaller_ring_is_removed_after_a_later_one():
+    """It kept the quorum of three owners, which the later one filled for ever."""
+    with Ring(3, n=9, partitions=4, remove_after=6 * AFTER) as ring:
+        write(first := ring[0], "first")
+        ring.crash(ring[2])
+        hosts = [ring.add() for _ in range(3)]
+        ring.cluster.run_until(lambda: first.status()["replicas"] == 6, 3 * AFTER, every=0.5)
+        ring.advance(AFTER / 2)
+        ring.crash(hosts[0])
+        ring.advance(6 * AFTER)
+        until_well(ring, first, 4)
+
+
 def test_three_hosts_stay():
     with ring_of(3) as ring:
         ring.crash(ring[2])

@@ -11,6 +11,8 @@ from dynamokv.ring.service import GroupService
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.stops import GivenUp
 from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
 from tests.protocol.membership.leaving.test_hint_reports import KEYS, written_alone
@@ -19,6 +21,7 @@ from tests.protocol.membership.leaving.test_removals import (
     cut_off,
     is_gone,
     is_member,
+    removals,
     ring_of,
     why,
 )
@@ -187,6 +190,37 @@ def test_it_stays_after_a_member_that_was_away_with_it_has_been_given_up():
     leader = ring.leader()
     assert is_member(leader, owner)
     assert "has been given up" in why(leader, owner)
+
+
+@pytest.mark.slow
+def test_members_that_were_a_quorum_of_five_owners_with_it_count_after_their_removal():
+    ring, leader, *others = ring_of(8, n=5, partitions=1)
+    owner = next(it for it in others[::-1] if it.state.ring.owns_data)
+    fallbacks = [it for it in others if not it.state.ring.owns_data][-2:]
+    cut_off(ring, owner, *fallbacks)
+    ring.cluster.run(3.0)
+    remove(ring, fallbacks[0])
+    ring.cluster.run(3 * ENOUGH)
+    assert "has been given up" in why(leader, owner)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("knows_better", [False, True])
+def test_the_count_of_0_8_holds_unless_a_later_release_knows_better(knows_better):
+    """0.8.0 also counts the members whose removal was safe."""
+    ring, leader, old, *_, away = ring_of(5, n=5, remove_after=100.0)
+    ring.kill(away)
+    ring.cluster.run(ENOUGH)
+    ring.kill(leader)
+    for member in [old] if knows_better else ring.members:
+        removals(member)._tell_returned = lambda _: []
+    leader, peer = ring.back(leader), away.state.node_id
+    ring.cluster.run(2.5)
+    leader.state.features.levels[old.state.node_id] = Feature.RELEASE_0_8
+    removals(leader).on_given_up(old.state.node_id, GivenUp(peer, 4))
+    ring.cluster.run(ENOUGH)
+    risk = removals(leader)._risk(record_of(leader), peer, leader.clock.monotonic())
+    assert ("remove() it" in risk) != knows_better
 
 
 @pytest.mark.slow
