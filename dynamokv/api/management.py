@@ -134,7 +134,7 @@ class AsyncManagement(AsyncStore):
         what would move. To call a change off, change ``n`` back.
 
         After the first change, the ring refuses members of releases before 0.8. A call with the
-        present ``n`` changes nothing, and only waits for copies that are still to come or go.
+        present ``n`` has the voters confirm it, and waits for copies that are still to come or go.
 
         Args:
             n: copies in each region, 1 to 9 in all. With fewer than 3, calls fail while an owner is
@@ -327,7 +327,7 @@ class BlockingManagement(BlockingStore):
         what would move. To call a change off, change ``n`` back.
 
         After the first change, the ring refuses members of releases before 0.8. A call with the
-        present ``n`` changes nothing, and only waits for copies that are still to come or go.
+        present ``n`` has the voters confirm it, and waits for copies that are still to come or go.
 
         Args:
             n: copies in each region, 1 to 9 in all. With fewer than 3, calls fail while an owner is

@@ -421,7 +421,8 @@ class MemberNode:
         return self.life.on_topology_request(peer, message) + pages
 
     def _on_topology_reply(self, peer: bytes, message: m.TopologyReply) -> list[Effect]:
-        return self._on_features(peer, message) + self.life.adopt(message.topology, peer)
+        effects = self._on_features(peer, message) + self.life.adopt(message.topology, peer)
+        return effects + (self.state.calls.on_answer(peer, message) or [])
 
     def _on_features(self, peer: bytes, message: m.Features | m.TopologyReply) -> list[Effect]:
         """A peer may have named its feature level, which says what messages its release knows."""

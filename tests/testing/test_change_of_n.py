@@ -34,7 +34,7 @@ def test_n_is_raised_and_lowered_by_members_and_clients(caplog):
         assert idle.batch_get(ROWS) == ROWS
         epoch = member.status()["epoch"]
         idle.change_n(3)
-        assert member.status()["epoch"] == epoch
+        assert member.status()["epoch"] == epoch + 1
     assert "changed from 3 to 9" in caplog.text
 
 

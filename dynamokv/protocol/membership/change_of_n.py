@@ -1,15 +1,23 @@
 """Changing ``n``: an operator's call sets the number of copies, and waits until the owners match.
 
 ``Manager`` passes the call to ``begin``, at any member. That member repeats ``WantN`` to whichever
-member leads, until the record has the new ``n``. The leader's ``Changes`` keeps the wish as a
-``Wanted``, and ordinary moves do the rest. An answer of the leader matters only as a refusal,
-because success shows in the record.
+member leads, until that grants it. The leader's ``Changes`` keeps the wish as a ``Wanted``, and
+ordinary moves do the rest.
+
+A *verdict* is a record that changes ``n``, or that changes nothing and so confirms it.
 
 Rules:
+    - A call is granted by a verdict that the leader has had chosen after it heard of the call, also
+      if the ring has that ``n`` already. Any other record may be outdated, or be followed by one
+      that a voter has accepted. Calls that wait together share a verdict.
     - A call names the epoch at which it began, also when a client repeats it at another member.
-      It is *overtaken*, and fails, once ``n`` has since changed to another number. The member that
-      has the call checks that, and so does the leader, because either may have missed a record.
-      Otherwise a repeated or delayed request would undo a later change.
+      It is *overtaken*, and fails, once there is a later verdict for another number. So no repeated
+      or delayed request undoes a later call.
+    - Records that a member has missed may have been verdicts. So the member that has the call names
+      its present epoch while it knows of none, and the call fails if neither it nor the leader can
+      rule one out.
+    - A leader of 0.8 grants the present ``n`` without a verdict. So no leader is asked while too
+      few voters are up, which is when it may hold an earlier wish.
     - The ring needs ``Feature.CHANGE_OF_N``, which closes the way back to earlier releases. So the
       caller is told to raise the level only if ``n`` has to change, and nothing else is in the way.
     - A raise for which the members have no room is refused at once.
@@ -21,7 +29,9 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, deque
+from functools import partial
+from operator import attrgetter
 from typing import Final
 
 from dynamokv import limits
@@ -33,10 +43,22 @@ from dynamokv.protocol.membership.replies import cannot_serve, done, give_up, re
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.extra_copies import placed_by_region
 from dynamokv.ring.record import MemberState, RingRecord
-from dynamokv.wire.messages import JoinAnswer, ManageRequest, WantN
+from dynamokv.ring.service import GroupService
+from dynamokv.wire.messages import JoinAnswer, ManageRequest, TopologyReply, WantN
 from dynamokv.wire.messages.features import Feature
 
 _LEVEL: Final = Feature.CHANGE_OF_N.value
+
+_CONTENT: Final = attrgetter("level", "voters", "members", "versions", "moves")
+"""Any record but a verdict changes one of these. The owners change with the versions."""
+
+GRANTS_KEPT: Final = 256
+"""A leader remembers this many calls that it has granted, so that a repeat needs no verdict."""
+
+_OVERTAKEN: Final = (
+    "the change to n={} is called off, because another call may have set n to {} meanwhile: repeat "
+    "this one if you still want it"
+)
 
 
 class ChangeOfN:
@@ -52,7 +74,11 @@ class ChangeOfN:
         self._waiting = RpcCaller(state.calls, self._on_answer)
         self._until: dict[Origin, float] = {}  # when the caller of each call stops waiting
         self._seen: RingRecord | None = None
-        self._outdated_epoch = 0  # of the last record that was seen before ``n`` changed
+        self._verdict_epoch = 0  # of the last record that is a verdict, or may follow a missed one
+        self._granted: set[Origin] = set()  # the calls that only wait for the owners
+        # As the leader: the calls in its proposal, and those that it has granted.
+        self._proposed: set[Origin] = set()
+        self._grants: deque[Origin] = deque(maxlen=GRANTS_KEPT)
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         """Begin a call. It is answered at once, or by a later ``tick``."""
@@ -77,13 +103,17 @@ class ChangeOfN:
 
     def forget(self, origin: Origin) -> None:
         self._until.pop(origin, None)
+        self._granted.discard(origin)
         self._waiting.cancel(origin)
 
     def on_topology_changed(self) -> None:
         before, record = self._seen, self._state.ring.topology
         self._seen = record
-        if before is not None and record is not None and before.n != record.n:
-            self._outdated_epoch = before.epoch
+        if record is not None and _may_be_verdict(before, record):
+            self._verdict_epoch = record.epoch
+            if self._changes.ballots.won_epoch == record.epoch:
+                self._grants += sorted(self._proposed)
+        self._proposed.clear()
         if self._until:
             self.due = self._state.clock.monotonic()
 
@@ -96,59 +126,82 @@ class ChangeOfN:
             if (ending := self._ending(origin, call.request)) or now > self._until[origin]:
                 self.forget(origin)
                 effects += ending
-            else:
+            elif origin not in self._granted:
                 effects += self._ask_leader(call.request)
         self.due = now + limits.UPKEEP_SECONDS if self._until else math.inf
         return effects
 
     def _ending(self, origin: Origin, want: WantN) -> list[Effect]:
         """The answer to a call; none while it has to wait."""
-        record = self._state.ring.topology
+        state, record = self._state, self._state.ring.topology
         if record is not None and record.epoch >= want.since:
+            is_granted = origin in self._granted
             if record.n == want.n:
-                # Below that level, ``n`` has never changed.
-                if record.level < _LEVEL or _owners_match(record):
+                # Below that level, ``n`` has never changed. Nor can it under a leader before 0.8.
+                is_granted |= state.features.lacks(state.leader() or b"", Feature.CHANGE_OF_N)
+                if is_granted and (record.level < _LEVEL or _owners_match(record)):
                     return [done(origin, {})]
+            elif is_granted:
+                return refused(origin, _OVERTAKEN.format(want.n, record.n))
             else:
                 try:
-                    self._changed(with_level(record), want)
+                    with_level(record).with_n(want.n)
                 except ValueError as error:
                     return refused(origin, str(error))
                 if record.level < _LEVEL:
                     return [done(origin, {"needs_level": _LEVEL})]
-        return give_up(origin) if cannot_serve(self._state, origin) else []
+        return give_up(origin) if cannot_serve(state, origin) else []
 
     def _ask_leader(self, want: WantN) -> list[Effect]:
         state, leader = self._state, self._state.leader()
-        if leader is None or state.ring.epoch < want.since or state.ring.record.n == want.n:
+        if leader is None or not GroupService(state.ring.record, state.peers.up).can_decide():
             return []
+        if self._verdict_epoch <= want.since < state.ring.epoch:
+            want = want._replace(since=state.ring.epoch)
         return self.on_request(leader, want) if leader == state.node_id else [Send(leader, want)]
 
     def on_request(self, peer: bytes, want: WantN) -> list[Effect]:
-        """As the leader: have the voters agree on this ``n``."""
-        state = self._state
+        """As the leader: have the voters agree on a verdict for this ``n``."""
+        state, origin = self._state, Origin(peer, want.id)
         is_leader = state.ring.is_member(peer) and state.leader() == state.node_id
         if is_leader and state.ring.epoch >= want.since:
-            steps = (lambda record: self._changed(record, want),)
-            wanted = Wanted(steps, lambda it: it.n == want.n, Origin(peer, want.id))
-            self._changes.want(b"n %d" % want.n, wanted)
+            steps = (partial(self._verdict, origin, want),)
+            wanted = Wanted(steps, lambda _: origin in self._grants, origin)
+            self._changes.want(b"n %d %b" % (want.id, peer), wanted)
         return []
 
-    def _changed(self, record: RingRecord, want: WantN) -> RingRecord:
+    def _verdict(self, origin: Origin, want: WantN, record: RingRecord) -> RingRecord:
         """The next record, with the wanted ``n``. Raises ``ValueError`` to refuse it."""
+        if record.n == want.n:
+            following = record.batched()
         # The second test finds another change in the record that is being made.
-        if self._outdated_epoch >= want.since or record.n != self._state.ring.record.n:
-            raise ValueError(
-                f"the change to n={want.n} is called off, because another call has changed n to "
-                f"{record.n} meanwhile: repeat this one if you still want it"
-            )
-        return record.with_n(want.n)
+        elif self._verdict_epoch > want.since or record.n != self._state.ring.record.n:
+            raise ValueError(_OVERTAKEN.format(want.n, record.n))
+        else:
+            following = record.with_n(want.n)
+        self._proposed.add(origin)
+        return following
 
     def _on_answer(self, call: Rpc[Origin], answer: RpcResult) -> list[Effect]:
-        if type(answer) is not JoinAnswer:
-            return []
-        self.forget(call.subject)
-        return refused(call.subject, answer.detail)
+        """Note a grant, whose record is adopted by now. A refusal counts only if the call may be
+        overtaken as seen from here too."""
+        if type(answer) is TopologyReply:
+            self._granted.add(call.subject)
+            self.due = self._state.clock.monotonic()
+        elif type(answer) is JoinAnswer and self._is_overtaken(call.request):
+            self.forget(call.subject)
+            return refused(call.subject, answer.detail)
+        return []
+
+    def _is_overtaken(self, want: WantN) -> bool:
+        return self._verdict_epoch > want.since and self._state.ring.record.n != want.n
+
+
+def _may_be_verdict(before: RingRecord | None, record: RingRecord) -> bool:
+    """Whether this record is a verdict, or one may have been missed since the one ``before``."""
+    if before is None or record.epoch > before.epoch + 1:
+        return True
+    return record.n != before.n or _CONTENT(record) == _CONTENT(before)
 
 
 def _owners_match(record: RingRecord) -> bool:

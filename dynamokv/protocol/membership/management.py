@@ -27,8 +27,9 @@ Rules:
       reaches too few voters. But a removal ends when its member returns.
     - Under ``leave_on_exit``, a member that starts while it is leaving asks to stay. Its
       application is back.
-    - An operator's ``stay`` ends the calls that wait for the leave (``called_off_leaves.py``). It
-      waits for a new record even if the member is not leaving, because a leave may be under way.
+    - An operator's ``stay`` ends the calls that wait for the leave (``called_off_leaves.py``). Even
+      if the member is not leaving, it waits until the leader has had a new record chosen, because a
+      leave may be under way. Only ``stay`` and a change of ``n`` need that: a departure is final.
 """
 
 from __future__ import annotations
@@ -130,8 +131,7 @@ class Manager:
         self._regroup_calls: dict[Origin, float] = {}
         # Requests by the callers that wait for them. ``tick`` sends each to the present leader.
         self._waiting: RpcCaller[Origin] = RpcCaller(state.calls, self._on_answer)
-        # By request: the epoch at which each ``stay`` began; the leaves that a record has shown.
-        self._stays_since: dict[int, int] = {}
+        # By request: the leaves that a record has shown, and the stays that the leader has granted.
         self._granted: set[int] = set()
         self._last_leaving: dict[NodeId, int] = {}  # by member, the last epoch as ``LEAVING``
         # Requests that no caller waits for, by the member that they are about.
@@ -216,9 +216,7 @@ class Manager:
         self._background.cancel(member.node_id)
         self._restarted_at = -math.inf
         change = m.ChangeRequest(self.state.new_id(), member.node_id, _STATES[action])
-        if action == m.Management.STAY:
-            self._stays_since[change.id] = self.state.ring.epoch
-        elif is_new_leave and 0 < since <= self._last_leaving.get(member.node_id, 0):
+        if is_new_leave and 0 < since <= self._last_leaving.get(member.node_id, 0):
             self._granted.add(change.id)  # a client repeats a leave that was undone meanwhile
         self._waiting.send(origin, ANY_LEADER, change)
         return self.tick(self.state.clock.monotonic(), anyway=True)
@@ -259,9 +257,7 @@ class Manager:
         for origin, waiting in list(self._waiting.open.items()):
             is_stay = waiting.request.state == m.STAYING
             effects += (self._pursue_stay if is_stay else self._pursue)(origin, waiting.request)
-        ids = {waiting.request.id for waiting in self._waiting.open.values()}
-        self._granted &= ids
-        self._stays_since = {id: at for id, at in self._stays_since.items() if id in ids}
+        self._granted &= {waiting.request.id for waiting in self._waiting.open.values()}
         for call in list(self._background.open.values()):
             effects += self._pursue_in_background(call.request)
         for origin in list(self._regroup_calls):
@@ -330,7 +326,7 @@ class Manager:
             ending = refused(origin, _HOST_STOPS.format(member.address))
         elif cannot_serve(state, origin):
             ending = give_up(origin)
-        elif member.state is MemberState.UP and state.ring.epoch > self._stays_since[request.id]:
+        elif member.state is MemberState.UP and request.id in self._granted:
             ending = [done(origin, {})]
         else:
             return self._ask_leader(request)
@@ -377,7 +373,10 @@ class Manager:
         return [] if leader is None else [Send(leader, request)]
 
     def _on_answer(self, call: Rpc[Any], message: RpcResult) -> list[Effect]:
-        """The leader has answered. Only a final refusal matters: success shows in the topology."""
+        """Note the leader's grant of a stay, or its final refusal. The topology shows the rest."""
+        if type(message) is m.TopologyReply and call.request.state == m.STAYING:
+            self._granted.add(call.request.id)
+            self.due = self.state.clock.monotonic()
         if type(message) is not m.JoinAnswer or message.reason != m.JoinReason.REFUSED:
             return []
         call.caller.cancel(call.subject)

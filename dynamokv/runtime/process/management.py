@@ -56,8 +56,8 @@ VIEW_MS: Final = 5000
 RETRY_SECONDS: Final = 0.5
 """Pause before a client retries a call."""
 
-LEVEL_SECONDS: Final = 0.05
-"""Time in which the voters usually agree on a new level of the ring."""
+RECORD_SECONDS: Final = 0.05
+"""Time in which the voters usually agree on a record, and all members learn of it."""
 
 REQUESTS_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.01
@@ -225,6 +225,9 @@ def change(
                 continue
             if departs and caller.state.node_id.hex() in wanted:  # it has left, and will close
                 yield from _finish_requests(caller)
+            if action is m.Management.CHANGE_N:
+                # At a member that lacks the record yet, the next call would count as overtaken.
+                yield TicketWait(RECORD_SECONDS)
             return result
         if reply is None:  # the time is up
             break
@@ -264,7 +267,7 @@ def _error_of(refusal: m.Failed, *, may_have_begun: bool) -> Exception:
 
 def _epoch_before_change(caller: Caller, n: int | None) -> Steps[int | None]:
     """The ring's epoch, which an idle client has to ask for. None if the ring has this ``n`` beside
-    members of an earlier release, which would not understand the call."""
+    members of an earlier release, which would not understand the call, or allow a change."""
     view, ring = (yield from _view(caller)), caller.state.ring
     if not view.members:
         raise Unavailable(1, 0, (), "no member answers, so n was not changed")
@@ -309,7 +312,7 @@ def _ask_for_level(caller: Caller, level: int, until: float) -> Steps[None]:
         raise UpgradeRequired(f"{_NEEDS_UPGRADE} {with_present_advice(reply)}")
     if type(reply) is m.Failed and reply.code == m.FailedCode.UNAVAILABLE:
         raise Unavailable(1, 0, (), reply.detail)
-    yield TicketWait(LEVEL_SECONDS)
+    yield TicketWait(RECORD_SECONDS)
 
 
 def _members_meant(

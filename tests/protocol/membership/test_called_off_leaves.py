@@ -5,6 +5,7 @@ import pytest
 from dynamokv.limits import UPKEEP_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.ring.record import MemberState
+from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
 from dynamokv.wire.messages.stops import StopNotice
@@ -72,14 +73,15 @@ def test_a_leave_that_was_undone_says_so_unless_a_restart_could_not_be_told(is_e
     assert not sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
 
 
-def test_a_stay_waits_for_a_record_because_a_leave_may_be_under_way():
+def test_a_stay_waits_for_the_leaders_record_because_a_leave_may_be_under_way():
     lone = follower()
-    effects = manage(lone, Management.STAY, lone.me.hex())
-    assert only(m.ChangeRequest, effects).state == m.STAYING
-    effects = lone.learn(leaving := RING.marked(lone.me, MemberState.LEAVING))
-    assert no_reply(effects + lone.after(UPKEEP_SECONDS))
-    effects = lone.learn(leaving.marked(lone.me, MemberState.UP))
-    assert type(reply(effects + lone.after(UPKEEP_SECONDS))) is m.StatusReply
+    asked = only(m.ChangeRequest, manage(lone, Management.STAY, lone.me.hex()))
+    assert asked.state == m.STAYING
+    leaving = (outdated := RING.batched()).marked(lone.me, MemberState.LEAVING)
+    for record in outdated, leaving:
+        assert no_reply(lone.learn(record) + lone.after(UPKEEP_SECONDS))
+    granted = m.TopologyReply(asked.id, encode(leaving.marked(lone.me, MemberState.UP)))
+    assert type(reply(lone.receive(RING.voters[0], granted) + lone.after(0))) is m.StatusReply
 
 
 def test_a_member_cannot_stay_that_is_lost_or_whose_host_stops():

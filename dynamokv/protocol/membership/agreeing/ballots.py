@@ -53,6 +53,8 @@ class Ballots:
     Attributes:
         seeds: the voters while there is no record, and the seeds elect the founder of a ring.
         forgot: this node has lost its votes, and must not vote.
+        won_epoch: of the last record that this node has had chosen when no voter had accepted one.
+            The ring had no such epoch when that attempt began.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
@@ -61,6 +63,7 @@ class Ballots:
         self.acceptor = RingAcceptor(votes or AcceptorState(0))
         self.seeds: tuple[bytes, ...] = ()
         self.forgot = False
+        self.won_epoch = 0
         self.due = math.inf
         # The present attempt: its value, its first request, its proposer, and when it ends.
         self._value = b""
@@ -155,6 +158,8 @@ class Ballots:
         self._end()
         if isinstance(outcome, Chosen):
             self.forgot = False
+            if proposer.has_own_value:
+                self.won_epoch = self.state.ring.epoch + 1
             return [], outcome.value
         if isinstance(outcome, Outvoted):
             self._above = outcome.promised

@@ -151,6 +151,11 @@ class RingProposer:
         self._voters = tuple(dict.fromkeys(voters))
         self._answered: set[bytes] = set()
 
+    @property
+    def has_own_value(self) -> bool:
+        """Whether it has found no value to complete."""
+        return not self._found
+
     def requests(self) -> list[tuple[bytes, votes.VoteRequest]]:
         """The present request, for each voter that has not answered it."""
         if self.outcome is not None:

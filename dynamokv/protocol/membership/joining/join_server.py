@@ -213,8 +213,8 @@ class JoinServer:
             steps.insert(0, voting_without(self.state.peers, topology, [node_id]))
 
         def is_done(record: RingRecord) -> bool:
-            # The voters may be choosing a leave, so only a later record shows that it stays.
-            if request.state == m.STAYING and record.epoch == topology.epoch:
+            # The voters may be choosing a leave, so only a record of this leader shows a stay.
+            if request.state == m.STAYING and self.changes.ballots.won_epoch <= topology.epoch:
                 return False
             member = record.member(node_id)
             return member is None or member.state is wanted
