@@ -477,7 +477,8 @@ class ReportsLoss(Protocol):
 
 
 class Bound(NamedTuple):
-    """A bound on a store, in the words of an error: what it bounds, its size, and the cure."""
+    """A bound on a store, in the words of an error: what it bounds, its size, and the cure at this
+    member. ``ring/cures.py`` adds those of its ring."""
 
     what: str
     size: str
@@ -486,8 +487,7 @@ class Bound(NamedTuple):
     @staticmethod
     def of(what: str, setting: str, bytes_max: int) -> Bound:
         """The bound that a setting gives."""
-        cure = f"delete keys, raise {setting}, or add members"
-        return Bound(what, f"{setting}={bytes_max:,}", cure)
+        return Bound(what, f"{setting}={bytes_max:,}", f"delete keys, or raise {setting}")
 
     def text(self, owner: str = "this member") -> str:
         """Says that the bound is reached."""
@@ -500,16 +500,9 @@ class Bound(NamedTuple):
         return error
 
 
-@runtime_checkable
-class Bounded(Protocol):
-    """An optional extension of ``StorageEngine``: report that the store is full while it can still
-    take writes. A refused batch fails all of its writes, deletes too. So the member refuses those
-    that add data, one by one, before they are in a batch."""
-
-    @property
-    def used_share(self) -> float:
-        """The share of the room for data that is used: at 1 the store is full. It is cheap, and any
-        thread may read it."""
+class HasRoom(Protocol):
+    """What the ring asks of a store to judge whether a partition fits. A ``Bounded`` engine answers
+    itself; for any other one with a directory, its volume does."""
 
     @property
     def limit_bytes(self) -> float:
@@ -518,6 +511,22 @@ class Bounded(Protocol):
     @property
     def bound(self) -> Bound:
         """What limits the room."""
+
+    @property
+    def lasting_bytes(self) -> float:
+        """About the size of the data without garbage and cache entries. It is cheap."""
+
+
+@runtime_checkable
+class Bounded(HasRoom, Protocol):
+    """An optional extension of ``StorageEngine``: report that the store is full while it can still
+    take writes. A refused batch fails all of its writes, deletes too. So the member refuses those
+    that add data, one by one, before they are in a batch."""
+
+    @property
+    def used_share(self) -> float:
+        """The share of the room for data that is used: at 1 the store is full. It is cheap, and any
+        thread may read it."""
 
     def measure(self) -> None:
         """Bring ``used_share`` up to date with all deletions. It may take milliseconds."""
@@ -547,16 +556,6 @@ class SharesVolume(Protocol):
     @property
     def data_bytes(self) -> float:
         """The size of the data. Near that bound, it is without any garbage."""
-
-
-@runtime_checkable
-class HasLastingData(Protocol):
-    """An optional extension of ``Bounded``: tell the data that lasts from what eviction and purges
-    can remove. Without it, all that is used counts when the ring asks whether a partition fits."""
-
-    @property
-    def lasting_bytes(self) -> float:
-        """About the size of the data without garbage and cache entries. It is cheap."""
 
 
 class FileSystem(Protocol):

@@ -26,6 +26,7 @@ from dynamokv.cli.status_summary import MetricsById, address_of, summary
 from dynamokv.cli.text import duration, milliseconds, printable, show, size, table
 from dynamokv.config import client_of
 from dynamokv.contrib.ring_metrics import RingMetrics
+from dynamokv.ring.cures import ring_cure
 from dynamokv.runtime.reports.copies import copies_now
 from dynamokv.runtime.reports.rollback import rollback_text
 from dynamokv.wire.status import Status, StatusOfChange, StatusOfMember, StatusOfRegion
@@ -120,14 +121,22 @@ def show_status(arguments: argparse.Namespace) -> int:
     return 0
 
 
+def _cure(status: Status, node_id: str) -> str:
+    full, n = status["members"][node_id], status["n"]
+    region = full.get("region", "")
+    count = sum(it.get("region", "") == region for it in status["members"].values())
+    return ring_cure(n, min(n, status.get("replicas_max", n)), count, full["zone"], region)
+
+
 def _notices(status: Status, metrics: MetricsById) -> list[str]:
     """Members without room, what is under way, and whether an upgrade can be undone."""
     lines, own = [], address_of(status, status["node_id"])
     for node_id, figures in metrics.items():
         if (figures.get("storage_used_fraction") or 0) >= 1:
             lines.append(
-                f"{address_of(status, node_id)} is full, and refuses writes: delete keys, add "
-                "members, or give it more room (memory_bytes_max, data_bytes_max, or its disk)"
+                f"{address_of(status, node_id)} is full, and refuses writes: delete keys, or give "
+                "it more room (memory_bytes_max, data_bytes_max, or its disk); or "
+                + _cure(status, node_id)
             )
     if status.get("passed_over"):
         lines.append(f"{own} is passed over for writes, because other files have filled its disk")

@@ -73,6 +73,7 @@ from dynamokv.protocol.repair.tombstone_gc.collector import TombstoneCollector
 from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.protocol.replica.requests import on_part_merged
 from dynamokv.protocol.router import RequestRouter
+from dynamokv.ring.cures import with_cure
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -398,6 +399,8 @@ class MemberNode:
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
         me, cause = self.state.node_id, m.NO_ROOM if event.no_room else m.NO_CAUSE
+        if event.no_room:
+            reason = with_cure(reason, self.state.ring.topology, me)
         return effects + self.pending.fail(event.id, me, reason, untouched=False, cause=cause)
 
     def _on_loss(self, cause: DoubtCause) -> list[Effect]:

@@ -6,6 +6,9 @@ a hand-over, regrouping, or a change of ``n``.
 Rules:
     - A move begins only if each new owner has room for it (``room.py``). So a change goes in steps
       that fit. The partitions with the fewest copies get the room first.
+    - A needed copy may find no room, although other members have some: they own its partition
+      already. Shares then follow room in place of weights, so that full members hand other
+      partitions to those. Otherwise a leave that fits would wait for ever.
     - A copy is *extra* if its partition keeps ``safe_n`` owners without it. Few partitions get
       extra copies at a time, because a partition that moves has no local reads.
     - A move that hangs takes no place of these few, or it would block all others.
@@ -16,13 +19,14 @@ Rules:
 
 from __future__ import annotations
 
+from dataclasses import replace
 from math import ceil
 from typing import Final
 
-from dynamokv.ring.record import MemberState, RingRecord
+from dynamokv.ring.record import WEIGHT_MAX, MemberState, RingRecord
 from dynamokv.ring.record_plan import Moves
 from dynamokv.ring.regions import Owners, have_all_writes
-from dynamokv.ring.replanning import Presence
+from dynamokv.ring.replanning import Presence, replan
 from dynamokv.ring.room import RoomLedger
 from dynamokv.types import NodeId
 
@@ -30,9 +34,34 @@ EXTRA_SHARE: Final = 1 / 8
 """The share of all partitions that get extra copies at a time. Each step takes two records."""
 
 
-def admit(record: RingRecord, planned: Moves, ledger: RoomLedger, presence: Presence) -> Moves:
+def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> Moves:
+    """The moves of ``replan``. If a needed one finds no room, they are those of a ring whose
+    members weigh what they can hold."""
+    planned = replan(record, presence)
+    if not any(ledger.lacks(p, planned[p]) and ledger.is_usual(p) for p in needed(record, planned)):
+        return planned
+    members = []
+    for member in record.members:
+        share = min(1, ledger.capacity(member.node_id) / record.partitions)
+        members.append(replace(member, weight=max(1, int(share * WEIGHT_MAX))))
+    return replan(replace(record, members=tuple(members)), presence)
+
+
+def needed(record: RingRecord, planned: Moves) -> list[int]:
+    """The partitions to which these moves add an owner that stays. The others only rebalance."""
+    staying = {it.node_id for it in record.members if it.state is MemberState.UP}
+    return [p for p, it in planned.items() if len(it) > len(staying.intersection(record.owners[p]))]
+
+
+def admit(
+    record: RingRecord,
+    planned: Moves,
+    ledger: RoomLedger,
+    presence: Presence,
+    extra_share: float = EXTRA_SHARE,
+) -> Moves:
     """The planned moves that begin now. They are booked in the ledger."""
-    pace, admitted = _ExtraCopies(record, presence), Moves()
+    pace, admitted = _ExtraCopies(record, presence, extra_share), Moves()
     staying = {it.node_id for it in record.members if it.state is MemberState.UP}
     for partition in sorted(planned, key=lambda it: len(staying.intersection(record.owners[it]))):
         following = planned[partition]
@@ -45,7 +74,8 @@ def admit(record: RingRecord, planned: Moves, ledger: RoomLedger, presence: Pres
 class _ExtraCopies:
     """The moves that make extra copies, and do not hang."""
 
-    def __init__(self, record: RingRecord, presence: Presence) -> None:
+    def __init__(self, record: RingRecord, presence: Presence, share: float) -> None:
+        self._partitions_max = ceil(record.partitions * share)
         self._record, self._working = record, presence.up - presence.full
         lost = {it.node_id for it in record.members if it.state is MemberState.LOST}
         self._ending = lost | presence.exiting
@@ -57,7 +87,7 @@ class _ExtraCopies:
     def allows(self, partition: int, following: Owners) -> bool:
         if not (takers := self._extra_takers(partition, following)):
             return True
-        has_place = len(self._partitions) < ceil(self._record.partitions * EXTRA_SHARE)
+        has_place = len(self._partitions) < self._partitions_max
         is_due = has_place or partition in self._partitions or not takers <= self._takers
         return is_due and not self._hangs(partition, takers)
 

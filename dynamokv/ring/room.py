@@ -15,15 +15,15 @@ Rules:
     - A partition whose copy was stopped counts as larger from then on. Otherwise it would be
       copied and deleted for ever.
     - Cache entries take no room, because eviction removes them.
-    - A member that has told nothing has room: its store has no limit, or it is of an earlier
-      release, or has only just joined.
+    - A member that has told nothing has room: its store is in memory and has no limit, or it is of
+      an earlier release, or has only just joined.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from math import ceil
+from math import ceil, inf
 from typing import Final
 
 from dynamokv.limits import MiB
@@ -76,13 +76,21 @@ def partition_bytes(rooms: Mapping[NodeId, MemberRoom]) -> float:
 def lacking(after: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> dict[NodeId, int]:
     """The members that cannot hold their partitions of this record once its moves have ended, each
     with the bytes that it lacks. A member that does not grow lacks nothing, however full it is."""
+    return {
+        node_id: ceil(-room.free)
+        for node_id, room in rooms_after(after, rooms).items()
+        if room.free < 0 and room.used > rooms[node_id].used
+    }
+
+
+def rooms_after(after: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> dict[NodeId, MemberRoom]:
+    """What the members would report once the moves of this record have ended."""
     average, found = partition_bytes(rooms), {}
     for node_id, partitions in _partitions_of(_final_owners(after), rooms).items():
         room = rooms[node_id]
         gained = sum(_size(room, it, average) for it in partitions - room.held)
-        growth = gained - average * len(room.held - partitions)
-        if growth > max(room.free, 0):
-            found[node_id] = ceil(growth - room.free)
+        growth = round(gained - average * len(room.held - partitions))
+        found[node_id] = room._replace(used=room.used + growth, held=frozenset(partitions))
     return found
 
 
@@ -116,6 +124,16 @@ class RoomLedger:
     def crowded(self) -> frozenset[NodeId]:
         """The members that have no room for another partition of the average size."""
         return frozenset([it for it, free in self._free.items() if free < self._average])
+
+    def capacity(self, node_id: NodeId) -> float:
+        """The number of partitions of the average size that a member could hold."""
+        if node_id not in self._rooms:
+            return inf
+        return len(self._booked[node_id]) + self._free[node_id] / (self._average or 1)
+
+    def is_usual(self, partition: int) -> bool:
+        """Whether no member counts this partition as larger than the average."""
+        return not any(partition in room.large for room in self._rooms.values())
 
     def lacks(self, partition: int, owners: Iterable[NodeId]) -> set[NodeId]:
         """Those of these next owners that have no room for the partition."""

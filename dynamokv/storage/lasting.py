@@ -1,7 +1,7 @@
 """Sampling of the data that *lasts*: the part of a store that is no cache entry.
 
 The ring gives a member a partition only if it has room for it, and cache entries make room by
-eviction. Bounded engines use these functions for ``ports.HasLastingData``.
+eviction. Bounded engines use these functions for ``ports.HasRoom``.
 
 Only a change of the store's size leads to another sample, so an idle store reads nothing.
 """

@@ -145,7 +145,7 @@ class BoundedMemoryEngine(MemoryEngine):
 
     @property
     def lasting_bytes(self) -> float:
-        """As for ``ports.HasLastingData``."""
+        """As for ``ports.HasRoom``."""
         size_bytes = self.memory_bytes
         if has_changed(self._sampled_bytes, size_bytes, self.limit_bytes):
             self._sampled_bytes = size_bytes

@@ -509,7 +509,7 @@ def our_error(doing: str, error: Exception) -> StorageError:
             f"{doing}: another engine is using the directory; every member needs its own data "
             f"directory ({error})"
         )
-    return kind(f"{doing}: {error}")
+    return kind(f"{doing}: {error}{': free some disk space' if kind is DiskFull else ''}")
 
 
 def _error_type(error: Exception) -> type[StorageError]:

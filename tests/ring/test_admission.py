@@ -2,8 +2,9 @@
 
 from dataclasses import replace
 
-from dynamokv.ring.admission import admit
+from dynamokv.ring.admission import admit, needed, plan_in_room
 from dynamokv.ring.record import MemberState
+from dynamokv.ring.replanning import replan
 from dynamokv.ring.room import MemberRoom, RoomLedger
 from tests.ring.records import ids, settled_record
 from tests.ring.test_replanning import presence_of
@@ -68,3 +69,29 @@ def test_moves_that_hang_take_no_place_and_none_begins_that_would():
 def test_a_member_that_gets_nothing_yet_gets_a_partition_at_once():
     begun = THREE.begun(dict.fromkeys([0, 1], ids(0, 1, 2, 3)))
     assert admitted(begun, range(5), range(2, 16)) == [2]
+
+
+def stuck_leave(**small):
+    """Member 4 leaves partition 0, whose other owners are the only ones with room."""
+    record = settled_record(5).marked(*ids(4), MemberState.LEAVING)
+    owners = (ids(0, 1, 4), *[ids(0, 2, 3), ids(1, 2, 3)] * 2, *[ids(0, 1, 2), ids(0, 1, 3)] * 2)
+    record = replace(record, owners=owners[:8])
+    rooms = {}
+    for node_id in ids(2, 3):
+        held = frozenset(p for p, it in enumerate(record.owners) if node_id in it)
+        rooms[node_id] = MemberRoom(100 * len(held), 110 * len(held), held, **small)
+    ledger = RoomLedger(record, rooms)
+    presence = presence_of(record)._replace(crowded=ledger.crowded)
+    return record, plan_in_room(record, ledger, presence), replan(record, presence)
+
+
+def test_full_members_hand_over_partitions_to_make_room_for_a_needed_copy():
+    """The leave waited for ever, although two members had room for all data."""
+    record, planned, _ = stuck_leave()
+    assert needed(record, planned) == [0]
+    assert any({*ids(0, 1)} <= {*planned[p]} for p in planned.keys() & {1, 2, 3, 4})
+
+
+def test_no_room_is_made_for_a_partition_whose_copy_had_to_stop():
+    _, planned, usual = stuck_leave(large={0: 1000})
+    assert planned == usual

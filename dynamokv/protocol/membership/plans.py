@@ -5,6 +5,8 @@
 more would move, and judge the result by the members' room reports.
 
 Rules:
+    - If that does not fit, they take the leader's own steps, which go around members without room.
+      Otherwise one small member would forbid a change that the ring can make.
     - A plan says what it assumes, because a newcomer's share depends on its zone and its weight.
     - Unless the caller names a zone, newcomers are like the member that is asked. A zone that no
       member has would get a copy of every partition, which is seldom what an operator means.
@@ -21,10 +23,12 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.protocol.membership.agreeing.rooms import Rooms
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.admission import admit, needed, plan_in_room
 from dynamokv.ring.extra_copies import caveats
 from dynamokv.ring.record import CHANGE_OF_N_LEVEL, MemberState, RingMember, RingRecord
-from dynamokv.ring.record_plan import due_regions, plan_moves
-from dynamokv.ring.room import lacking, partition_bytes
+from dynamokv.ring.record_plan import Moves, due_regions, plan_moves
+from dynamokv.ring.replanning import Presence
+from dynamokv.ring.room import MemberRoom, RoomLedger, lacking, partition_bytes, rooms_after
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Management, ManageRequest
 from dynamokv.wire.messages.membership import PlanOptions
@@ -33,7 +37,7 @@ PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
 """Plans that follow each other until nothing more would move."""
 
 ROUNDS_MAX: Final = 64
-"""The rounds of regrouping that a plan looks ahead."""
+"""The rounds of regrouping, or the steps in little room, that a plan looks ahead."""
 
 ACTIONS: Final = (Management.PLAN, Management.PLAN_IN_REGION, Management.PLAN_WITH_OPTIONS)
 """Each is sent only if the one before it cannot say enough, since earlier releases lack it."""
@@ -73,7 +77,7 @@ def plan_of(
         after = after.with_member(RingMember(node_id, f"\0{number}", zone, weight, region=region))
     for name in due_regions(after, names.keys()):
         after = after.with_region(name)
-    changed = _after_plans(after, PLANS_MAX, regroup=False)
+    changed = _outcome(after, rooms.known)
     result = _copies_moved(record, changed, names)
     size, lacks = partition_bytes(rooms.known), lacking(changed, rooms.known)
     staying = [it for it in record.members if it.state is MemberState.UP]
@@ -95,7 +99,7 @@ def plan_of(
 
 def why_no_room(rooms: Rooms, after: RingRecord) -> str:
     """Why the members could not hold what follows from this record; empty if they could."""
-    return rooms.why_not(_after_plans(after, PLANS_MAX, regroup=False)) if rooms.known else ""
+    return rooms.why_not(_outcome(after, rooms.known)) if rooms.known else ""
 
 
 def with_level(record: RingRecord) -> RingRecord:
@@ -115,6 +119,23 @@ def _place_of_newcomers(state: NodeState, options: PlanOptions) -> tuple[str, st
     return region, usual_zone if options.zone is None else options.zone, model.weight
 
 
+def _outcome(record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> RingRecord:
+    """The record once the leader has made all copies. If they would find no room, it is that of a
+    ring with enough, which shows who lacks how much."""
+    roomy = _after_plans(record, PLANS_MAX, regroup=False)
+    if not lacking(roomy, rooms):
+        return roomy
+    record, everyone = _moved(record, {}), frozenset(record.region_of)
+    for _ in range(ROUNDS_MAX):
+        ledger = RoomLedger(record, rooms_after(record, rooms))
+        presence = Presence(everyone, crowded=ledger.crowded)
+        planned = plan_in_room(record, ledger, presence)
+        if not (moves := admit(record, planned, ledger, presence, extra_share=1)):
+            break
+        record = _moved(record, moves)
+    return roomy if needed(record, plan_moves(record, everyone)) else record
+
+
 def _after_plans(record: RingRecord, plans_max: int, *, regroup: bool) -> RingRecord:
     """The record once the planner has no more moves. A partition may move more than once, by one
     owner each time."""
@@ -122,9 +143,14 @@ def _after_plans(record: RingRecord, plans_max: int, *, regroup: bool) -> RingRe
         moves = plan_moves(record, record.region_of.keys(), regroup=regroup)
         if not moves:
             break
-        owners = tuple([moves.get(partition, it) for partition, it in enumerate(record.owners)])
-        record = replace(record, owners=owners, moves=(None,) * record.partitions)
+        record = _moved(record, moves)
     return record
+
+
+def _moved(record: RingRecord, moves: Moves) -> RingRecord:
+    """The record as if these moves had ended, and no others had begun."""
+    owners = tuple([moves.get(partition, it) for partition, it in enumerate(record.owners)])
+    return replace(record, owners=owners, moves=(None,) * record.partitions)
 
 
 def _copies_moved(

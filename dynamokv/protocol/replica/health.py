@@ -34,6 +34,7 @@ from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.doubt import DoubtCause, PartitionsInDoubt
 from dynamokv.protocol.replica.eligibility import DAMAGED, MOVING, Condition, Use
 from dynamokv.protocol.replica.trees import MerkleTrees
+from dynamokv.ring.cures import with_cure
 
 
 class ReplicaHealth:
@@ -77,6 +78,7 @@ class ReplicaHealth:
         self.stalled = self.holds_off_writes = False
         self.in_grace = self.closing = self.store_forgot = self.store_damaged = False
         self.memory_full: Refusal | None = None
+        self._at_bound: Refusal | None = None  # the same without the ring's cure
         self.why_no_time: Callable[[], str] | None = None
 
     def why_not(self, use: Use, partitions: Iterable[int] = ()) -> Condition | None:
@@ -161,6 +163,7 @@ class ReplicaHealth:
             # A member that started without a topology has doubted every possible partition number.
             doubt.partitions = {p: peers for p, peers in doubt.partitions.items() if p < count}
             doubt.begin(doubt.partitions.keys() & changed, doubt.cause)
+        self._name_cure()
         self._update_eligibility()
 
     def on_prepared(self, partition: int) -> None:
@@ -183,7 +186,17 @@ class ReplicaHealth:
 
     def on_bound(self, refusal: Refusal | None) -> None:
         """The store has reached its size limit. With ``None``, it has room again."""
-        self.memory_full = refusal
+        self._at_bound = refusal
+        self._name_cure()
+
+    def _name_cure(self) -> None:
+        """Word the refusal for the present ring; again if another thread has changed it."""
+        ring, worded = self._ring, object()
+        while (full := self._at_bound) is not worded:
+            worded = full
+            self.memory_full = full and full._replace(
+                text=with_cure(full.text, ring.topology, ring.node_id)
+            )
 
     def on_failed_read(self, partitions: Iterable[int]) -> None:
         """Mark these partitions for repair: other owners must restore what cannot be read."""

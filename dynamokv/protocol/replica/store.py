@@ -35,7 +35,7 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Context, dominates, known_until
 from dynamokv.errors import StorageError
 from dynamokv.limits import ROW_HEAD_BYTES
-from dynamokv.ports import Bounded, Reader, WouldBlock
+from dynamokv.ports import Bounded, HasRoom, Reader, WouldBlock
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.replica.dots import DotSource
 from dynamokv.protocol.replica.health import ReplicaHealth
@@ -58,6 +58,7 @@ class ReplicaStore:
 
     Attributes:
         bounded: the storage engine, if its size has a bound.
+        room: what limits the moves to this member: that bound, or else the store's volume.
         note_reads: tells eviction which keys were read; ``None`` while no member is near its bound.
         watched: the rows whose changes the runtime reports, each with those who watch it.
         lags_ms: the wall time at which each recent write came from its coordinator, and its age.
@@ -75,6 +76,7 @@ class ReplicaStore:
     ) -> None:
         self._reader, self._ring, self._dots, self._horizons = reader, ring, dots, horizons
         self._health, self._counters, self.bounded = health, counters, bounded
+        self.room: HasRoom | None = bounded
         self.note_reads: Callable[[Sequence[bytes]], None] | None = None
         self.watched: dict[bytes, dict[Any, None]] = {}
         self.lags_ms: deque[tuple[int, int]] = deque(maxlen=LAG_SAMPLES)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dynamokv.causality.hlc import HybridClock
 from dynamokv.errors import CorruptionError, StorageError
-from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng, StorageEngine
+from dynamokv.ports import Bounded, Clock, CopyTable, HasRoom, Reader, Rng, StorageEngine
 from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.membership.agreeing.ballots import read_votes
@@ -76,9 +76,11 @@ def member(
     forgot: bool = False,
     table: CopyTable | None = None,
     bounded: Bounded | None = None,
+    volume: HasRoom | None = None,
 ) -> MemberNode:
     """The core of a member. ``forgot``: the engine reported data loss when it was opened.
-    Without a ``table``, it grants read leases, but holds none."""
+    Without a ``table``, it grants read leases, but holds none. ``volume``: the room of a store
+    that is not ``bounded``."""
     identity, topology, votes, was_clean, damaged = known
     state = ExtendedState(
         node_id=identity.node_id,
@@ -94,6 +96,7 @@ def member(
         table=table,
         bounded=bounded,
     )
+    state.store.room = bounded or volume
     return MemberNode(state, topology, votes)
 
 

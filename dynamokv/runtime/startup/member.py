@@ -26,6 +26,7 @@ from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.ring.record import RingRecord
 from dynamokv.runtime.commits.committer import Committer
+from dynamokv.runtime.engines.volume_room import VolumeRoom
 from dynamokv.runtime.inspection.member import MemberObserver
 from dynamokv.runtime.process.key_files import open_keys
 from dynamokv.runtime.process.loop import NO_HOOKS, Hooks
@@ -190,6 +191,9 @@ async def _member(
         copies.close()
         engine.close()
         raise
+    bounded, volume = engine if isinstance(engine, Bounded) else None, None
+    if bounded is None and config.data_dir is not None and has_files(config):
+        volume = VolumeRoom(engine, config.data_dir.resolve())
     core = boot.member(
         known,
         _settings(config, known, own, bound, budget.core, timeout, in_memory=in_memory),
@@ -199,7 +203,8 @@ async def _member(
         clock_drift_max_ms=round(config.max_clock_drift * 1000),
         forgot=engine.forgot,
         table=copies.table,
-        bounded=engine if isinstance(engine, Bounded) else None,
+        bounded=bounded,
+        volume=volume,
     )
     clock.serve(core.state)
     runtime = MemberRuntime(
@@ -294,6 +299,8 @@ def _start_disk_jobs(runtime: MemberRuntime, committer: Committer, config: NodeC
         directory, clock = config.data_dir.resolve(), runtime.state.clock.monotonic
         runtime.snapshots.directory = directory
         committer.guard = DirectoryGuard(committer.engine, directory, clock)
+        if isinstance(room := runtime.core.state.store.room, VolumeRoom):
+            committer.guard.on_check = room.measure
         watch = lost_directory.DirectoryWatch(runtime, config.data_dir, committer.guard)
         runtime.background.every("directory", lost_directory.CHECK_SECONDS, watch)
 

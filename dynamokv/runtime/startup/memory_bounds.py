@@ -74,7 +74,7 @@ def container_bound(config: NodeConfig, what: str) -> Bound | None:
     if bound == (config.memory_bytes_max or config.data_bytes_max):
         return None
     size = f"{bound:,} bytes, the share of the container's memory limit for data in memory"
-    return Bound(what, size, "delete keys, raise that limit, or add members")
+    return Bound(what, size, "delete keys, or raise that limit")
 
 
 def memory_budget(config: NodeConfig) -> MemoryBudget:

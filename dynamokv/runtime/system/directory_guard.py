@@ -43,6 +43,7 @@ class DirectoryGuard:
 
     Attributes:
         loss: why the directory is not the store's any more; empty while it is.
+        on_check: called with each check, on a thread that may wait for the disk.
     """
 
     def __init__(
@@ -53,6 +54,7 @@ class DirectoryGuard:
         identify: Callable[[Path], object] = _inode,
     ) -> None:
         self.loss = ""
+        self.on_check: Callable[[], None] = lambda: None
         self.directory, self._clock, self._identify = directory, clock, identify
         self._built_in = engine if isinstance(engine, LSMEngine) else None
         self._known: dict[Path, object] = {}
@@ -68,6 +70,7 @@ class DirectoryGuard:
         """Returns ``loss``, as of ``TRUST_SECONDS`` ago or later."""
         if not self.loss and (now := self._clock()) >= self._trusted_until:
             self._trusted_until = now + TRUST_SECONDS
+            self.on_check()
             paths = self._paths()
             self._known = {path: self._known[path] for path in paths if path in self._known}
             # Asked twice, because the store itself may just have replaced the file.

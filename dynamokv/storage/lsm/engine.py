@@ -371,7 +371,7 @@ class LSMEngine:
 
     @property
     def lasting_bytes(self) -> float:
-        """As for ``ports.HasLastingData``."""
+        """As for ``ports.HasRoom``."""
         return self.space.lasting_bytes
 
     def measure(self) -> None:

@@ -52,6 +52,9 @@ from dynamokv.storage.lsm.view import View
 from dynamokv.storage.quota import Quota
 from dynamokv.storage.volume import UNEVICTABLE_SHARE_MAX, Capacity, Crowding, default_bound
 
+HEADROOM_BYTES: Final = 512 * MiB
+"""Enough for a compaction of level 0 and the flushes beside it."""
+
 VOLUME_HEADROOM_BYTES_MAX: Final = 1024 * MiB
 """Enough for any compaction."""
 
@@ -106,11 +109,11 @@ QUICK_SHARE: Final = 1 / 4
 _OURS: Final = ("wal-", "table-", "manifest-", "build-")
 
 DISK: Final = Bound(
-    "disk", "the rest is kept for compactions", "delete keys, free some disk space, or add members"
+    "disk", "the rest is kept for compactions", "delete keys, or free some disk space"
 )
 
 QUOTA: Final = Bound(
-    "disk quota", "the rest is kept for compactions", "delete keys, raise the quota, or add members"
+    "disk quota", "the rest is kept for compactions", "delete keys, or raise the quota"
 )
 
 
@@ -120,8 +123,7 @@ class Room:
 
     Attributes:
         bytes_max: the bound on its files; ``bound`` describes it, and ``volume`` the file system.
-        headroom_bytes: the part that is not for data. The default is enough for a compaction of
-            level 0 and the flushes beside it.
+        headroom_bytes: the part that is not for data.
         is_enforced: writers wait for a purge when garbage takes half of the headroom. Otherwise
             garbage beyond that counts as data.
         is_evictable: whether a row is a cache entry.
@@ -130,7 +132,7 @@ class Room:
     """
 
     bytes_max: float = inf
-    headroom_bytes: float = 512 * MiB
+    headroom_bytes: float = HEADROOM_BYTES
     bound: Bound = DISK
     volume: Bound = DISK
     is_enforced: bool = False
@@ -237,7 +239,7 @@ class Space:
 
     @property
     def lasting_bytes(self) -> float:
-        """As for ``ports.HasLastingData``. Near the limit, ``used_bytes`` has no garbage anyway."""
+        """As for ``ports.HasRoom``. Near the limit, ``used_bytes`` has no garbage anyway."""
         data_bytes = inf if self.is_near else self.files_bytes * self._data_share
         return min(self.used_bytes, data_bytes) * self._lasting_share
 

@@ -29,7 +29,7 @@ class SimulatedBound:
 
     @property
     def lasting_bytes(self) -> float:
-        """As for ``ports.HasLastingData``."""
+        """As for ``ports.HasRoom``."""
         used_bytes = self.used_share * self.limit_bytes
         if has_changed(self._sampled_bytes, used_bytes, self.limit_bytes):
             self._sampled_bytes = used_bytes

@@ -40,6 +40,7 @@ from tests.protocol.single_node import (
 
 BOUND = Bound.of("memory", "memory_bytes_max", 1 << 20)
 FULL = memory_full("a:1", BOUND)
+ADVICE = f"{FULL.text}; or add members"
 KEY, LOCK = atomic_name(b"", b"key"), atomic_name(LEASE_BUCKET.encode(), b"key")
 
 
@@ -72,7 +73,7 @@ def test_a_write_is_offered_to_every_other_owner_however_many_were_refused(is_at
         while not of(e.Reply, effects):
             [(peer, message)] = sent(type(request), effects).items()
             asked.add(peer)
-            refusal = m.Failed.because(message.id, m.FailedCode.OVERLOADED, FULL.text, m.NO_ROOM)
+            refusal = m.Failed.because(message.id, m.FailedCode.OVERLOADED, ADVICE, m.NO_ROOM)
             effects = member.receive(peer, refusal)
         assert (asked, failed(effects)) == ({*member.peers}, m.FailedCode.OVERLOADED)
 
@@ -80,7 +81,7 @@ def test_a_write_is_offered_to_every_other_owner_however_many_were_refused(is_at
 def test_the_put_of_another_process_is_refused_and_not_passed_on():
     member = full()
     effects = member.receive(member.peers[0], put_request(id=7))
-    assert (len(effects), only(m.Failed, effects).detail) == (1, FULL.text)
+    assert (len(effects), only(m.Failed, effects).detail) == (1, ADVICE)
 
 
 @pytest.mark.parametrize(
@@ -166,7 +167,7 @@ def test_a_replica_refuses_only_new_writes_that_grow(held, purpose, is_stored):
     key, written = member.state.ring.locate(NAME)[0], record((ELSE, NOW - 5, bytes(1000)))
     effects = member.receive(member.peers[0], m.Replicate(7, 1, 5000, [key], [written], purpose))
     assert bool(of(e.Write, effects)) is is_stored
-    assert is_stored or only(m.Refused, effects)[2:] == (FULL.text, True)
+    assert is_stored or only(m.Refused, effects)[2:] == (ADVICE, True)
 
 
 @pytest.mark.slow
@@ -191,7 +192,7 @@ def test_an_atomic_batch_is_taken_apart_if_it_adds_data(content):
 def test_a_newcomer_says_that_its_partitions_wait_for_memory():
     newcomer = Copying()
     newcomer.state.health.on_bound(FULL)
-    assert progress.changes(newcomer.node.life)[NEW.hex()]["blocked_by"] == FULL.text
+    assert progress.changes(newcomer.node.life)[NEW.hex()]["blocked_by"] == ADVICE
 
 
 def writes_that_grow(member):

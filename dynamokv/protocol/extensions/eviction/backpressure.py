@@ -31,15 +31,17 @@ from __future__ import annotations
 from math import inf
 from typing import Any, Final
 
-from dynamokv.ports import Bounded
+from dynamokv.ports import Bound, Bounded
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.extensions.eviction.oversize import LARGE_BYTES_MIN, Oversize
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.protocol.replica.requests import grows
+from dynamokv.ring.cures import with_cure
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
@@ -209,8 +211,12 @@ class WaitingWrites:
         if not write.is_marked or self._store.used_share < MARKED_MAX or state.health.closing:
             self._admitted_bytes += write.size_bytes
             return None
-        full = memory_full(state.settings.address, self._store.bound)
-        return self._pending.pass_on(origin, write.message, full)
+        return self._pending.pass_on(origin, write.message, self._full(self._store.bound))
+
+    def _full(self, bound: Bound) -> Refusal:
+        state = self._state
+        cure = with_cure(bound.cure, state.ring.topology, state.node_id)
+        return memory_full(state.settings.address, bound._replace(cure=cure))
 
     def _refuse_oversized(self, origin: Origin, message: Any) -> list[Effect] | None:
         """The refusal of a value for which no eviction could make room; else ``None``."""
@@ -220,7 +226,7 @@ class WaitingWrites:
         if not (size_bytes := self._oversize.refused_bytes(message)):
             return None
         cure = f"no eviction makes room for an entry of {size_bytes:,} bytes, so {bound.cure}"
-        full = memory_full(state.settings.address, bound._replace(cure=cure))
+        full = self._full(bound._replace(cure=cure))
         # A large cache entry is written as several keys, its *parts*.
         is_part = type(message) is atomic.AtomicRequest and parts_beside(message.names[0])
         if is_part and _is_marked(message):

@@ -1,7 +1,7 @@
 """The leader's plan of moves: when it plans again, and which of its moves begin.
 
-``Changes`` asks ``due`` for each record that it may propose. ``replan`` says where partitions
-should go, and ``admit`` which of these moves fit now. The others are kept as *waiting*.
+``Changes`` asks ``due`` for each record that it may propose. ``plan_in_room`` says where
+partitions should go, and ``admit`` which of these moves fit now. The others are kept as *waiting*.
 
 Rules:
     - A plan holds up requests for some milliseconds. So it is made only if its inputs have changed.
@@ -17,10 +17,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from dynamokv.ring.admission import admit
+from dynamokv.ring.admission import admit, plan_in_room
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import Moves
-from dynamokv.ring.replanning import Presence, replan
+from dynamokv.ring.replanning import Presence
 from dynamokv.ring.room import MemberRoom, RoomLedger
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
@@ -77,7 +77,7 @@ class MovePlans:
         ledger = RoomLedger(record, rooms)
         presence = presence._replace(crowded=ledger.crowded)
         if plan is None or plan.presence != presence:
-            plan = self._last = _Plan(record, presence, now, replan(record, presence))
+            plan = self._last = _Plan(record, presence, now, plan_in_room(record, ledger, presence))
         admitted = admit(record, plan.waiting(record), ledger, presence) if plan.moves else {}
         # Another record may be chosen, or none. Then these moves are still waiting.
         self._in_vain = (None, None) if admitted else (record, rooms)

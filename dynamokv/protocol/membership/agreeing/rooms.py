@@ -13,7 +13,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from math import inf
 from typing import Final
 
@@ -21,6 +21,7 @@ from dynamokv.limits import KiB
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.cures import with_cure
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.room import MemberRoom, lacking
 from dynamokv.types import NodeId
@@ -40,9 +41,7 @@ even a copy on each of nine members fits."""
 FANOUT: Final = 8
 """Members that are told at a time."""
 
-CURE: Final = (
-    "delete keys, give more room (memory_bytes_max, data_bytes_max, or the disk), or add members"
-)
+CURE: Final = "delete keys, or give more room (memory_bytes_max, data_bytes_max, or the disk)"
 
 
 class Rooms(Mechanism):
@@ -64,16 +63,17 @@ class Rooms(Mechanism):
     def why_not(self, after: RingRecord) -> str:
         """Why the members cannot hold the partitions as this record places them; empty if they
         can."""
-        texts = [
-            f"{self._state.ring.address_of(node_id)} lacks about {size:,} bytes"
-            for node_id, size in lacking(after, self.known).items()
-        ]
-        return f"the data would not fit: {', '.join(sorted(texts))}; {CURE}" if texts else ""
+        if not (lacks := lacking(after, self.known)):
+            return ""
+        name = self._state.ring.address_of
+        texts = sorted(f"{name(it)} lacks about {size:,} bytes" for it, size in lacks.items())
+        return with_cure(f"the data would not fit: {', '.join(texts)}; {CURE}", after, min(lacks))
 
-    def awaited(self, members: Iterable[NodeId]) -> str:
+    def awaited(self, members: Collection[NodeId]) -> str:
         """Says that moves wait for room at these members; empty without any."""
-        names = ", ".join(sorted(map(self._state.ring.address_of, members)))
-        return f"waits for room at {names}: {CURE}" if names else ""
+        ring = self._state.ring
+        names = ", ".join(sorted(map(ring.address_of, members)))
+        return names and with_cure(f"waits for room at {names}: {CURE}", ring.record, min(members))
 
     def is_stopped(self, partition: int, members: Iterable[NodeId]) -> bool:
         """Whether one of these members has stopped copying the partition."""

@@ -25,11 +25,11 @@ from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import Final, Protocol
 
-from dynamokv.ports import HasLastingData
 from dynamokv.protocol.base.effects import Effect, JoinFailed, Report
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.ring.cures import with_cure
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import home_of, residents_of, stepped_aside
 from dynamokv.ring.room import MemberRoom, partition_bytes, reserve_of
@@ -74,8 +74,7 @@ class RoomGuard(Mechanism):
     ) -> None:
         self._state, self._copies, self._reports = state, copies, reports
         self._on_room, self._awaits_share = on_room, awaits_share
-        store = self._store = state.store.bounded
-        self._lasting = store if isinstance(store, HasLastingData) else None
+        self._store = state.store.room
         self._owned = self._held = self._stopped = frozenset[int]()
         self._has_held_back = self._has_seen_record = False
         self._refused: dict[int, int] = {}  # by partition, the size of records that did not fit
@@ -164,7 +163,9 @@ class RoomGuard(Mechanism):
             if refused or self._state.trees.rows(partition):
                 size, _ = self._large.get(partition, (average, 0))
                 self._large[partition] = max(2 * size, refused), self._stored_by(partition)
-        text = self._store.bound.text(f"member {self._state.settings.address}")
+        state = self._state
+        text = self._store.bound.text(f"member {state.settings.address}")
+        text = with_cure(text, state.ring.topology, state.node_id)
         if self._awaits_share():
             text = f"this member's share of the data does not fit: {text}"
             return [JoinFailed(JoinReason.REFUSED, text)]
@@ -185,11 +186,7 @@ class RoomGuard(Mechanism):
 
     def _used_bytes(self) -> float:
         assert self._store is not None
-        if self._lasting is not None:
-            used_bytes = self._lasting.lasting_bytes
-        else:
-            used_bytes = self._store.used_share * self._store.limit_bytes
-        return max(0.0, used_bytes - self._state.reader.image_bytes)
+        return max(0.0, self._store.lasting_bytes - self._state.reader.image_bytes)
 
     def _stored_by(self, partition: int) -> int:
         """The most bytes that one of the partition's owners stores."""

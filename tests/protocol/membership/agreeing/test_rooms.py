@@ -336,3 +336,29 @@ def test_a_member_of_an_earlier_release_is_told_nothing(ring_of):
         core_of(it).life.changes.rooms.known[teller.state.node_id].limit for it in ring.members
     ]
     assert limits[0] == limits[2] < limits[1] == ROOMY
+
+
+@pytest.mark.parametrize("small", [1, 2])
+def test_a_leave_goes_around_small_members_as_planned(ring_of, small):
+    """It was refused, because the usual placement would have given them a larger share."""
+    ring = ring_of(5)
+    ring.load(evenly())
+    *staying, leaver = in_order(ring)
+    ring.fill_to(0.92, staying[:small])
+    plan = ring.result(staying[0], ring.call(staying[0], Management.PLAN, leaver.address))
+    assert (plan["fits"], plan["lacking_bytes"]) == (True, {})
+    leave(ring, leaver)
+    assert record_of(staying[0]).replicas == 3
+    assert max(ring.peaks.values()) < 0.96
+    ring.check()
+
+
+def test_the_refusal_of_a_full_member_follows_the_ring(ring_of):
+    ring = ring_of(4, n=9)
+    ring.load(evenly(1))
+    ring.fill_to(1.1)
+    ring.members[0].bounded.measure()
+    health = ring.members[0].state.health
+    assert health.memory_full.text.endswith("; or lower n below 4 with change_n")
+    change_n(ring, 3)
+    assert health.memory_full.text.endswith("; or add members")

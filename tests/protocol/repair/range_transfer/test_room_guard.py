@@ -15,11 +15,11 @@ LIMIT = 10**6
 
 
 def full_guard(monkeypatch):
-    """The guard of a full store that knows only its used share, and the rooms that it reports."""
+    """The guard of a full store, and the rooms that it reports."""
     member, rooms = Copying(), []
-    store = SimpleNamespace(limit_bytes=LIMIT, used_share=1.0, bound=SimpleNamespace(text=str))
+    store = SimpleNamespace(limit_bytes=LIMIT, lasting_bytes=LIMIT, bound=SimpleNamespace(text=str))
     reports = SimpleNamespace(known={}, tell=lambda room, _: rooms.append(room) or [])
-    monkeypatch.setattr(member.state.store, "bounded", store)
+    monkeypatch.setattr(member.state.store, "room", store)
     return RoomGuard(member.state, member.copies, reports, lambda: None, lambda: False), rooms
 
 

@@ -1,0 +1,38 @@
+"""Cures for lack of room: the changes of a ring after which one of its members stores less.
+
+Rules:
+    - More members help only if the region has ``n`` already. Otherwise a newcomer gets a further
+      copy of everything, and frees nothing.
+    - Copies are spread over regions and zones first. So a newcomer elsewhere may take nothing.
+    - A lower ``n`` is named only if it drops extra copies. Fewer than three would cost safety.
+"""
+
+from __future__ import annotations
+
+from dynamokv.limits import SAFE_COPIES
+from dynamokv.ring.extra_copies import placed_n, takers_of
+from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record_plan import home_of
+from dynamokv.types import NodeId
+
+
+def with_cure(text: str, record: RingRecord | None, node_id: NodeId) -> str:
+    """A text that ends with what can be done at this member, and then what the ring can do."""
+    if record is None or (member := record.member(node_id)) is None:
+        return text
+    home = home_of(record, node_id)
+    cure = ring_cure(record.n, placed_n(home), len(takers_of(home)), member.zone, member.region)
+    return f"{text}; or {cure}"
+
+
+def ring_cure(n: int, copies: int, members: int, zone: str, region: str) -> str:
+    """The cure for a member of this zone, whose region has these members, and places up to this
+    many copies."""
+    where = " in the same zone" if zone else " in the same region" if region else ""
+    if (copies := min(copies, members)) > SAFE_COPIES:
+        lower = f"lower n below {copies} with change_n"
+        return f"{lower}; or add members{where}" if members >= n else lower
+    if members >= n:
+        return f"add members{where}"
+    lower = f"lower n to {SAFE_COPIES} with change_n, and " if n > SAFE_COPIES else ""
+    return f"{lower}run more than {min(n, SAFE_COPIES)} members"
