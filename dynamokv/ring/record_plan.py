@@ -9,7 +9,7 @@ from typing import TypeAlias
 
 from dynamokv import limits
 from dynamokv.ring import planner
-from dynamokv.ring.extra_copies import placed_n
+from dynamokv.ring.extra_copies import placed_n, takers_of
 from dynamokv.ring.record import MemberState, MovePhase, RingMember, RingRecord
 from dynamokv.ring.regions import Owners, Region, region_in, regions_in
 from dynamokv.types import NodeId
@@ -91,9 +91,12 @@ def plan_region(
     regroup: bool = False,
 ) -> Moves:
     """The planner's moves within a region. A member that owns nothing yet gets partitions only
-    while it can be reached. ``states``: in place of those in the record."""
+    while it can be reached, and no visitor does beside three members with disks, even if those are
+    down or full. ``states``: in place of those in the record."""
     owning = {owner for owners in region.owners for owner in owners}
-    known = [it for it in region.members if it.node_id in up or it.node_id in owning]
+    has_disks = len(takers_of(region)) >= limits.SAFE_COPIES
+    welcome = up & set(residents_of(region)) if has_disks else up
+    known = [it for it in region.members if it.node_id in welcome or it.node_id in owning]
     n = placed_n(region._replace(members=tuple(known)))
     members = [
         candidate(member, durable=region.durable)._replace(down=member.node_id not in up)

@@ -166,6 +166,14 @@ def test_a_partition_goes_around_a_member_without_room_but_gives_up_no_copy():
     assert planned(leaving(settled_record(4), 0), crowded=[3])[0] == {1, 2, 3}, "it waits"
 
 
+@pytest.mark.parametrize("hindrance", ["crowded", "down", "full"])
+def test_no_partition_goes_around_a_member_with_a_disk_to_one_in_memory(hindrance):
+    """A visitor became an owner beside three members with disks, and counted for quorums."""
+    record = leaving(settled_record(4), 0)
+    record = replace(record, members=(*record.members, replace(newcomer(4), durable=False)))
+    assert all(4 not in owners for owners in planned(record, **{hindrance: [3]}).values())
+
+
 def test_an_extra_copy_is_given_up_for_lack_of_room():
     assert planned(leaving(settled_record(5, n=4), 0), crowded=[4])[0] == {1, 2, 3}
 
