@@ -26,7 +26,7 @@ TRACED_MAX: Final = 3
 """Failing seeds that get a trace. Those of one run mostly have one cause."""
 
 SEEDS_FOR_PAIRS: Final = 500
-"""In a campaign of this many seeds, each application has to meet each fault."""
+"""In this many seeds, each fault has to meet each application, or in ``copies`` each change."""
 
 PROGRESS_SECONDS: Final = 60.0
 
@@ -55,9 +55,10 @@ def main(arguments: list[str]) -> int:
         if played[kind] >= SEEDS_ENOUGH:
             missing += [f"{kind}: {it}" for it in KINDS[kind].rare_states if not counts[it]]
     if pairs and options.seed is None:
-        never = f"{len(unmet):,} of {len(pairs):,} pairs of a fault and an application never met"
+        never = f"{len(unmet):,} of {len(pairs):,} pairs of a fault and its partner never met"
         _say(never, *as_lines(unmet))
-    if unmet and played["campaign"] >= SEEDS_FOR_PAIRS:
+    complete = [it for it in ("campaign", "copies") if played[it] >= SEEDS_FOR_PAIRS]
+    if any(unmet & KINDS[it].pairs for it in complete):
         missing.append("the pairs above")
     if missing:
         _say("FAILED: rare states that were never reached", *missing)

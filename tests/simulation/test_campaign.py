@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.simulation.campaign.faults import FAMILIES
+from tests.simulation.campaign.faults import COMMON, FAMILIES
 from tests.simulation.campaign.plan import (
     Plan,
 )
@@ -56,7 +56,8 @@ def test_a_few_seeds_reach_the_common_states_and_find_nothing(kind: str) -> None
 @pytest.mark.parametrize("name", FAMILIES)
 def test_each_family_does_harm(name: str) -> None:
     # Alone, and strong: nothing else hides what it does, or that it does nothing.
-    layout = CAMPAIGN.layout | {"aftermath": False, "both_paths": False}
+    layout = PRESETS["campaign" if name in COMMON else "copies"].layout
+    layout = layout | {"aftermath": False, "both_paths": False}
     preset = Preset(layout=layout, faults={}, applications={}, featured=[name], strengths=[3.0])
     for seed in range(10):
         outcome = play(preset.draw(seed))

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from unittest.mock import patch
 
 import pytest
@@ -10,8 +11,10 @@ import pytest
 from dynamokv.protocol.base.effects import Send
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Fetched, Replicate
+from tests.simulation.__main__ import SEEDS_FOR_PAIRS
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.outcome import Outcome
+from tests.simulation.campaign.pairs import CHANGES_OF_N, IMPOSSIBLE
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.presets import PRESETS
 from tests.simulation.campaign.rounds import Round
@@ -108,6 +111,38 @@ def test_n_changes_only_after_the_last_member_is_upgraded(monkeypatch):
     monkeypatch.setattr("dynamokv.ring.record.CHANGE_OF_N_LEVEL", 0)
     monkeypatch.setattr("dynamokv.protocol.membership.change_of_n._LEVEL", 0)
     assert any("n has become 5" in it.text for it in played(raise_to_five, **layout).findings)
+
+
+@pytest.mark.slow
+def test_a_raise_beside_members_in_memory_leaves_each_write_on_disks():
+    def steps(self):
+        jobs = [self.world.visit(9.0, clean=True) for _ in range(2)]
+        yield from self.until(lambda: all(it.ready for it in jobs), 1.0)
+        yield from raise_to_five(self)
+
+    outcome = played(steps, partitions=2, operations_per_second=20.0, heals=False)
+    assert outcome.findings == []
+    assert outcome.happened["n raised"]
+    assert outcome.writes
+
+
+@pytest.mark.slow
+def test_a_client_of_0_8_0_gets_five_of_seven_voters(monkeypatch):
+    def steps(_):
+        yield 1.0
+
+    layout = {"members": 7, "n": 7, "partitions": 1, "client_release": "0.8.0", "heals": False}
+    outcome = played(steps, **layout)
+    assert outcome.findings == []
+    assert outcome.happened["more than five voters beside an earlier release"]
+    monkeypatch.setattr("tests.simulation.campaign.world.make_client_earlier", lambda *_: None)
+    assert "gets 7 voters" in played(steps, **layout).findings[0].text
+
+
+def test_500_seeds_bring_each_fault_to_a_raise_and_to_a_lowering():
+    preset = PRESETS["copies"]
+    assert preset.pairs | IMPOSSIBLE.keys() >= {*product(CHANGES_OF_N, FAMILIES)}
+    assert len(CHANGES_OF_N) * len(preset.featured) <= SEEDS_FOR_PAIRS
 
 
 def test_each_seed_of_the_kind_changes_n():

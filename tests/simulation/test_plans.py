@@ -10,7 +10,7 @@ import pytest
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
 from tests.simulation.campaign.applications import APPLICATIONS
-from tests.simulation.campaign.faults import FAMILIES
+from tests.simulation.campaign.faults import COMMON, FAMILIES
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.outcome import Outcome
 from tests.simulation.campaign.pairs import IMPOSSIBLE, met_in
@@ -81,9 +81,9 @@ def test_500_seeds_have_room_for_all_pairs_and_layouts_of_all_sizes() -> None:
     plans = [*map(CAMPAIGN.draw, range(500))]
     drawn = [product(("keys", *it.applications), dict(it.families)) for it in plans]
     assert {*chain(*drawn)} <= CAMPAIGN.pairs
-    assert CAMPAIGN.pairs | IMPOSSIBLE.keys() == {*product({*APPLICATIONS} - {"backups"}, FAMILIES)}
-    assert BACKUPS.pairs == {*product(("keys", "backups"), FAMILIES)}
-    assert PASSES * len(FAMILIES) <= len(plans)
+    assert CAMPAIGN.pairs | IMPOSSIBLE.keys() == {*product({*APPLICATIONS} - {"backups"}, COMMON)}
+    assert BACKUPS.pairs == {*product(("keys", "backups"), COMMON)}
+    assert PASSES * len(COMMON) <= len(plans)
     assert {it.members for it in plans} == {*range(1, 13)}
     assert {it.engine for it in plans} == {"lsm", "memory"}
     assert sum(it.members > it.n for it in plans) >= 250

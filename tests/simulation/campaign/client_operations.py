@@ -90,7 +90,7 @@ class ClientOperations:
         if (user, ticket) in self.open and dice.random() < impatient:
             # Many at once, so that something is under way; some late.
             wait = dice.random() ** 6 * self.world.plan.budget_ms / 1_000
-            self.world.after(wait, lambda: self._forget(user, ticket))
+            self.world.after(wait, lambda: self.forget(user, ticket))
 
     def observed(self, user: Process, request: Message) -> Callable[[Message], None]:
         """Show the observers a request that begins now. Returns what shows them its answer."""
@@ -102,11 +102,9 @@ class ClientOperations:
 
         return observe
 
-    def manage(
-        self, user: Process, request: ManageRequest, done: Callable[[Message], None]
-    ) -> None:
+    def manage(self, user: Process, request: ManageRequest, done: Callable[[Message], None]) -> int:
         """Have an operator ask for a change of the ring, who waits as long as the budget says. The
-        change goes on then."""
+        change goes on then. Returns the call's ticket."""
         self._asking = user
         ticket = user.calls.begin(request)
         self._asking = None
@@ -114,9 +112,10 @@ class ClientOperations:
         early, self._early = self._early, []
         for answered, message in early:
             self._on_reply(user, answered, message)
-        self.world.after(request.budget_ms / 1_000, lambda: self._forget(user, ticket))
+        self.world.after(request.budget_ms / 1_000, lambda: self.forget(user, ticket))
+        return ticket
 
-    def _forget(self, user: Process, ticket: int) -> None:
+    def forget(self, user: Process, ticket: int) -> None:
         """Its caller stops waiting; one that lives in a paused process does nothing."""
         if user.alive and not user.paused and self.open.pop((user, ticket), None) is not None:
             self.happened["abandoned requests"] += 1

@@ -36,6 +36,9 @@ LAST_TAGS: Final = {
 }
 """Tags are append-only, so a release knows the messages up to this one."""
 
+EARLIER_VOTERS_MAX: Final = 5
+"""Releases before 0.9 take a record with more voters for damage."""
+
 
 def make_earlier(member: Process, release: str) -> None:
     """Turn a member that has just started with ``rollback_to=release`` into one of that release."""

@@ -15,6 +15,7 @@ from random import Random
 from typing import TYPE_CHECKING, ClassVar
 
 if TYPE_CHECKING:
+    from tests.simulation.campaign.checkers.outages import Outage
     from tests.simulation.campaign.plan import Plan
     from tests.simulation.campaign.world import World
 
@@ -93,9 +94,7 @@ class Family:
     def goes_with(cls, other: type[Family]) -> bool:
         """Whether one run may have both."""
         return not any(
-            two.name in one.clashes
-            or ((one.lossy or one.alone) and two.spares_quorums)
-            or (one.lossy and two.changes_n)
+            two.name in one.clashes or ((one.lossy or one.alone) and two.spares_quorums)
             for one, two in ((cls, other), (other, cls))
         )
 
@@ -116,6 +115,9 @@ class Family:
 
     def end(self) -> None:
         """Everything is right again."""
+
+    def after_healing(self, outage: Outage) -> None:
+        """Do the harm that a ring has to survive only if nothing else is wrong."""
 
     def _again(self) -> None:
         pause = self.random.uniform(0.2, 1.8) * self.period_seconds / self.strength

@@ -1,6 +1,7 @@
 """Pairwise coverage: which applications have met which faults.
 
 A pair has met if, in the chaos of one run, the fault has struck and the application had answers.
+A change of ``n`` stands in the place of an application, and counts once a record has it.
 """
 
 from collections.abc import Collection, Iterable
@@ -10,6 +11,8 @@ from typing import Final, TypeAlias
 from tests.simulation.campaign.outcome import Outcome
 
 Pair: TypeAlias = tuple[str, str]
+
+CHANGES_OF_N: Final = ("n raised", "n lowered")
 
 IMPOSSIBLE: Final[dict[Pair, str]] = {
     ("locks", "clock rates"): "a lock needs clocks whose rates differ by less than these 10 %",

@@ -57,6 +57,7 @@ class Plan:
         client_release: if set, the first client keeps this earlier release to the end.
         upgrade: how they get the present release (``upgrades.py``).
         remove_after: the setting of all members, in seconds; with 0, operators remove them.
+        leave_on_exit: the setting of all members.
         bounds: on the stores, in bytes, which the machines take in turn; None is no bound. They
             need the engine "memory".
         early_evictions: members also evict values that are in use, whatever room they have.
@@ -121,6 +122,7 @@ class Plan:
     client_release: str = ""
     upgrade: str = "at restarts"
     remove_after: float = 0.0
+    leave_on_exit: bool = False
     bounds: tuple[int | None, ...] = ()
     early_evictions: bool = False
     rate_limit: float = 0.0

@@ -45,6 +45,7 @@ class Preset:
         strengths: each fault gets one of these.
         featured: faults of which each run has one. An empty name stands for none.
         applications: by name, choices of the number of users.
+        changes: of ``n``. If there are any, faults have to meet these in place of applications.
         rare_states: what ``coverage.SEEDS_ENOUGH`` seeds must reach.
     """
 
@@ -54,12 +55,14 @@ class Preset:
     scales: Sequence[float] = (1.0,)
     strengths: Sequence[float] = (0.5, 1.0, 1.0, 3.0)
     featured: Sequence[str] = ()
+    changes: Sequence[str] = ()
     rare_states: Collection[str] = ()
 
     @property
     def pairs(self) -> frozenset[pairs.Pair]:
         """Those that its seeds can bring together."""
-        return pairs.possible(("keys", *self.applications), {*self.faults, *self.featured} - {""})
+        partners = self.changes or ("keys", *self.applications)
+        return pairs.possible(partners, {*self.faults, *self.featured} - {""})
 
     def draw(self, seed: int) -> Plan:
         """The plan of a seed."""
@@ -84,8 +87,10 @@ class Preset:
             unmet -= pairs.met_in(outcome)
             if outcome.findings or not unmet:
                 return
-            users = {it: [max(self.applications[it])] for it in due if it in dict(unmet)}
-            alone = replace(self, faults={}, featured=featured, applications=users)
+            left = dict(unmet).keys() & self.applications
+            users = {it: [max(self.applications[it])] for it in due if it in left}
+            faults = {"change of n": 1.0} if self.changes else {}
+            alone = replace(self, faults=faults, featured=featured, applications=users)
             plan = alone.draw(seed + number * 10**9)
 
     def _turn_of(self, seed: int) -> tuple[list[str], list[str]]:
@@ -93,8 +98,11 @@ class Preset:
         if not self.featured:
             return [], []
         number, place = divmod(seed, len(self.featured))
+        featured = [*filter(None, [self.featured[place]])]
+        if self.changes:
+            return featured, [self.changes[number % len(self.changes)]]
         order = Random(place).sample([*self.applications], len(self.applications))
-        return [*filter(None, [self.featured[place]])], order[number % PASSES :: PASSES]
+        return featured, order[number % PASSES :: PASSES]
 
     def _layout(self, seed: int, attempt: int) -> Plan:
         chosen: dict[str, Any] = {}

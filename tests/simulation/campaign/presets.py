@@ -12,7 +12,7 @@ from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
 from dynamokv.version import ROLLBACK_RELEASES
 from dynamokv.wire.stored.record import SHORT_ENTRIES
-from tests.simulation.campaign import coverage, stalls, upgrades
+from tests.simulation.campaign import coverage, pairs, stalls, upgrades
 from tests.simulation.campaign.applications import (
     APPLICATIONS,
     backups,
@@ -24,7 +24,7 @@ from tests.simulation.campaign.applications import (
 )
 from tests.simulation.campaign.checkers import copies, regions, survival
 from tests.simulation.campaign.earlier_releases import EARLIER
-from tests.simulation.campaign.faults import FAMILIES
+from tests.simulation.campaign.faults import COMMON, FAMILIES
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS
 from tests.simulation.campaign.preset import Preset
 
@@ -172,9 +172,9 @@ CAMPAIGN: Final = Preset(
         "both_paths": one_in(24),
         "distance": one_in(12, in_sites, {}),
     },
-    faults={name: it.usual_share() for name, it in FAMILIES.items()} | {"calm round": 0.3},
+    faults={name: it.usual_share() for name, it in COMMON.items()} | {"calm round": 0.3},
     scales=(0.5, 1.0, 1.5),
-    featured=[*FAMILIES],
+    featured=[*COMMON],
     applications={name: one_in(20, it.users, 0) for name, it in APPLICATIONS.items() if it.users},
     rare_states=coverage.STATES,
 )
@@ -193,7 +193,7 @@ ATOMIC: Final = Preset(
     layout=CAMPAIGN.layout
     | {"store": LSMOptions(), "durability": Durability.FSYNC, "partitions": 8, "cold_keys": 0}
     | {"operations_per_second": 8.0, "seconds": 3.0, "aftermath": False, "both_paths": False},
-    faults={name: 0.2 for name, it in FAMILIES.items() if not (it.lossy or it.seconds_min)},
+    faults={name: 0.2 for name, it in COMMON.items() if not (it.lossy or it.seconds_min)},
     scales=(0.5, 1.0, 1.5),
     applications={"atomic keys": [6], "locks": one_in(3, 5, 0)},
 )
@@ -565,6 +565,29 @@ def before_upgrade(random: Random) -> dict[str, Any]:
     return {"earlier_releases": 9, "release": "0.7.0", "upgrade": upgrade, "seconds": 6.0}
 
 
+def before_more_voters(random: Random) -> dict[str, Any]:
+    """All members begin with the last release that has five voters at most. Most rings are so large
+    that they get more."""
+    size = random.choice((4, 7, 7))
+    ring = {"members": size, "n": size, "partitions": 2, "engine": "memory", "seconds": 4.0}
+    return before_upgrade(random) | ring | {"release": "0.8.0"}
+
+
+def in_three_zones(random: Random) -> dict[str, Any]:
+    """Mostly of unequal sizes, so that some numbers of copies give one of them half."""
+    sites = random.choice(("abc", "aabc", "aabc", "aabbc", "aaabc", "aaabc", "aaabbc"))
+    zones = {"sites": sites, "zones_alone": True, "round_trips_ms": (2, 4, 20)}
+    return zones | {"members": len(sites), "n": 3, "remove_after": 0.0}
+
+
+_OF_COPIES: Final = [*FAMILIES, *["autoscaler", "lost zone", "jobs", "voters down"] * 5]
+"""Shuffled, so that any range of seeds has some of each kind."""
+
+AUTOSCALED: Final = [
+    {"members": 3, "partitions": 2, "engine": "memory", "remove_after": it, "leave_on_exit": True}
+    for it in (3.0, 8.0)
+]
+
 COPIES: Final = Preset(
     layout=SMALL
     | {
@@ -581,15 +604,19 @@ COPIES: Final = Preset(
         "seconds": 4.0,
         "aftermath": one_in(8),
         "hint_bytes": one_in(4, 0, 4 * MiB),
-        "client_release": one_in(3, "0.7.0", ""),
-        "before an upgrade": one_in(8, before_upgrade, {}),
-        "distance": one_in(
-            7, partial(in_sites, shapes=[(1, "aabb"), (2, "aabb"), (2, "aaabb")]), {}
-        ),
+        "client_release": ["0.7.0", "0.8.0", "", ""],
+        "bound": BOUNDS + [{}] * 100,
+        "setting": [
+            *(before_upgrade, before_more_voters, *AUTOSCALED),
+            *[in_three_zones] * 3,
+            *[partial(in_sites, shapes=[(1, "aabb"), (2, "aabb"), (2, "aaabb")])] * 2,
+            *[{}] * 11,
+        ],
     },
-    faults={name: 0.03 for name, it in FAMILIES.items() if not it.lossy and it.seconds_min <= 6}
+    faults={name: 0.03 for name, it in COMMON.items() if not it.lossy and it.seconds_min <= 6}
     | {
-        "change of n": 1.0,
+        **dict.fromkeys(("change of n", "autoscaler", "lost zone"), 1.0),
+        **dict.fromkeys(("jobs", "voters down"), 0.2),
         **dict.fromkeys(("little room", "regrouping"), 0.7),
         **dict.fromkeys(("join", "leave", "called-off leave", "disk fills in a move"), 0.25),
         **dict.fromkeys(("kill", "partition", "power cut", "site cut", "takeover"), 0.2),
@@ -598,6 +625,8 @@ COPIES: Final = Preset(
     scales=(0.5, 1.0),
     strengths=(0.7, 1.0, 2.0),
     applications={name: one_in(15, it.users, 0) for name, it in APPLICATIONS.items() if it.users},
+    featured=Random(0).sample(_OF_COPIES, len(_OF_COPIES)),
+    changes=pairs.CHANGES_OF_N,
     rare_states=copies.RARE_STATES,
 )
 
@@ -613,7 +642,7 @@ INDEXES: Final = Preset(
         "before an upgrade": one_in(12, before_upgrade, {}),
         "operations_per_second": 1.0,
     },
-    faults={name: 0.03 for name, it in FAMILIES.items() if not it.lossy and it.seconds_min <= 6}
+    faults={name: 0.03 for name, it in COMMON.items() if not it.lossy and it.seconds_min <= 6}
     | TRANSACTIONS.faults
     | dict.fromkeys(("one-way cut", "held messages", "loss", "slow disk"), 0.25)
     | {"partition": 0.6, "long outage": 0.15, "destroyed host": 0.2},
@@ -642,7 +671,7 @@ BACKUPS: Final = Preset(
     | {"calm round": 0.1},
     scales=(0.0, 0.3, 0.6),
     # Contexts are for ordinary keys, of which too few are written to meet these faults in each run.
-    featured=(*(it for it in FAMILIES if not it.endswith(" contexts")), *[""] * 27),
+    featured=(*(it for it in COMMON if not it.endswith(" contexts")), *[""] * 27),
     applications={"backups": [2]},
     rare_states=backups.RARE_STATES,
 )

@@ -49,6 +49,8 @@ class RegionChanges(RingChanges):
         """From now on the operator asks to drop a region, until it is gone."""
         self.dropped.append(region)
         self._drop_epoch = self._epoch()
+        for node_id in [it for it, its in self.region_of.items() if its == region]:
+            self.wishes.begin(node_id, MemberState.LEAVING)
         self.tend()
 
     def tend(self) -> None:

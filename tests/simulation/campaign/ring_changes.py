@@ -12,6 +12,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Any, Final, NamedTuple
 
@@ -23,8 +24,11 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
+from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management, Message
+from tests.simulation.campaign.checkers.wishes import Subject, Wish, Wishes
+from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.process_manager import ProcessManager
 
@@ -45,6 +49,9 @@ VOLUME_BYTES: Final = 64 * MiB
 NEVER_FOUNDS: Final = 100
 """Members that a process waits for before it founds a ring: it is to join the one that there is."""
 
+PROMISING: Final = (Management.LEAVE, Management.STAY, Management.CHANGE_N)
+"""The calls whose success says what the record has. A hand-over may also end without a leave."""
+
 
 class Going(NamedTuple):
     """A member that goes for good. ``epoch``: the newest one when that began; ``removed``: by an
@@ -63,7 +70,9 @@ class RingChanges(ProcessManager):
         lost: members that do not come back, by their machines.
         destroyed: the ids of the members whose disks are gone.
         leaving: members that were told to leave.
-        staying: those of them whose leave is called off, and the newest epoch at that moment.
+        staying: those of them whose leave is called off.
+        wishes: the management calls so far.
+        may_recover: operators recover a ring that has lost most of its voters.
         visitors: members in memory.
         founders: the number of members that found the ring.
         unnamed: the region whose processes name none, as before a second one is added.
@@ -76,7 +85,9 @@ class RingChanges(ProcessManager):
         self.lost: dict[Machine, Going] = {}
         self.destroyed: set[NodeId] = set()
         self.leaving: dict[Machine, Going] = {}
-        self.staying: dict[Machine, int] = {}
+        self.staying: set[Machine] = set()
+        self.wishes = Wishes(partial(self.history.report, Rule.WISHES, b""))
+        self.may_recover = True
         self.visitors: dict[Machine, Process] = {}
         self.founders = 1 if plan.grows else plan.members
         self.unnamed = ""
@@ -103,10 +114,14 @@ class RingChanges(ProcessManager):
 
     def comes_instead(self, lost: Process, *, replace: str = "") -> None:
         """A new machine comes for one that is lost, in its site."""
+        self.add_host(self.site_of(lost), replace=replace)
+
+    def add_host(self, site: str = "", *, replace: str = "") -> None:
+        """A machine comes that the plan does not count."""
         # Whose address is the least one founds rings, so this sorts after the first members'.
         self.spare.insert(0, f"other{len(self.cluster.machines)}")
         coming, self.coming = self.coming, []
-        self.join(replace=replace, site=self.site_of(lost))
+        self.join(replace=replace, site=site)
         self.coming = coming
 
     def _locate(self, machine: Machine, site: str = "") -> dict[str, str]:
@@ -128,6 +143,7 @@ class RingChanges(ProcessManager):
             "hedge_after": plan.hedge_after,
             "read_lease": plan.read_lease,
             "remove_after": plan.remove_after,
+            "leave_on_exit": plan.leave_on_exit,
             "grace_period": GRACE_SECONDS,
             "lease_reads_min": 1,
             "lease_time_scale": LEASE_TIME_SCALE,
@@ -245,7 +261,7 @@ class RingChanges(ProcessManager):
         machine = process.machine
         # If it was to leave, the next member stays.
         self.leaving.pop(machine, None)
-        self.staying.pop(machine, None)
+        self.staying.discard(machine)
         self.lost[machine] = Going(process.state.node_id, self._epoch(), removed=False)
         self.destroyed.add(process.state.node_id)
         self.kill(process)
@@ -261,8 +277,9 @@ class RingChanges(ProcessManager):
         self._call(process, how, process.state.node_id)
 
     def stay(self, machine: Machine) -> None:
-        """The operator calls off a leave that the ring has begun. That may be too late."""
-        self.staying[machine] = self._epoch()
+        """The operator interrupts a leave, and calls it off. That may be too late."""
+        self.staying.add(machine)
+        self.wishes.interrupt(self.leaving[machine].node_id)
         self._asked_ns.pop(self.leaving[machine].node_id, None)
         self.tend()
 
@@ -300,14 +317,15 @@ class RingChanges(ProcessManager):
                 self._retire(machine)
             elif machine not in self.staying:
                 self._call(self.pick(self.random), Management.LEAVE, node_id)
-            elif record.epoch > self.staying[machine] and _stays(record, node_id):
+            elif self.wishes.is_certain(node_id, MemberState.UP):
                 self.happened["leaves called off"] += 1
-                del self.leaving[machine], self.staying[machine]
+                del self.leaving[machine]
+                self.staying.remove(machine)
             else:
                 self._call(self.pick(self.random), Management.STAY, node_id)
         waiting = self._waiting()
         left = [voter for voter in record.voters if voter not in waiting]
-        needs_force = 2 * len(left) <= len(record.voters)
+        needs_force = self.may_recover and 2 * len(left) <= len(record.voters)
         for node_id, _, removed in self.lost.values():
             if node_id in waiting and (removed or needs_force):
                 action = Management.RECOVER if needs_force else Management.REMOVE
@@ -354,7 +372,7 @@ class RingChanges(ProcessManager):
         """It has left, so its application ends."""
         self.happened["left"] += 1
         del self.leaving[machine]
-        self.staying.pop(machine, None)
+        self.staying.discard(machine)
         process = self.process_on(machine)
         if process is not None:
             self.stop(process)
@@ -388,16 +406,33 @@ class RingChanges(ProcessManager):
             self.happened[f"{what} {action.name.lower()}"] += 1
             then()
 
-        self.workload.manage(user, request, done)
+        wish = MemberState.UP if action is Management.STAY else MemberState.LEAVING
+        self.ask_for(node_id, wish, user, request, done)
+
+    def ask_for(
+        self,
+        subject: Subject,
+        wish: Wish,
+        user: Process,
+        request: m.ManageRequest,
+        done: Callable[[Message], None],
+    ) -> None:
+        """Make a management call, and note what it wishes and promises."""
+        call, workload = self.wishes.begin(subject, wish), self.workload
+
+        def on_answer(reply: Message) -> None:
+            is_done = type(reply) is not m.Failed and request.action in PROMISING
+            if is_done and "needs_level" not in codec.decode(reply.document):
+                self.wishes.succeed(call)
+            done(reply)
+
+        ticket = workload.manage(user, request, on_answer)
+        call.is_waiting = lambda: user.alive and (user, ticket) in workload.open
+        call.interrupt = partial(workload.forget, user, ticket)
 
     def _epoch(self) -> int:
         record = self.record()
         return record.epoch if record is not None else 0
-
-
-def _stays(record: RingRecord, node_id: NodeId) -> bool:
-    member = record.member(node_id)
-    return member is not None and member.state is MemberState.UP
 
 
 def _is_out(record: RingRecord, node_id: NodeId) -> bool:

@@ -36,7 +36,9 @@ from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.checkers import all_checkers
 from tests.simulation.campaign.checkers.changes import ChangeChecks
 from tests.simulation.campaign.checkers.copies import CopyChecks
+from tests.simulation.campaign.checkers.disks import WritesAreOnDisks
 from tests.simulation.campaign.checkers.membership import MembersAgree
+from tests.simulation.campaign.checkers.outages import Outage
 from tests.simulation.campaign.checkers.regions import RegionChecks
 from tests.simulation.campaign.checkers.removals import RemovalChecks
 from tests.simulation.campaign.checkers.survival import Survival
@@ -47,6 +49,7 @@ from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.history import History
 from tests.simulation.campaign.inspection import dead_rows, remembered, stored, subscribed
 from tests.simulation.campaign.outcome import Outcome
+from tests.simulation.campaign.pairs import CHANGES_OF_N
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS, Plan
 from tests.simulation.campaign.quiet_phase import AWAY_SECONDS, PACE_SECONDS, QuietPhase
 from tests.simulation.campaign.tasks import VirtualForTurn
@@ -173,6 +176,9 @@ class _Run:
         world.cluster.watchers += [writes.watch, members.watch, changes.watch, _deadline_check()]
         world.cluster.watchers += [Coverage(world.happened).watch, detector_checks.watch]
         world.cluster.watchers.append(CopyChecks(world).watch)
+        disks = WritesAreOnDisks(history.report, world.cluster.machines, durable=plan.durable)
+        history.checkers.append(disks)
+        world.cluster.watchers += [disks.watch, world.wishes.watch]
         self._custody = Survival(history, world.happened, world.destroyed, durable=plan.durable)
         history.checkers.append(self._custody)
         world.cluster.watchers.append(self._custody.watch)
@@ -247,6 +253,7 @@ class _Run:
             yield self._fingerprint.text()
         happened = world.happened + world.workload.happened
         self._served = [it.name for it in world.applications if happened[it.evidence]]
+        self._served += [it for it in CHANGES_OF_N if happened[it]]
 
     def _play_without_fast_path(self) -> None:
         """The same chaos, up to the first slice in which a member did something else.
@@ -300,6 +307,8 @@ class _Run:
             application.check()
         for host in world.hosts.values():
             host.scheduler.post(host.scheduler.close)
+        if not self._survives_outages():
+            return
         with suppress(TimeoutError):
             world.cluster.run_until(self._custody.is_delivered, HEAL_SECONDS, every=SLICE_SECONDS)
         self._custody.check()
@@ -307,6 +316,17 @@ class _Run:
             self._aftermath()
         else:
             self._read_everything()  # shows any write that is lost
+
+    def _survives_outages(self) -> bool:
+        """Let hosts die, if the plan has such a fault. Returns whether the ring is whole again."""
+        world, outage = self.world, Outage(self.world)
+        for family in world.families:
+            if not self.history.findings:
+                family.after_healing(outage)
+        if not world.may_recover:
+            outage.demand(lambda: world.rests() and world.all_ready(), "the ring does not settle")
+            self._calm_down()
+        return not self.history.findings
 
     def _aftermath(self) -> None:
         """What the ring does long after it has healed."""

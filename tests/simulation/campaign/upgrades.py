@@ -12,7 +12,8 @@ Healing gives all machines the present release, without ``rollback_to``.
 
 Rules:
     - The ring's level never excludes a member that runs the earlier release or has ``rollback_to``.
-    - Nor does such a member meet another ``n`` than that of the founding.
+    - Before 0.8, such a member meets no other ``n`` than that of the founding.
+    - No member or client of an earlier release gets a record with more than five voters.
     - After healing, an upgrade can be finished.
 """
 
@@ -28,7 +29,11 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import FINISHED_LEVEL, RELEASES, Feature, RaiseLevel
-from tests.simulation.campaign.earlier_releases import make_earlier, unknown_messages
+from tests.simulation.campaign.earlier_releases import (
+    EARLIER_VOTERS_MAX,
+    make_earlier,
+    unknown_messages,
+)
 from tests.simulation.campaign.findings import Rule
 
 if TYPE_CHECKING:
@@ -85,6 +90,8 @@ class Upgrades:
             is_earlier = partial(self._is, Installed.EARLIER)
             world.cluster.watchers.append(unknown_messages(plan.release, is_earlier, report))
             world.cluster.watchers.append(self._watch_level)
+        if plan.earlier_releases or plan.client_release:
+            world.cluster.watchers.append(self._watch_voters)
 
     # --- starts -----------------------------------------------------------------------------------
 
@@ -186,7 +193,8 @@ class Upgrades:
         if not (self._is(Installed.EARLIER, process) or self._is(Installed.WITH_WAY_BACK, process)):
             return
         state, release = process.state, self._plan.release
-        if state.ring.is_member(state.node_id) and state.ring.record.n != self._plan.first_n:
+        keeps_n = RELEASES[release] < Feature.CHANGE_OF_N and state.ring.is_member(state.node_id)
+        if keeps_n and state.ring.record.n != self._plan.first_n:
             text = f"n has become {state.ring.record.n}, but {process.name} keeps to {release}"
             self._world.history.report(Rule.RELEASES, b"", text)
         # ``named_level`` rises with what the ring needs.
@@ -195,6 +203,16 @@ class Upgrades:
                 f"the ring needs level {state.named_level}, but {process.name} keeps to {release}"
             )
             self._world.history.report(Rule.RELEASES, b"", text)
+
+    def _watch_voters(self, process: Process, *_: object) -> None:
+        world, record = self._world, process.state.ring.topology
+        if record is None or len(record.voters) <= EARLIER_VOTERS_MAX:
+            return
+        world.happened["more than five voters beside an earlier release"] = 1
+        is_client = self._plan.client_release and process in world.clients[:1]
+        if is_client or self._is(Installed.EARLIER, process):
+            text = f"{process.name} runs an earlier release, and gets {len(record.voters)} voters"
+            world.history.report(Rule.RELEASES, b"", text)
 
     def check(self) -> None:
         """All is healed."""

@@ -244,11 +244,11 @@ class World(NChanges):
         if self.lost:
             self.cluster.run(LATE_SECONDS)
         ends_ns = self.now_ns + round(SETTLE_SECONDS * 1e9)
-        while not self._rests():
+        while not self.rests():
             if self.now_ns >= ends_ns:
                 return False
             self.work_for(TEND_SECONDS)
-        self._guide_stranded_clients()
+        self.guide_stranded_clients()
         return True
 
     def work_for(self, seconds: float) -> None:
@@ -259,11 +259,12 @@ class World(NChanges):
             self.start(machine)
         self.cluster.run(seconds)
 
-    def _rests(self) -> bool:
+    def rests(self) -> bool:
+        """Whether all members run, none is to go, and each partition has its owners."""
         is_whole = not self._down() and self.nobody_goes() and self.all_whole()
         return is_whole and self.regions_rest() and self.copies_rest()
 
-    def _guide_stranded_clients(self) -> None:
+    def guide_stranded_clients(self) -> None:
         """If all members that a client has heard of are gone, its seed names the present ones."""
         present = self.seeds()
         for client in self.clients:

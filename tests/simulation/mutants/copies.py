@@ -28,6 +28,13 @@ COPIES = (
         "test_a_client_of_any_release_reads_the_record_during_a_lowering",
     ),
     Mutant(
+        "members in memory take extra copies",
+        Edit(
+            "dynamokv.ring.extra_copies:takers_of", "member.durable or not region.durable", "True"
+        ),
+        _TESTS + "a_raise_beside_members_in_memory_leaves_each_write_on_disks",
+    ),
+    Mutant(
         "a move begins without room",
         Edit("dynamokv.ring.room:RoomLedger.lacks", "size > self._free[it]", "False"),
         _TESTS + "the_copies_of_a_lost_member_fill_no_other",

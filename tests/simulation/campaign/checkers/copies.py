@@ -23,6 +23,8 @@ RARE_STATES: Final = (
     *("owners added for n", "owners dropped for n", "done: change n", "leaves called off"),
     *("copies taken with little room", "changes that waited for room"),
     *("n changed beside an earlier client", "n kept for an earlier release"),
+    *("hosts killed at once", "hosts killed one by one", "zones of three lost"),
+    "more than five voters beside an earlier release",
 )
 
 

@@ -34,6 +34,7 @@ from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import ClusterId, Consistency, NodeId, replicas_needed
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored import keys as row_keys
+from tests.simulation.campaign.earlier_releases import EARLIER_VOTERS_MAX
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Acknowledged, Checker, History, Read
 from tests.simulation.campaign.inspection import stored
@@ -277,7 +278,9 @@ class MembersAgree(Checker):
 
 def _public(fields: list[Any]) -> list[Any]:
     """What members and clients know alike of a record. Clients are told a level for clear marks,
-    and earlier ones an ``n`` that no partition exceeds."""
+    and earlier ones an ``n`` that no partition exceeds, and five voters at most."""
     record = decode(fields)
     hidden = {"context_key": b"", "clears": (), "level": 0, "regrouping_held": False, "fences": ()}
-    return encode(replace(record, n=record.widest, **hidden))
+    return encode(
+        replace(record, n=record.widest, voters=record.voters[:EARLIER_VOTERS_MAX], **hidden)
+    )

@@ -14,6 +14,7 @@ from tests.simulation.campaign.faults import (
     disk,
     leases,
     network,
+    outages,
     owners,
     process,
     regrouping,
@@ -26,7 +27,7 @@ from tests.simulation.campaign.faults import (
 )
 from tests.simulation.campaign.rounds import CalmRound
 
-_ALL: Final[tuple[type[Family], ...]] = (
+_COMMON: Final[tuple[type[Family], ...]] = (
     network.Loss,
     network.Duplication,
     network.Reordering,
@@ -129,4 +130,9 @@ _ALL: Final[tuple[type[Family], ...]] = (
     copies.DiskFillsInMove,
 )
 
-FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}
+_OF_COPIES: Final = (copies.Jobs, copies.VotersDown, outages.Autoscaler, outages.LostZone)
+
+COMMON: Final[dict[str, type[Family]]] = {family.name: family for family in _COMMON}
+"""Those that each application has to meet. The others are aimed at changes of ``n``."""
+
+FAMILIES: Final[dict[str, type[Family]]] = COMMON | {it.name: it for it in _OF_COPIES}

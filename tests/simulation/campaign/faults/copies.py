@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from dynamokv.limits import REPLICAS_MAX
 from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.process import Process
+from tests.simulation.campaign.checkers.wishes import N
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults.disk import FullDisk
 from tests.simulation.campaign.faults.ring import Change, Leave
 
 CALLED_OFF_SHARE: Final = 0.3
+INTERRUPTED_SHARE: Final = 0.7
 LOOK_SECONDS: Final = 0.02
 SQUEEZES_MAX: Final = 3
 
@@ -52,8 +55,13 @@ class ChangeOfN(Change):
             )
         )
         if self.random.random() < CALLED_OFF_SHARE:
-            world.during_chaos(self.random.uniform(0.02, 0.5), lambda: world.change_n(present))
+            world.during_chaos(self.random.uniform(0.02, 0.5), lambda: self._call_off(present))
         return False
+
+    def _call_off(self, present: int) -> None:
+        if self.random.random() < INTERRUPTED_SHARE:
+            self.world.wishes.interrupt(N)
+        self.world.change_n(present)
 
     def _count(self, process: Process, *_: object) -> None:
         record = process.state.ring.topology
@@ -63,7 +71,7 @@ class ChangeOfN(Change):
 
 
 class CalledOffLeave(Leave):
-    """A member begins to leave, and the operator has it stay after all."""
+    """A member is told to leave, and the operator has it stay after all."""
 
     name = "called-off leave"
     shuns = ("earlier_releases",)
@@ -81,10 +89,43 @@ class CalledOffLeave(Leave):
         if machine not in world.leaving:
             return
         member = record and record.member(world.leaving[machine].node_id)
-        if member and member.state is MemberState.LEAVING and self.random.random() < 0.5:
+        has_begun = member and member.state is MemberState.LEAVING
+        if member and self.random.random() < (0.5 if has_begun else 0.1):
             world.stay(machine)
         else:
             world.during_chaos(LOOK_SECONDS, lambda: self._call_off(machine))
+
+
+class VotersDown(Family):
+    """Most voters reboot together, so that wishes wait at the others."""
+
+    name = "voters down"
+
+    def strike(self) -> bool:
+        world, record = self.world, self.world.record()
+        if record is None or world.lent:
+            return False
+        voters = [it for it in world.members() if it.state.node_id in record.voters]
+        down = self.random.sample(voters, min(len(voters), len(record.voters) // 2 + 1))
+        seconds = self.random.uniform(0.5, 2.0)
+        for voter in down:
+            world.kill(voter)
+            world.lent[voter.machine] = lambda: None
+            world.after(seconds, partial(world.lent.pop, voter.machine, None))
+        return bool(down)
+
+
+class Jobs(Change):
+    """So many members in memory come that they could be a majority, and stay to the end."""
+
+    name = "jobs"
+    shuns = ("remove_after",)
+
+    def begin(self) -> None:
+        world = self.world
+        for _ in range(self.random.randint(2, 4)):
+            self.struck += 1
+            world.visit(world.plan.seconds, clean=self.random.random() < 0.5)
 
 
 class LittleRoom(Family):
