@@ -64,8 +64,9 @@ class NodeState(ProcessState):
         trees, hints, horizons: what anti-entropy, hinted handoff and tombstone collection store.
         custody: the rows and hints that may not be deleted, because the owners may lack them.
         calls: the background requests that await an answer.
-        is_arriving: this member owns nothing yet, or is new and has still to get a partition that
-            has fewer than ``safe_n`` owners in its region.
+        has_owned: this member has owned a partition, in this run or an earlier one.
+        is_arriving: it has never owned one. Or it began with none, or lost all, and has still to
+            get one that has fewer than ``safe_n`` owners in its region.
         is_new: the same with ``n`` owners: it is ready, but may have extra copies to get.
         topology_listeners: called after each change of the topology.
     """
@@ -89,7 +90,8 @@ class NodeState(ProcessState):
         if self.named_level < Feature.SLOPPY_LEVELS:
             self.features.strict.add(node_id)  # as its peers do, to which it names an earlier level
         ring, counters = self.ring, self.counters
-        self.reader, self.hybrid, self.is_arriving, self.is_new = reader, hybrid, False, False
+        self.reader, self.hybrid = reader, hybrid
+        self.has_owned = self.is_arriving = self.is_new = False
         self.read_budget = ReadBudget(
             clock, self.load.background_rate, self.deadlines, reader.working_set
         )
@@ -126,9 +128,10 @@ class NodeState(ProcessState):
     def adopt(self, topology: RingRecord) -> None:
         """Use a new topology, and tell all parts that depend on it."""
         changed = self.set_topology(topology)
+        self.has_owned |= self.ring.owns_data
         if not self.ring.owns_data:
             self.is_arriving = self.is_new = True
-        elif self.is_new:
+        if self.is_new and self.has_owned:
             home = home_of(topology, self.node_id)
             fewest = min([len(it) for it in home.owners if self.node_id not in it] or [topology.n])
             self.is_arriving &= fewest < topology.safe_n

@@ -40,7 +40,8 @@ Rules:
     - After a refused write, this node coordinates no writes until its disk has accepted the
       identity row again. Until then, other owners coordinate.
     - A member is ready when the topology has it with its settings, its identity is durable, and the
-      partitions that it gets as a newcomer have moved.
+      partitions that it gets as a newcomer have moved. One that has ever owned a partition is no
+      newcomer, also if the ring has taken all of them. It forwards calls, as for any other key.
     - A member that was replaced or removed while it was unreachable stops serving as soon as it
       learns of that, and says why. It lacks the writes acknowledged since.
     - A member that restarts coordinates nothing, also for clients, until it has asked its seeds and
@@ -306,6 +307,7 @@ class Lifecycle(Mechanism):
         effects: list[Effect] = [self.identity.write()]
         stored = self.stored_topology
         self.transfers.leftovers.load()
+        self.state.has_owned = bool(words_in(self.state.reader, row_keys.HAS_OWNED_ROW))
         self.ballots.forgot = _is_lost(self.state.reader, row_keys.VOTES_ROW)
         successors = words_in(self.state.reader, row_keys.SUCCESSOR_ROW)
         self.remembered.load(stored, successors)
@@ -467,7 +469,7 @@ class Lifecycle(Mechanism):
             return self.phase is Phase.JOINING
         # In a ring of two, a member that stops leaves its partitions to the other
         # (``stepped_aside``), and is no newcomer for that.
-        return self.state.node_id not in stepped_aside(topology).union(*topology.owners)
+        return not self.state.has_owned and self.state.node_id not in stepped_aside(topology)
 
     def _moves(self) -> bool:
         """Whether partitions are still moving to this node for the first time, or will when others
@@ -524,6 +526,9 @@ class Lifecycle(Mechanism):
         self, topology: RingRecord, encoded: list[Any] | None = None, also: Sequence[Row] = ()
     ) -> e.Write:
         row = (row_keys.TOPOLOGY_ROW, codec.encode(encoded or encode(topology)))
+        # Any other record shows by itself that this member has owned a partition.
+        if self.state.has_owned and not any(self.state.node_id in it for it in topology.owners):
+            also = [*also, (row_keys.HAS_OWNED_ROW, b"1")]
         rows = self.state.reader.stage(
             [row, *self.state.health.doubt.rows(), *self.remembered.rows(), *also]
         )
@@ -606,7 +611,7 @@ class Lifecycle(Mechanism):
         self.reach.adopt(state.ring.member_ids)
         new = addresses_of(topology)
         if self.seeker is not None:
-            is_back = self.seeker.search is SearchState.REFETCHING and state.ring.owns_data
+            is_back = self.seeker.search is SearchState.REFETCHING and state.has_owned
             self.phase = Phase.RETURNING if is_back else Phase.JOINING
             effects += [e.Disconnect(link) for link in self.seeker.seeds]
             self.seeker = None

@@ -18,6 +18,7 @@ def test_golden_rows():
         keys.FORMER_SEEDS_ROW: ["a:1", "c:1"],
         keys.LAST_ADDRESS_ROW: ["d:1"],
         keys.HANDED_OVER_ROW: ["1"],
+        keys.HAS_OWNED_ROW: ["1"],
     }
 
 
