@@ -119,6 +119,30 @@ def test_a_raise_is_called_off_by_changing_n_back():
         assert (ring[0].status()["n"], owner_counts(ring[0])) == (3, {3})
 
 
+@pytest.mark.parametrize("notice_seconds", [0.01, 3])
+def test_a_change_that_is_called_off_does_not_happen_later(notice_seconds):
+    with Ring(5, partitions=8) as ring:
+        first, second, *others = sorted(ring, key=lambda it: it.status()["node_id"])
+        ring.partition([first], [second, *others])
+        ring.advance(notice_seconds)
+        with pytest.raises(dynamokv.ChangeTimeout):
+            first.change_n(1, timeout=1)
+        with pytest.raises(dynamokv.ChangeTimeout):
+            first.change_n(3, timeout=1)
+        second.change_n(3)
+        ring.heal()
+        ring.advance(20)
+        assert {it.status()["n"] for it in (first, *others)} == {3}
+
+
+def test_a_call_at_the_start_of_each_host_is_not_in_the_way_of_the_next_change():
+    with Ring(5, partitions=8) as ring:
+        for n, host in enumerate(ring, 3):
+            for other in ring:
+                other.change_n(max(3, n - 1))
+            host.change_n(n)
+
+
 def test_a_plan_is_what_the_change_then_moves():
     with Ring(4, zones=["a", "a", "b", "b"], partitions=16) as ring:
         assert ring[0].plan(n=4)["moving"] == ring.client().plan(n=2)["dropped"] == 16

@@ -16,8 +16,9 @@ Rules:
     - Records that a member has missed may have been verdicts. So the member that has the call names
       its present epoch while it knows of none, and the call fails if neither it nor the leader can
       rule one out.
-    - A leader of 0.8 grants the present ``n`` without a verdict. So no leader is asked while too
-      few voters are up, which is when it may hold an earlier wish.
+    - A leader of 0.8 grants the present ``n`` without a verdict. It then proposes any earlier
+      wish, and is silent while that is voted on. So only its second grant counts, and no leader is
+      asked while too few voters are up.
     - The ring needs ``Feature.CHANGE_OF_N``, which closes the way back to earlier releases. So the
       caller is told to raise the level only if ``n`` has to change, and nothing else is in the way.
     - A raise for which the members have no room is refused at once.
@@ -75,7 +76,7 @@ class ChangeOfN:
         self._until: dict[Origin, float] = {}  # when the caller of each call stops waiting
         self._seen: RingRecord | None = None
         self._verdict_epoch = 0  # of the last record that is a verdict, or may follow a missed one
-        self._granted: set[Origin] = set()  # the calls that only wait for the owners
+        self._granted: dict[Origin, bool] = {}  # whether the grant of each call counts
         # As the leader: the calls in its proposal, and those that it has granted.
         self._proposed: set[Origin] = set()
         self._grants: deque[Origin] = deque(maxlen=GRANTS_KEPT)
@@ -103,7 +104,7 @@ class ChangeOfN:
 
     def forget(self, origin: Origin) -> None:
         self._until.pop(origin, None)
-        self._granted.discard(origin)
+        self._granted.pop(origin, None)
         self._waiting.cancel(origin)
 
     def on_topology_changed(self) -> None:
@@ -126,7 +127,7 @@ class ChangeOfN:
             if (ending := self._ending(origin, call.request)) or now > self._until[origin]:
                 self.forget(origin)
                 effects += ending
-            elif origin not in self._granted:
+            elif not self._granted.get(origin):
                 effects += self._ask_leader(call.request)
         self.due = now + limits.UPKEEP_SECONDS if self._until else math.inf
         return effects
@@ -135,10 +136,10 @@ class ChangeOfN:
         """The answer to a call; none while it has to wait."""
         state, record = self._state, self._state.ring.topology
         if record is not None and record.epoch >= want.since:
-            is_granted = origin in self._granted
+            is_granted = self._granted.get(origin, False)
             if record.n == want.n:
                 # Below that level, ``n`` has never changed. Nor can it under a leader before 0.8.
-                is_granted |= state.features.lacks(state.leader() or b"", Feature.CHANGE_OF_N)
+                is_granted |= self._leader_lacks(Feature.CHANGE_OF_N)
                 if is_granted and (record.level < _LEVEL or _owners_match(record)):
                     return [done(origin, {})]
             elif is_granted:
@@ -186,12 +187,16 @@ class ChangeOfN:
         """Note a grant, whose record is adopted by now. A refusal counts only if the call may be
         overtaken as seen from here too."""
         if type(answer) is TopologyReply:
-            self._granted.add(call.subject)
+            is_second = call.subject in self._granted
+            self._granted[call.subject] = is_second or not self._leader_lacks(Feature.RELEASE_0_9)
             self.due = self._state.clock.monotonic()
         elif type(answer) is JoinAnswer and self._is_overtaken(call.request):
             self.forget(call.subject)
             return refused(call.subject, answer.detail)
         return []
+
+    def _leader_lacks(self, feature: Feature) -> bool:
+        return self._state.features.lacks(self._state.leader() or b"", feature)
 
     def _is_overtaken(self, want: WantN) -> bool:
         return self._verdict_epoch > want.since and self._state.ring.record.n != want.n

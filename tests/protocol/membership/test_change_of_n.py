@@ -94,6 +94,13 @@ def test_n_cannot_change_under_a_leader_that_would_not_understand_the_request():
     assert type(reply(call(lone, 3))) is m.StatusReply
 
 
+def test_only_the_second_grant_of_a_leader_of_0_8_counts():
+    lone = member(peer_level=18)
+    asked_again = grant(lone, call(lone, 3), RING)
+    assert no_reply(asked_again)
+    assert type(reply(grant(lone, asked_again, RING))) is m.StatusReply
+
+
 def test_no_leader_is_asked_while_too_few_voters_are_up():
     lone = member()
     for peer in {*lone.peers} - {LEADER}:
