@@ -82,7 +82,7 @@ def write_copies(state: NodeState) -> int:
 def copies_meant(record: RingRecord) -> int:
     """How many owners a write should reach: in each region all that it has, and at least
     ``safe_n``."""
-    return max(record.safe_n, record.replicas) * max(1, len(record.regions))
+    return max(record.safe_n * max(1, len(record.regions)), min(map(len, record.owners)))
 
 
 def copies_text(copies: int, n: int) -> str:

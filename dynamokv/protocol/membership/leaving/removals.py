@@ -23,7 +23,7 @@ Rules:
     - A link to its address is no return if another process has answered there last.
     - The failure detector has declared the member down. So no other member reaches it either.
     - ``safe_n`` members (``n``, up to three) that can be reached stay in the ring. That does not
-      protect a member that neither owns nor votes, and a ring with fewer than ``n`` copies does not
+      protect a member that neither owns nor votes, and a ring that has copies to place does not
       count it while it is away.
     - A write at ``QUORUM`` is on a write quorum of *holders*: at least one owner, and members whose
       hints count as copies. So fewer holders than that may be missing, in the whole ring and in
@@ -63,6 +63,7 @@ from dynamokv.protocol.membership.health.alerts import why_undecidable
 from dynamokv.protocol.membership.leaving.hint_reports import HintReports
 from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.extra_copies import placed_by_region
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.ring.regions import is_cut_off
@@ -334,7 +335,8 @@ class Removals:
         """Whether this node reaches most of the members that may own data."""
         ids = addresses_of(record)
         members = {it.node_id for it in record.members if record.may_own(it) and it.node_id in ids}
-        if record.replicas < record.n:  # all are meant to own, so the others are newcomers
+        # While copies are yet to be placed, those that own nothing are newcomers.
+        if record.replicas < record.n and record.replicas < max(placed_by_region(record).values()):
             members &= self.state.peers.up | _needed(record)
         return 2 * len(members & self.state.peers.up) > len(members)
 
