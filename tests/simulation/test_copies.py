@@ -114,13 +114,14 @@ def test_n_changes_only_after_the_last_member_is_upgraded(monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_raise_beside_members_in_memory_leaves_each_write_on_disks():
+@pytest.mark.parametrize("disks", [2, 3])
+def test_a_raise_gives_no_extra_copy_to_members_in_memory(disks):
     def steps(self):
         jobs = [self.world.visit(9.0, clean=True) for _ in range(2)]
         yield from self.until(lambda: all(it.ready for it in jobs), 1.0)
         yield from raise_to_five(self)
 
-    outcome = played(steps, partitions=2, operations_per_second=20.0, heals=False)
+    outcome = played(steps, members=disks, partitions=2, operations_per_second=20.0, heals=False)
     assert outcome.findings == []
     assert outcome.happened["n raised"]
     assert outcome.writes

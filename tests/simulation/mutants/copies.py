@@ -28,11 +28,15 @@ COPIES = (
         "test_a_client_of_any_release_reads_the_record_during_a_lowering",
     ),
     Mutant(
-        "members in memory take extra copies",
-        Edit(
-            "dynamokv.ring.extra_copies:takers_of", "member.durable or not region.durable", "True"
-        ),
-        _TESTS + "a_raise_beside_members_in_memory_leaves_each_write_on_disks",
+        "visitors take extra copies",
+        Edit("dynamokv.ring.extra_copies:placed_n", "takers_of(region)", "region.members"),
+        _TESTS + "a_raise_gives_no_extra_copy_to_members_in_memory[2]",
+    ),
+    Mutant(
+        "a partition goes around a member with a disk to a visitor",
+        Edit("dynamokv.ring.record_plan:plan_region", "if has_disks", "if False"),
+        "ring/test_replanning.py::"
+        "test_no_partition_goes_around_a_member_with_a_disk_to_one_in_memory",
     ),
     Mutant(
         "a move begins without room",

@@ -3,7 +3,8 @@ must, and ``World.settle`` that they match ``n`` in the end.
 
 Rules:
     - ``n`` is one that the operator has asked for.
-    - No move begins that adds an owner beyond ``n``.
+    - No move begins that adds an owner beyond ``n``, or a member in memory beyond the third, in a
+      ring with disks.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
+from dynamokv.limits import SAFE_COPIES
 from dynamokv.ring.record import RingRecord
 from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.findings import Rule
@@ -48,12 +50,16 @@ class CopyChecks:
 
     def _check_moves(self, record: RingRecord) -> None:
         region_of = self._world.region_of.__getitem__
+        visitors = {it.node_id for it in record.members if record.durable and not it.durable}
         for partition, move in enumerate(record.moves):
             if move and move.began == record.epoch:
                 had = Counter(map(region_of, record.owners[partition]))
                 gets = Counter(map(region_of, move.next_owners))
                 if any(gets[it] > max(had[it], record.n) for it in gets):
                     self._report(f"epoch {record.epoch} begins more copies of {partition} than n")
+                takers = visitors.intersection(move.next_owners) - {*record.owners[partition]}
+                if any(gets[it] > max(had[it], SAFE_COPIES) for it in map(region_of, takers)):
+                    self._report(f"epoch {record.epoch} gives a visitor an extra copy")
 
     def _count(self, before: RingRecord, record: RingRecord) -> None:
         world, happened = self._world, self._world.happened
