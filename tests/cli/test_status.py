@@ -218,6 +218,7 @@ def test_a_full_member_is_named(capsys: pytest.CaptureFixture[str]) -> None:
             assert main(["status", kv.address]) == 0
             shown = capsys.readouterr().out
             assert (f"{kv.address} is full, and" in shown) == is_full
+            assert ("its disk); or run more than 3 members" in shown) == is_full
             assert "in memory only" in shown
             assert "evicts near" not in shown
 

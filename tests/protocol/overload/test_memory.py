@@ -241,4 +241,6 @@ def test_a_failure_says_whether_an_owner_had_no_room(no_room):
 def test_a_failure_says_that_the_coordinator_had_no_room():
     member = SingleNode()
     member.put()
-    assert reply(member.durable(failing="any text")).no_room
+    failure = reply(member.durable(failing="any text"))
+    assert failure.no_room
+    assert "any text; or add members" in failure.detail

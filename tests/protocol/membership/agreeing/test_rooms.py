@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from dynamokv.protocol.membership import plans
 from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.protocol.membership.agreeing.changes import Wanted
 from dynamokv.protocol.membership.agreeing.rooms import Rooms
@@ -362,3 +363,13 @@ def test_the_refusal_of_a_full_member_follows_the_ring(ring_of):
     assert health.memory_full.text.endswith("; or lower n below 4 with change_n")
     change_n(ring, 3)
     assert health.memory_full.text.endswith("; or add members")
+
+
+def test_a_plan_looks_ahead_for_a_bounded_number_of_steps(ring_of, monkeypatch):
+    monkeypatch.setattr(plans, "ROUNDS_MAX", 0)
+    ring = ring_of(5)
+    ring.load(evenly(1))
+    small, *_, leaver = ring.members
+    for share, fits in [(0.5, True), (0.92, False)]:
+        ring.fill_to(share, [small])
+        assert ring.result(small, ring.call(small, Management.PLAN, leaver.address))["fits"] is fits
