@@ -89,7 +89,7 @@ def test_it_names_the_pairs_that_never_met_and_a_long_campaign_must_have_none(si
     monkeypatch.setitem(KINDS, "campaign", kind)
     code, out = sim("campaign --seeds 2")
     assert code == 0
-    assert "1 of 2 pairs of a fault and an application never met\n    kill: locks\n" in out
+    assert "1 of 2 pairs of a fault and its partner never met\n    kill: locks\n" in out
     assert sim(f"campaign --seeds {command.SEEDS_FOR_PAIRS}")[0] == 1
 
 
