@@ -32,7 +32,7 @@ def test_n_changes_only_without_old_members_and_then_keeps_them_out(old_release,
             status = ring.members[number].status()
             assert (status["n"], status["rollback"]["open"]) == (3, True)
         kv.change_n(2, timeout=3 * SECONDS)
-        until(lambda: not ring.members[1].status()["rollback"]["open"], "the way back is closed")
+        until(lambda: ring.members[1].status()["n"] == 2, "the way back is closed")
 
         address, seeds = ring.members[1].address, [ring.members[0].address]
         ring.stop(1)

@@ -17,7 +17,7 @@ from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.support.handles import runtime_of
 from tests.support.ports import free_addresses
 from tests.support.upgraded import founded_earlier
-from tests.upgrade.test_previous_release import RELEASE_0_7, RingWithTransactions
+from tests.upgrade.test_previous_release import RELEASE_0_7, RELEASE_0_8, RingWithTransactions
 from tests.upgrade.test_under_load import Ring
 from tests.waiting import SECONDS, until
 
@@ -106,12 +106,16 @@ def test_a_ring_is_upgraded_and_rolled_back_one_member_at_a_time(
 
 
 @pytest.mark.program
-@pytest.mark.parametrize("old_source", [RELEASE_0_7], indirect=True)
-def test_transactions_go_on_through_an_upgrade_and_back(old_release, tmp_path, capsys):
+@pytest.mark.parametrize(
+    ("old_source", "release"),
+    [(RELEASE_0_8, "0.8.0"), (RELEASE_0_7, "0.7.0")],
+    indirect=["old_source"],
+)
+def test_transactions_go_on_through_an_upgrade_and_back(old_release, release, tmp_path, capsys):
     with RingWithTransactions(old_release, tmp_path, 3, **SMALL) as ring:
         page = cache_in(ring.client)
         for number in range(3):
-            ring.restart_under_load(number, rollback_to="0.7.0")
+            ring.restart_under_load(number, rollback_to=release)
         assert ring.client.finish_upgrade(timeout=SECONDS) is False
         ring.client.regroup(timeout=SECONDS)
         assert ring.client.status()["rollback"]["kept_open"]
