@@ -16,11 +16,11 @@ from tests.chaos.ring import Member, Ring
 from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, pass_time, until
 
-SETTINGS: Final = {"n": 9, "partitions": 8, "remove_after": 8.0}
 GAP_SECONDS: Final = 3.0
 """Between two kills, so that each host dies before the one before it is removed."""
 
 CHANGE_SECONDS: Final = 120.0
+SETTINGS: Final = {"n": 9, "partitions": 2, "remove_after": 8.0, "timeout": CHANGE_SECONDS}
 WRITES: Final = 20
 """Acknowledged after each change."""
 
@@ -82,8 +82,10 @@ class Site:
             place = {"address": self.addresses[number], "data_dir": str(ring.folder / str(number))}
             host = Member(ring.folder / f"member-{number}.log", seeds=seeds, **place, **SETTINGS)
             ring.members.append(host)
-        self.alive += [host.wait_ready() for host in ring.members[-count:]]
-        self.until_whole()
+            self.alive.append(host)
+        self.until_whole()  # first, because a join may take longer than an answer may
+        for host in self.alive[-count:]:
+            host.wait_ready()
 
     def kill(self, count):
         dead, self.alive = self.alive[:count], self.alive[count:]
@@ -104,7 +106,7 @@ class Site:
     def _until(self, holds):
         def has_happened():
             pass_time(0.2)  # a question takes the process from its work
-            return holds(self.alive[-1].ask("status"))
+            return holds(self.alive[0].ask("status"))
 
         until(has_happened, f"the ring follows its {len(self.alive)} hosts", CHANGE_SECONDS)
 

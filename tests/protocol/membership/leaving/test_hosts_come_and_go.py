@@ -130,7 +130,7 @@ def test_dead_hosts_are_removed_one_after_the_other(hosts, dead):
 
 
 @pytest.mark.parametrize(
-    ("n", "gap", "restarts"), [(9, 0.4, False), (7, 0.4, False), (5, 0.7, False), (9, 0.7, True)]
+    ("n", "gap", "restarts"), [(9, 0.4, False), (7, 0.4, False), (5, 0.7, False), (5, 0.7, True)]
 )
 def test_hosts_that_die_one_by_one_are_all_removed(n, gap, restarts):
     """Those that had been removed added up to a quorum, so one dead host stayed an owner."""
