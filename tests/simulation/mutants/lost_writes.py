@@ -560,7 +560,7 @@ LOST_WRITES = (
         "a recovery keeps only n survivors",
         Edit(
             "dynamokv.protocol.membership.leaving.lost_owners:without_lost_owners",
-            "record.owners_max if holders else record.n",
+            "record.owners_max if holders else record.safe_n",
             "record.n",
         ),
         "protocol/membership/test_changing_n.py::test_a_recovery_keeps_every_surviving_owner",

@@ -107,7 +107,8 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
         # In the order of preference. The first group that has a member left gets the partition.
         groups = ([*dict.fromkeys(owners[partition] + counted)], next_owners)
         holders = next(filter(None, ([o for o in group if o in left] for group in groups)), None)
-        most = record.owners_max if holders else record.n
+        # Extra copies are left to the planner, which knows where they do no harm.
+        most = record.owners_max if holders else record.safe_n
         parts = record.by_region(holders or left).values()
         owners[partition], moves[partition] = sum([it[:most] for it in parts], ()), None
     return replace(record, owners=tuple(owners), moves=tuple(moves))

@@ -3,6 +3,8 @@
 from dataclasses import replace
 
 from dynamokv.protocol.membership.health.alerts import copies_meant
+from dynamokv.protocol.membership.leaving.lost_owners import with_what_is_left
+from dynamokv.ring.record import MemberState
 from tests.protocol.single_node import SingleNode
 from tests.ring.records import owned_by, ring_record
 
@@ -23,6 +25,15 @@ def test_members_that_get_no_copy_count_among_those_to_be_reached():
         lone = SingleNode(topology=record, up=())
         lone.state.peers.up.update(ids[:3])
         assert lone.node.life.changes.removals._reaches_most(record) is reaches_most
+
+
+def test_a_partition_that_has_lost_all_owners_begins_without_extra_copies():
+    """With n=9, every member became an owner, and those in memory a majority."""
+    record, ids = ring_with(10, "durable", [True] * 6 + [False] * 4, n=9)
+    record = replace(record, voters=(ids[3],))
+    for owner in ids[:3]:
+        record = record.marked(owner, MemberState.LOST)
+    assert with_what_is_left(record, [0]).owners[0] == tuple(ids[3:6])
 
 
 def test_a_write_is_meant_for_all_owners_of_unequal_regions():
