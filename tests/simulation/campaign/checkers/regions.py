@@ -3,7 +3,8 @@
 Rules:
     - No region has more owners of a partition than the largest ``n`` so far.
     - A region loses a copy of a partition only if it has too few members for it, is dropped, or
-      has more than the least ``n`` so far.
+      has more than the least ``n`` so far. Two owners that still wait for a third may shrink to
+      one, because each would otherwise need the other for a quorum.
     - A member is marked as lost only if its machine is, or was out of reach within its own region.
     - After healing, each region has ``n`` copies, or one on each member, and reads at every level.
 """
@@ -73,10 +74,13 @@ class RegionChecks:
         world = self._world
         staying = {it.node_id for it in record.members if it.state is MemberState.UP}
         self._shrunk.update(self._by_region(before.region_of.keys() - staying))
+        sizes = self._by_region(staying)
         for partition, owners in enumerate(record.owners):
             had, has = self._by_region(before.owners[partition]), self._by_region(owners)
             for region in world.regions:
-                least = min(had[region], 1) if region in self._shrunk else had[region]
+                awaits_third = had[region] == 2 < min(max(world.wished), sizes[region])
+                may_shrink = region in self._shrunk or awaits_third
+                least = min(had[region], 1) if may_shrink else had[region]
                 is_short = has[region] < min(least, *world.wished) and region not in world.dropped
                 if has[region] > max(world.wished) or is_short:
                     self._report(
