@@ -3,8 +3,11 @@
 An index is defined by field names, which any process can apply, or by a function of the
 application. ``indexes`` turns the keys into entries, and ``index_catalog`` stores definitions.
 
-Rule: the keys of an index by fields depend on the stored bytes alone, and not on the ``type`` or
-the serializer of a handle. Otherwise two processes would keep the same index differently.
+Rules:
+    - The keys of an index by fields depend on the stored bytes alone, and not on the ``type`` or
+      the serializer of a handle. Otherwise two processes would keep the same index differently.
+    - A ``type`` that does not suit such an index only gets a warning. Other types may share the
+      bucket, and the stored form of a type is a guess.
 """
 
 from __future__ import annotations
@@ -12,11 +15,18 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Generic
 
+from dynamokv.api.calls import Scope
 from dynamokv.api.generics import V
+from dynamokv.api.ordered.plain_bounds import is_first
+from dynamokv.api.values import TypedSerializer
 from dynamokv.errors import UsageError, repr_of
+from dynamokv.util.logs import get_logger
 
 ELEMENTS_MAX: Final = 100
 """The distinct elements of a list in an index by ``each``. One transaction holds their entries."""
+
+_AS_TEXT: Final = ("timedelta", "fraction", "function-plain")
+"""The kinds of pydantic's schemas whose text has another order. IP addresses have the last."""
 
 
 class Index(Generic[V]):
@@ -29,7 +39,8 @@ class Index(Generic[V]):
     raises ``UsageError``.
 
     Fields are those of the stored value: for a dataclass or a pydantic model, what a bucket without
-    ``type`` reads. They need the default serializer; with another one, use ``key``.
+    ``type`` reads. They need the default serializer; with another one, use ``key``. A bucket with
+    ``type`` logs a warning for a field that it never stores, or stores as text of another order.
 
     Args:
         name: what ``query`` and ``check_index`` call it.
@@ -117,6 +128,33 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
     if len(elements := {*first} - {None}) > ELEMENTS_MAX:
         raise ValueError(f"{len(elements):,} distinct elements, the limit is {ELEMENTS_MAX}")
     return [(it, second) for it in elements]
+
+
+def warn_if_mistyped(index: Index[Any], scope: Scope) -> None:
+    """Say once which fields of an index do not suit the ``type`` of a bucket object."""
+    typed = scope.serializer
+    if type(typed) is not TypedSerializer or not is_first(scope, (typed.value_type, repr(index))):
+        return
+    from dynamokv.api.typed.declared import DeclaredType  # it imports pydantic
+
+    for path in index._paths:
+        kinds = {*DeclaredType([], {}).kinds_at(typed.value_type.schema, path)}
+        if not kinds:
+            problem = (
+                "is never stored, so the index leaves out each item that this type writes: index "
+                "a field by its present name and not by an alias, or use a function"
+            )
+        elif kinds.intersection(_AS_TEXT):
+            problem = (
+                "is stored as text, and so is sorted and found as text: index a field with a "
+                "number, or use a function"
+            )
+        else:
+            continue
+        get_logger("dynamokv.indexes").warning(
+            "%s does not suit the bucket %r with type=%s, whose field %r %s",
+            *(index, scope.bucket, typed.value_type.name, ".".join(path), problem),
+        )
 
 
 def _steps_of(path: object) -> list[str]:

@@ -25,7 +25,7 @@ from dynamokv.api.atomic.index_builds import IndexBuild
 from dynamokv.api.atomic.index_catalog import IndexCatalog, IndexState, StoredIndex
 from dynamokv.api.atomic.index_checkpoints import SharedCheckpoint
 from dynamokv.api.atomic.index_checks import IndexReport, IndexTally, Progress, check_progress
-from dynamokv.api.atomic.index_definitions import Index
+from dynamokv.api.atomic.index_definitions import Index, warn_if_mistyped
 from dynamokv.api.atomic.indexes import (
     NO_ENTRY,
     FoundIndex,
@@ -69,6 +69,7 @@ def create_index(
     if scope.evict:
         raise errors.UsageError("an eviction would leave entries behind: drop evict or the index")
     check_serializer(scope, index)
+    warn_if_mistyped(index, scope)
     change = _IndexChange(session, scope, index.name, "is not ready", timeout, progress)
     return change.create(index, progress)
 

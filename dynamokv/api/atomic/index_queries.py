@@ -6,9 +6,9 @@ Rules:
       is within the page.
     - An entry is read only if its key does not name its item. That saves a round, in which the
       entry of a moving item could vanish.
-    - An item that cannot be indexed has no entry. It is left out with a warning, or one write
-      without the index would fail the queries for all its neighbours. But if no item of a query can
-      even be decoded, the bucket object may have the wrong type or serializer, so that raises.
+    - An item that cannot be decoded or indexed is left out with a warning, or one write would fail
+      the queries for all its neighbours. But if no item of a query can be decoded, the bucket
+      object may have the wrong type or serializer, so that raises.
     - A page of a stored index counts only if the catalog shows the same index as ready before and
       after it. Otherwise a build or a drop could leave a part of the matches. The first look may
       be that of an earlier query. An index that is only declared needs only the second.
@@ -25,6 +25,7 @@ from typing import Any, Final, Generic, cast
 
 from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.index_catalog import IndexCatalog, StoredIndex, load
+from dynamokv.api.atomic.index_definitions import warn_if_mistyped
 from dynamokv.api.atomic.indexes import IndexEntries, index_in, index_named, place_of_entries
 from dynamokv.api.atomic.query_hints import QueryHints
 from dynamokv.api.atomic.ranges import AtomicRangePages, contents_of
@@ -133,6 +134,7 @@ class QueryPages(AtomicRangePages):
         while True:
             before, rest = self._stored, (self._start, self._stop, self.over)
             entries = index_in(self._catalog, self._bucket, self._index).entries
+            warn_if_mistyped(entries.index, self._bucket)
             page = yield from self._page(session, entries)
             yield from self._look_up()
             if len(seen) >= SEEN_MAX:
@@ -142,7 +144,7 @@ class QueryPages(AtomicRangePages):
             if self._stored == before:
                 self._has_begun = True
                 wanted = self._take(sorted(page, reverse=self._reverse))
-                return [_match(entries.items, key, *page[key]) for key in wanted]
+                return [_match(key, *page[key]) for key in wanted]
             self._start, self._stop, self.over = rest  # it was not the index we thought
 
     @property
@@ -185,10 +187,8 @@ class QueryPages(AtomicRangePages):
                 )
             yield PAUSE_SECONDS
 
-    def _page(
-        self, session: Access, entries: IndexEntries
-    ) -> Call[dict[bytes, tuple[bytes, bytes]]]:
-        """The storage name and the content of each match, by the key of its entry."""
+    def _page(self, session: Access, entries: IndexEntries) -> Call[dict[bytes, tuple[bytes, Any]]]:
+        """The storage name and the value of each match, by the key of its entry."""
         scope, start, stop = self._scope, self._start, self._stop
         keys = yield from self._listed(session)
         if not self.over:  # the page ends where the rest begins
@@ -197,28 +197,17 @@ class QueryPages(AtomicRangePages):
         bucket = entries.items._replace(kind=None, budget_ms=scope.budget_ms)
         names = dict.fromkeys(split_name(it)[1] for it in items.values())
         found = yield from contents_of(session, bucket, [*names])
-        page: dict[bytes, tuple[bytes, bytes]] = {}
+        page: dict[bytes, tuple[bytes, Any]] = {}
         for listed, item in items.items():
-            content = found.get(split_name(item)[1], b"")
-            for entry in self._entries_of(entries, item, content):
+            value, present = self._read(entries, item, found.get(split_name(item)[1]))
+            for entry in present:
                 key = entry.removeprefix(scope.prefix)
                 is_here = key != entry and start <= key and (not stop or key < stop)
                 if entry == listed or (is_here and key not in page):
-                    page[key] = item, content
-        self._check_decoding(bucket, {it: found.get(split_name(it)[1]) for it in items.values()})
-        return page
-
-    def _check_decoding(self, bucket: Scope, contents: Mapping[bytes, bytes | None]) -> None:
-        """Raise at the end of the query if none of its items could be decoded."""
-        for item, content in contents.items():
-            if self._has_decoded:
-                break
-            try:
-                self._has_decoded = bool(content and _match(bucket, b"", item, content))
-            except SerializationError as error:
-                self._undecoded = self._undecoded or error
+                    page[key] = item, value
         if self.over and self._undecoded and not self._has_decoded:
             raise self._undecoded
+        return page
 
     def _items_of(
         self, session: Access, entries: IndexEntries, keys: list[Key]
@@ -233,13 +222,21 @@ class QueryPages(AtomicRangePages):
             items[name(key)] = entries.item_in(pointer)
         return items
 
-    def _entries_of(self, entries: IndexEntries, item: bytes, content: bytes) -> Iterable[bytes]:
+    def _read(
+        self, entries: IndexEntries, item: bytes, content: bytes | None
+    ) -> tuple[Any, Iterable[bytes]]:
+        """The value of an item, and its entries; none if the query leaves it out."""
         try:
-            return entries.entries_of(item, content)
+            if content:
+                value, self._has_decoded = calls.decode(entries.items, content), True
+                return value, entries.entries_of(item, content)
         except UsageError as error:
+            if isinstance(error, SerializationError):
+                name_key(error, item)
+                self._undecoded = self._undecoded or error
             if is_first(self._bucket, (self._index, "odd item")):
-                _log.warning("a query leaves out an item, because %s", error)
-            return ()
+                _log.warning("a query of the index %r leaves out an item: %s", self._index, error)
+        return None, ()
 
     def _check_bounds(self, request: ListRange, keys: list[bytes]) -> Call[None]:
         return self._hints.check(request, keys)
@@ -265,12 +262,7 @@ def _encoded_bounds(
     return encoded
 
 
-def _match(bucket: Scope, entry_key: bytes, item: bytes, content: bytes) -> IndexMatch[Any]:
-    try:
-        value = calls.decode(bucket, content)
-    except SerializationError as error:
-        name_key(error, item)
-        raise
+def _match(entry_key: bytes, item: bytes, value: Any) -> IndexMatch[Any]:
     partition_key, key = cast("tuple[str | None, str]", keys_of(item))
     return IndexMatch(partition_key, key, value, _CURSOR + entry_key.hex())
 

@@ -24,7 +24,7 @@ from typing import Final
 
 from dynamokv import errors
 from dynamokv.api.atomic.index_catalog import IndexCatalog, load
-from dynamokv.api.atomic.index_definitions import Index
+from dynamokv.api.atomic.index_definitions import Index, warn_if_mistyped
 from dynamokv.api.atomic.indexes import IndexEntries, check_serializer, index_in, warn_if_overruled
 from dynamokv.api.atomic.workspace import KeyCopy, Workspace
 from dynamokv.api.calls import Call, Scope
@@ -32,6 +32,7 @@ from dynamokv.api.held_keys import REQUEST_SECONDS_MIN
 from dynamokv.api.key_errors import describe_key
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.view import for_tasks
+from dynamokv.api.values import TypedSerializer
 from dynamokv.wire.messages.causes import Cause
 from dynamokv.wire.stored import evictable
 from dynamokv.wire.stored.keys import split_name
@@ -135,6 +136,8 @@ class IndexUpkeep:
             if after.content.startswith(_UNFIT) and after.version != space[item].version:
                 raise _unfit(item, after.content)
             for entries, is_complete in kept:
+                if type(self._scope.serializer) is TypedSerializer:  # spares the others a call
+                    warn_if_mistyped(entries.index, self._scope)
                 changes |= entries.changes(space, item, after, is_complete=is_complete)
         space.writes |= changes
         versions = space.catalog_versions

@@ -17,6 +17,9 @@ from dynamokv.util.interrupts import ignoring
 _WRAPPED: Final = ("schema", "json_schema", "lax_schema", "arguments_schema")
 """Where a class, a field, a default or a validator has the schema that it wraps."""
 
+_NAMED_TUPLES: Final = ("arguments", "named-tuple")
+"""By the release of pydantic. They are stored as lists, without their names."""
+
 
 class DeclaredType:
     """The schemas that may describe one place of a value; none if its type is unknown."""
@@ -49,6 +52,20 @@ class DeclaredType:
         definitions = [*self._definitions.values()]
         return {"type": "definitions", "schema": self._schemas[0], "definitions": definitions}
 
+    def kinds_at(self, schema: Any, path: list[str]) -> Iterator[str]:
+        """The kinds of schema that the stored dicts of a schema may have at this path: none if no
+        value has the path, and "any" where the type does not tell."""
+        kind = schema["type"]
+        if _is_open(schema, path):
+            yield "any"
+        elif inner := self._inner(schema):
+            for it in inner:
+                yield from self.kinds_at(it, path)
+        elif not path or kind in ("any", "function-plain"):
+            yield kind
+        elif kind not in _NAMED_TUPLES and (part := _part(schema, None, path[0])):
+            yield from self.kinds_at(part, path[1:])
+
     def _choices(self, value: object) -> Iterator[Any]:
         for schema in self._schemas:
             yield from self._unwrapped(schema, value)
@@ -60,6 +77,15 @@ class DeclaredType:
             return
         if kind == "typed-dict" and not _fits_typed_dict(schema, value):
             return
+        if not (inner := self._inner(schema)) or schema.get("root_model"):
+            yield schema
+            return
+        for it in inner:
+            yield from self._unwrapped(it, value)
+
+    def _inner(self, schema: Any) -> list[Any]:
+        """The schemas that this one wraps, or between which it chooses."""
+        kind = schema["type"]
         self._definitions.update((it["ref"], it) for it in schema.get("definitions", ()))
         inner = [schema[name] for name in _WRAPPED if name in schema] + schema.get("steps", [])
         if kind == "definition-ref":
@@ -70,11 +96,7 @@ class DeclaredType:
             inner = [*schema["choices"].values()]
         elif kind == "union":
             inner = [it[0] if isinstance(it, tuple) else it for it in schema["choices"]]
-        if not inner or kind == "arguments" or schema.get("root_model"):
-            yield schema
-            return
-        for it in inner:
-            yield from self._unwrapped(it, value)
+        return [] if kind == "arguments" else inner
 
 
 @lru_cache(CACHED_TYPES_MAX)
@@ -84,6 +106,15 @@ def _annotated(kind: type, name: str) -> list[Any]:
     with ignoring(Exception):  # evaluating an annotation may raise anything
         return [value_type(get_type_hints(kind)[name]).schema]
     return []
+
+
+def _is_open(schema: Any, path: list[str]) -> bool:
+    """Whether a function of the application makes the stored form, or the path may lead into an
+    extra field. A name that the class mentions, as it does an alias, is none."""
+    if schema.get("config", {}).get("extra_fields_behavior") == "allow" and path:
+        return repr(path[0]) not in repr(schema)
+    is_serialized = schema.get("serialization", {}).get("type") == "function-plain"
+    return is_serialized and schema["type"] != "lax-or-strict"  # those are pydantic's own
 
 
 def _is_fixed(schema: Any, value: tuple[Any, ...]) -> bool:
@@ -112,6 +143,6 @@ def _part(schema: Any, value: object, step: Any) -> Any:
     fields = schema.get("fields") or schema.get("arguments_schema") or {}
     if isinstance(fields, list):  # of a dataclass or a named tuple
         fields = {it["name"]: it for it in fields} | dict(enumerate(fields))
-    if step in fields:
+    if step in fields and not fields[step].get("serialization_exclude"):
         return fields[step]["schema"]
     return schema.get("values_schema") or schema.get("extras_schema")
