@@ -15,6 +15,7 @@ Rules:
     - An item may change before its old entry is added. The second listing finds it, and that entry
       is examined. After the death of a builder, the next one examines the entries of its last step.
     - The checkpoint never passes a duplicate, which has no entry once the other item is deleted.
+      The pass goes on all the same, since only an entry keeps a new item from taking a value.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from itertools import accumulate, compress
+from itertools import accumulate, compress, islice
 from typing import Final, TypeVar
 
 from dynamokv import errors, limits
@@ -60,7 +61,7 @@ ADDING_BYTES_MAX: Final = 256 * limits.KiB
 
 DUPLICATES_MAX: Final = 100
 DUPLICATES_SHOWN: Final = 5
-"""The duplicates at which a build gives up, and those in the text of its error."""
+"""The duplicates that a build remembers, and those in the text of its error."""
 
 POLL_SECONDS_MAX: Final = 0.5
 """The longest pause of a caller that waits for another one's build."""
@@ -172,7 +173,7 @@ class IndexBuild(IndexCheck):
         """Make the pass over the items. False if this builder has given way."""
         tally, saved = self._tally, self._done.position
         self._list_from(saved or partition_range(0)[0])
-        while not self._pages.over and len(tally.duplicates) < DUPLICATES_MAX:
+        while not self._pages.over:
             heads, states, following = yield from self._take_items()
             wanted = self._entries_of(states)
             names = [entry for entry, _ in wanted]
@@ -182,6 +183,7 @@ class IndexBuild(IndexCheck):
                 return False
             saved, self.last_entries = self._done.position, names
             yield from self._add(wanted, states, heads)
+            tally.duplicates = dict(islice(tally.duplicates.items(), DUPLICATES_MAX))
             if not tally.duplicates:
                 self._done = BuildCheckpoint(
                     following, [*tally.counts.values()], {**tally.left_out}
@@ -247,8 +249,7 @@ class IndexBuild(IndexCheck):
         self._tally.counts["items"] += len(states)
         for item, state in states.items():
             try:
-                for entry in sorted(self._entries.entries_of(item, state.content)):
-                    wanted.append((entry, item))
+                wanted += [(entry, item) for entry in self._wanted(item, state.content)]
             except errors.UsageError as error:
                 self._tally.leave_out(item, str(error))
         return wanted
@@ -297,7 +298,7 @@ class IndexBuild(IndexCheck):
         return [row[ROW_PREFIX_BYTES:] for row, head in heads.items() if now.get(row) != head]
 
     def _violation(self) -> errors.UniqueViolation:
-        found, name = [*self._tally.duplicates.items()][:DUPLICATES_MAX], self._entries.index.name
+        found, name = [*self._tally.duplicates.items()], self._entries.index.name
         error = errors.UniqueViolation(name, *whole_key(found[0][1]))
         error.duplicates = [keys_of(item) for item, _ in found]
         pairs = [" and ".join(map(describe_key, it)) for it in found[:DUPLICATES_SHOWN]]

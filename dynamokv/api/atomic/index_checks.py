@@ -16,12 +16,14 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from inspect import iscoroutinefunction
 from types import MappingProxyType
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 from dynamokv import errors, limits
+from dynamokv.api.atomic.calls import decode, encode
 from dynamokv.api.atomic.commit import run_step
 from dynamokv.api.atomic.index_catalog import catalog_in, catalog_name
 from dynamokv.api.atomic.index_queries import keys_of
@@ -32,7 +34,9 @@ from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.listing import Pages
 from dynamokv.api.ring_level import has_transactions, require_transactions
 from dynamokv.api.sessions.access import Access
+from dynamokv.api.values import TypedSerializer
 from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
 
@@ -63,15 +67,17 @@ class IndexReport(_IndexCounts):
             as pairs of partition key (or None) and key. Change or delete them.
         left_out_count: items whose values cannot be indexed. No query finds them.
         left_out: the first 100 of those, as such pairs, each with the reason.
+        lacking: items that have no keys in the index, as when a field is missing or None. A build
+            that goes on from another call counts only those that it reads itself.
     """
 
     left_out_count: int = 0
     left_out: Mapping[ItemKeys, str] = MappingProxyType({})
+    lacking: int = 0
 
     def __repr__(self) -> str:
-        shown = super().__repr__()
-        more = f", left_out_count={self.left_out_count}, left_out={self.left_out})"
-        return shown[:-1] + more if self.left_out_count else shown
+        more = "".join(f", {name}={it}" for name, it in vars(self).items() if it)
+        return f"{super().__repr__()[:-1]}{more})"
 
 
 class IndexTally:
@@ -82,6 +88,7 @@ class IndexTally:
         self.counts = dict(zip(("items", "missing", "stale", "odd"), counts, strict=True))
         self.left_out: dict[bytes, str] = dict(left_out)
         self.duplicates: dict[bytes, bytes] = {}
+        self.lacking = 0  # no checkpoint has it
 
     def leave_out(self, item: bytes, reason: str) -> None:
         """Count an odd item."""
@@ -95,6 +102,7 @@ class IndexTally:
         report = IndexReport(items, missing, stale, [*map(keys_of, self.duplicates)])
         report.left_out_count = odd
         report.left_out = {keys_of(item): reason for item, reason in self.left_out.items()}
+        report.lacking = self.lacking
         return report
 
 
@@ -145,6 +153,7 @@ class IndexCheck:
         self._entries, self._stored = index
         self._tally = IndexTally()
         self._claims: dict[bytes, bytes] = {}  # the unique entries that a repair would write
+        self._may_warn = type(self._entries.items.serializer) is TypedSerializer
 
     def run(self) -> Call[IndexReport]:
         """Make both passes."""
@@ -223,7 +232,7 @@ class IndexCheck:
     def _of_item(self, item: bytes, space: Workspace) -> _Finding | None:
         entries, state, changes, rival = self._entries, space[item], {}, b""
         try:
-            wanted = sorted(entries.entries_of(item, state.content))
+            wanted = self._wanted(item, state.content)
         except errors.UsageError as error:
             return _Finding("odd", {}, reason=str(error))
         for entry in wanted:
@@ -238,6 +247,25 @@ class IndexCheck:
         if rival:
             return _Finding("duplicate", changes, rival)
         return _Finding("missing", changes) if changes else None
+
+    def _wanted(self, item: bytes, content: bytes) -> list[bytes]:
+        """The entries that an item should have. Counts an item without any, and warns if this
+        bucket object reads it with the missing fields. Raises ``UsageError`` if it is odd."""
+        entries, items = self._entries, self._entries.items
+        wanted = sorted(entries.entries_of(item, content))
+        if content and not wanted:
+            self._tally.lacking += 1
+            with suppress(errors.UsageError):  # it does not fit the type
+                as_read = self._may_warn and encode(items, decode(items, content))
+                if as_read and entries.entries_of(item, as_read):
+                    self._may_warn = False
+                    get_logger("dynamokv.indexes").warning(
+                        "%s of the bucket %r leaves out items that are stored without a field, "
+                        "which their type reads from a default or an alias: write each item again, "
+                        "with update(key, lambda it: it), or use an index by a function",
+                        *(entries.index, items.bucket),
+                    )
+        return wanted
 
     def _outlives(self, expires_ms: int, item: KeyCopy) -> bool:
         """Whether an entry with this expiry suits an item."""
