@@ -20,6 +20,7 @@ from dynamokv.api.generics import V
 from dynamokv.api.ordered.plain_bounds import is_first
 from dynamokv.api.values import TypedSerializer
 from dynamokv.errors import UsageError, repr_of
+from dynamokv.util.interrupts import ignoring
 from dynamokv.util.logs import get_logger
 
 ELEMENTS_MAX: Final = 100
@@ -138,7 +139,9 @@ def warn_if_mistyped(index: Index[Any], scope: Scope) -> None:
     from dynamokv.api.typed.declared import DeclaredType  # it imports pydantic
 
     for path in index._paths:
-        kinds = {*DeclaredType([], {}).kinds_at(typed.value_type.schema, path)}
+        kinds = {"any"}
+        with ignoring(Exception):  # the application's classes may bring any schema
+            kinds = {*DeclaredType([], {}).kinds_at(typed.value_type.schema, path)}
         if not kinds:
             problem = (
                 "is never stored, so the index leaves out each item that this type writes: index "

@@ -53,16 +53,16 @@ class DeclaredType:
         return {"type": "definitions", "schema": self._schemas[0], "definitions": definitions}
 
     def kinds_at(self, schema: Any, path: list[str]) -> Iterator[str]:
-        """The kinds of schema that the stored dicts of a schema may have at this path: none if no
-        value has the path, and "any" where the type does not tell."""
+        """The kinds of schema that the stored values of a schema, or their elements, may have at
+        this path: none if no value has the path, and "any" where the type does not tell."""
         kind = schema["type"]
         if _is_open(schema, path):
             yield "any"
         elif inner := self._inner(schema):
             for it in inner:
                 yield from self.kinds_at(it, path)
-        elif not path or kind in ("any", "function-plain"):
-            yield kind
+        elif not path or kind == "any":
+            yield schema["items_schema"]["type"] if kind in ("list", "set", "frozenset") else kind
         elif kind not in _NAMED_TUPLES and (part := _part(schema, None, path[0])):
             yield from self.kinds_at(part, path[1:])
 
@@ -113,8 +113,9 @@ def _is_open(schema: Any, path: list[str]) -> bool:
     extra field. A name that the class mentions, as it does an alias, is none."""
     if schema.get("config", {}).get("extra_fields_behavior") == "allow" and path:
         return repr(path[0]) not in repr(schema)
-    is_serialized = schema.get("serialization", {}).get("type") == "function-plain"
-    return is_serialized and schema["type"] != "lax-or-strict"  # those are pydantic's own
+    how = schema.get("serialization", {})
+    is_used = how.get("type") == "function-plain" and "json" not in how.get("when_used", "")
+    return is_used and schema["type"] != "lax-or-strict"  # those are pydantic's own
 
 
 def _is_fixed(schema: Any, value: tuple[Any, ...]) -> bool:
