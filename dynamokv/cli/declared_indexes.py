@@ -15,7 +15,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from dynamokv import Overloaded, QuorumError, UsageError, sort_key_parts
-from dynamokv.api.atomic.index_catalog import StoredIndex, load
 from dynamokv.api.internals import Internals
 from dynamokv.api.ordered.sort_keys import is_sort_key
 from dynamokv.cli.connection import Store
@@ -30,7 +29,7 @@ def advice_on_functions(client: Store, bucket: bytes) -> Iterator[None]:
         yield
     except UsageError as error:
         with suppress(QuorumError, Overloaded):
-            for it in _stored_indexes(client, bucket):
+            for it in client.atomic(bucket, timeout=PAGE_MS / 1000).indexes():
                 if it.definition is None and it.state != "dropping":
                     error.args = (f"{error}. {no_function(it.name)}",)
                     break
@@ -70,8 +69,3 @@ def index_named(stem: str | bytes) -> str:
     if not is_sort_key(stem) or len(parts := sort_key_parts(stem)) != 2:
         return "an index"
     return f"the index {parts[1]!r} of --bucket={quoted(parts[0])}"
-
-
-def _stored_indexes(client: Store, bucket: bytes) -> tuple[StoredIndex, ...]:
-    ring = Internals(client)
-    return ring.run(load(ring.scope.atomic(bucket, None, None), PAGE_MS / 1000)).indexes

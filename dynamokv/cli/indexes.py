@@ -4,6 +4,7 @@ Rules:
     - ``--bucket`` has no default. A forgotten one would index the unnamed bucket, and succeed.
     - An option of another action is refused, so that ``check --unique`` does not pass for a test.
     - Items are named by the arguments that ``get`` and ``put`` take for them.
+    - An index overlooks the ordinary bucket of the same name, so a warning names that.
     - The exit status tells an index that lacks items from a command that has failed.
 """
 
@@ -29,9 +30,11 @@ from dynamokv import (
 from dynamokv.api.calls import Key
 from dynamokv.api.internals import Internals
 from dynamokv.api.replies import shown
+from dynamokv.backup.exchange.entries import bucket_scope
 from dynamokv.backup.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
 from dynamokv.cli.declared_indexes import no_function
+from dynamokv.cli.other_buckets import PAGE_MS, SAMPLE_KEYS
 from dynamokv.cli.text import ProgressBar, printable, quoted, table
 
 EXIT_INCOMPLETE: Final = 4
@@ -115,7 +118,7 @@ def _list(client: connection.Store, arguments: argparse.Namespace) -> int:
         found = Internals(client).stored_indexes()
     else:
         bucket = shown(fsencode(arguments.bucket))
-        found = [{"bucket": bucket} | it._asdict() for it in client.atomic(bucket).indexes()]
+        found = [{"bucket": bucket} | it._asdict() for it in _bucket(client, arguments).indexes()]
     rows = [
         (quoted(it["bucket"]), quoted(it["name"]), it["state"], _definition(it)) for it in found
     ]
@@ -132,9 +135,14 @@ def _definition(index: dict[str, Any]) -> str:
 
 
 def _create(client: connection.Store, arguments: argparse.Namespace) -> int:
-    options = {it: vars(arguments)[it] for it in ("field", "each", "sort_by", "unique")}
-    index = Index[Any](arguments.name, **options)
-    bucket, latest = client.atomic(fsencode(arguments.bucket)), [IndexReport(0, 0, 0, [])]
+    index = Index[Any](
+        arguments.name,
+        field=arguments.field,
+        each=arguments.each,
+        sort_by=arguments.sort_by,
+        unique=arguments.unique,
+    )
+    bucket, latest = _bucket(client, arguments), [IndexReport(0, 0, 0, [])]
     try:
         with _progress(bucket, "items read") as show:
 
@@ -168,7 +176,7 @@ def _check(client: connection.Store, arguments: argparse.Namespace) -> int:
 
 
 def _drop(client: connection.Store, arguments: argparse.Namespace) -> int:
-    bucket = client.atomic(fsencode(arguments.bucket))
+    bucket = _bucket(client, arguments)
     with _progress(bucket, "entries deleted") as show:
         was_stored = bucket.drop_index(arguments.name, timeout=arguments.timeout, progress=show)
     text = "is dropped" if was_stored else "is not stored: nothing was dropped"
@@ -178,7 +186,7 @@ def _drop(client: connection.Store, arguments: argparse.Namespace) -> int:
 
 def bucket_with_index(client: connection.Store, arguments: argparse.Namespace) -> AtomicBucket[Any]:
     """The bucket of the arguments. Raises ``UsageError`` unless a command can use their index."""
-    bucket: AtomicBucket[Any] = client.atomic(fsencode(arguments.bucket))
+    bucket = _bucket(client, arguments)
     stored = {it.name: it for it in bucket.indexes()}
     if arguments.name not in stored:
         others = f", but only {', '.join(map(repr, stored))}" if stored else ""
@@ -189,6 +197,21 @@ def bucket_with_index(client: connection.Store, arguments: argparse.Namespace) -
     if stored[arguments.name].definition is None:
         raise UsageError(no_function(arguments.name))
     return bucket
+
+
+def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBucket[Any]:
+    """The bucket of the arguments. Warns if a sample of the keys shows ordinary ones in it."""
+    ring, name = Internals(client), fsencode(arguments.bucket)
+    with suppress(QuorumError, Overloaded):
+        if bucket_scope(ring.scope, name, False).prefix in ring.bucket_prefixes(
+            SAMPLE_KEYS, PAGE_MS
+        ):
+            print(
+                "dynamokv: this bucket has ordinary keys, and an index covers only atomic ones: "
+                "write them with --atomic, as in `import --atomic`, or with kv.atomic()",
+                file=sys.stderr,
+            )
+    return client.atomic(name)
 
 
 def item_named(partition_key: Key | None, key: Key) -> str:

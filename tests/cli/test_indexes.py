@@ -65,6 +65,16 @@ def test_an_index_is_created_kept_by_commands_and_dropped(kv, run):
     assert run("index --bucket posts").out == "no index is stored\n"
 
 
+def test_ordinary_keys_are_named_as_the_reason_for_an_empty_index(kv, run):
+    """After an import without --atomic, the index was ready and found nobody, without a word."""
+    kv.bucket("guests").put("ada", {"city": "Rome"})
+    assert "--atomic" in run("query city Rome --bucket guests", 2).err
+    for line in ("index create city --field city", "index check city", "query city Rome"):
+        assert "--atomic" in run(f"{line} --bucket guests").err
+    assert run("query city Paris --bucket people").err == ""
+    run("index drop city --bucket guests")
+
+
 def test_duplicates_and_odd_items_are_named(kv, run):
     users = kv.atomic("users")
     users.batch_put({"a\n1": {"email": "x"}, "a\n2": {"email": "x"}, "odd": {"email": {}}})
