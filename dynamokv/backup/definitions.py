@@ -35,13 +35,18 @@ _OPTIONS: Final = ("field", "each", "sort_by", "unique")
 _FORM: Final = '{"name": "email", "field": "email", "unique": true}'
 
 
+def living(catalog: IndexCatalog) -> list[StoredIndex]:
+    """The indexes that writers keep."""
+    return [it for it in catalog.indexes if it.state != "dropping"]
+
+
 def definitions_in(name: bytes, record: bytes) -> tuple[Key, list[StoredIndex]]:
     """The bucket of a catalog's row, and its indexes. Raises ``UsageError``."""
     catalog = catalog_from(atomic_calls.decode(_SCOPE, records.decode(record).versions[0].value))
     match sort_key_parts(name.removeprefix(CATALOGS)):
-        case [str() | bytes() as bucket]:
-            return bucket, [it for it in catalog.indexes if it.state != "dropping"]
-    raise UsageError("the key of a catalog of indexes must name a bucket")
+        case [str() | bytes() as bucket] if not str(bucket).startswith("dynamokv."):
+            return bucket, living(catalog)
+    raise UsageError("the key of a catalog of indexes must name a bucket that is not reserved")
 
 
 def is_empty_catalog(name: bytes, record: bytes) -> bool:

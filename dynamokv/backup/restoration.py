@@ -20,6 +20,7 @@ from dynamokv.backup import frames
 from dynamokv.backup.attempts import RISK
 from dynamokv.backup.catalog import BackupManifest, Catalog, damaged
 from dynamokv.backup.creation import Progress, Report
+from dynamokv.backup.definitions import CATALOGS
 from dynamokv.backup.lists import Frame, ListedKey
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_writes import RingWrites
@@ -28,6 +29,7 @@ from dynamokv.causality.vector_clock import KeyState
 from dynamokv.errors import BackupDamaged, BackupError
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_name
 
@@ -120,9 +122,10 @@ def restore(
     A counter is set to its saved count, which replaces an increment made at that moment. If the
     ring has it with another count, a warning names both.
 
-    The ring's stored indexes are kept as by any writer. Those of the backup are created at the end,
-    unless the ring has another definition of that name. One by a function stays building, with a
-    warning, until the application calls ``create_index``. An index that is only declared is not
+    The ring's stored indexes are kept as by any writer. Those of the backup are created only in a
+    bucket that never had one; a warning names the others. At the end, each index by fields of the
+    backup's buckets is built, or checked and repaired. A new one by a function stays building, with
+    a warning, until the application calls ``create_index``. An index that is only declared is not
     updated, except by the entries that the backup has.
 
     Args:
@@ -155,12 +158,13 @@ def restore(
         manifest = catalog.manifest(name)
         reader = BackupReader(catalog, manifest)
         writes.require_level(manifest.level)
-        rows = reader.rows() if manifest.consistent else _with_warning(reader.rows(), name)
+        if manifest.level == Feature.STORED_INDEXES:  # they decide which entries are needed
+            for row in reader.rows(prefix=CATALOGS):
+                writes.add(*row)
+        rows = reader.rows(progress)
         try:
-            for number, (key, record) in enumerate(rows, 1):
-                writes.add(key, record)
-                if not number % KEYS_A_REPORT:
-                    progress(Progress(number / manifest.keys, number, 0))
+            for row in rows if manifest.consistent else _with_warning(rows, name):
+                writes.add(*row)
         except BackupError:
             writes.flush()  # so that nothing is written after this call has ended
             raise
@@ -204,9 +208,8 @@ def verify(
         catalog = Catalog(target)
         name = catalog.chosen(name)
         manifest = catalog.manifest(name)
-        for number, _ in enumerate(BackupReader(catalog, manifest).rows(), 1):
-            if not number % KEYS_A_REPORT:
-                progress(Progress(number / manifest.keys, number, 0))
+        for _ in BackupReader(catalog, manifest).rows(progress):
+            pass
         progress(Progress(1.0, manifest.keys, 0))
     return name, manifest.keys
 
@@ -228,8 +231,10 @@ class BackupReader:
         self._manifest = manifest
         self._frames: OrderedDict[Frame, list[bytes]] = OrderedDict()
 
-    def rows(self) -> Iterator[tuple[bytes, bytes]]:
-        """The storage name of each key, and its record.
+    def rows(
+        self, progress: Report = lambda _: None, prefix: bytes = b""
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Each storage name that begins with this prefix, and its record.
 
         Raises:
             BackupDamaged: a file is damaged, or the backup has another number of keys than it
@@ -238,7 +243,10 @@ class BackupReader:
         count = 0
         for entry in self._catalog.entries([name for name, _ in self._manifest.lists]):
             count += 1
-            yield entry.key[ROW_PREFIX_BYTES:], self._record(entry)
+            if (key := entry.key[ROW_PREFIX_BYTES:]).startswith(prefix):
+                yield key, self._record(entry)
+            if not count % KEYS_A_REPORT:
+                progress(Progress(count / self._manifest.keys, count, 0))
         if count != self._manifest.keys:
             raise BackupDamaged(
                 f"the backup has {count:,} keys instead of {self._manifest.keys:,}: restore "

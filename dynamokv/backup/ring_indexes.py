@@ -6,22 +6,24 @@ an index is trusted, except the definition:
 Rules:
     - Items are written as by any writer, which keeps the indexes that the ring has. An item that an
       index refuses is left out. The others are still written, and the error comes at the end.
-    - A catalog is never copied. After the last row, each of its indexes is created as by any
-      caller, so only a build makes it ready. One by a function stays building, until a process
-      that has the function creates it.
-    - Entries are copied only for indexes that the ring does not store. Declared indexes need them,
-      and they save a build its writes. An entry is replaced in a transaction that reads the
-      catalog, because its index may have been stored meanwhile.
+    - The ring's catalog wins, or an old file would undo a drop. Only a bucket that never had one
+      gets the file's indexes, after the last row. They are stored in one write, because a repeated
+      restore would add none to a part of them.
+    - Then each stored index of the file's buckets is built, or checked and repaired, since whatever
+      has lost items may have lost entries. One by a function is left to the application.
+    - Entries are copied only for declared indexes: those whose name neither catalog knows. An entry
+      is replaced in a transaction that reads the catalog, because its index may have been stored
+      meanwhile.
     - If the ring has entries of a declared index, and the source has none, a warning says so.
 """
 
 from __future__ import annotations
 
-from functools import partial
+from collections.abc import Iterable
+from functools import partial, reduce
 from math import inf
-from typing import Any, Final
+from typing import Final
 
-from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.atomic.commit import run_step
 from dynamokv.api.atomic.index_catalog import (
     IndexCatalog,
@@ -29,6 +31,7 @@ from dynamokv.api.atomic.index_catalog import (
     catalog_in,
     catalog_name,
     catalogs_of,
+    change,
     load,
 )
 from dynamokv.api.atomic.workspace import KeyCopy, Workspace
@@ -38,7 +41,7 @@ from dynamokv.api.inspection.questions import index_stem
 from dynamokv.api.internals import Internals
 from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key_parts
 from dynamokv.api.replies import shown
-from dynamokv.backup.definitions import definitions_in
+from dynamokv.backup.definitions import definitions_in, exported, living
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import described
 from dynamokv.causality.vector_clock import Version
@@ -67,6 +70,10 @@ def index_of(name: bytes) -> tuple[Key, str] | None:
     return None
 
 
+def _subject(bucket: Key, name: object) -> str:
+    return f"the index {name!r} of the bucket {bucket!r}"
+
+
 class RingIndexes:
     """The indexes of one restore or import.
 
@@ -79,8 +86,7 @@ class RingIndexes:
         self.lacks_function = ""
         self._store, self._pace = Internals(store), pace
         self._catalogs: dict[Key, IndexCatalog] = {}  # of the buckets whose entries the rows have
-        self._wanted: list[tuple[Key, StoredIndex]] = []
-        self._written: set[Key] = set()
+        self._wanted: dict[Key, dict[str, StoredIndex]] = {}  # for each atomic bucket of the rows
         self._refusals, self._first_refusal = 0, ""
 
     def note_catalog(self, name: bytes, record: bytes) -> None:
@@ -90,20 +96,22 @@ class RingIndexes:
         except UsageError as error:
             self._leave_out(f"{described(name)} is left out: {error}")
         else:
-            self._wanted += [(bucket, it) for it in indexes]
+            self._wanted[bucket] = {it.name: it for it in indexes}
 
-    def note_written(self, names: list[bytes]) -> None:
-        """Take the storage names of atomic keys that were written."""
-        buckets = {split_name(name)[0] for name in names}
-        self._written |= {shown(it) for it in buckets if not it.startswith(b"dynamokv.")}
+    def note_items(self, names: Iterable[bytes]) -> None:
+        """Take the storage names of atomic rows, also of those that the ring has."""
+        for name in names:
+            self._wanted.setdefault(shown(split_name(name)[0]), {})
 
-    def is_kept_by_ring(self, name: bytes) -> bool:
-        """Whether a row is an entry of an index that the ring stores."""
+    def is_left_to_build(self, name: bytes) -> bool:
+        """Whether a row is an entry of an index that is not merely declared."""
         if (index := index_of(name)) is None:
             return False
         if (bucket := index[0]) not in self._catalogs:
             self._catalogs[bucket] = self._pace.run(partial(load, self._scope_of(bucket)))
-        return self._catalogs[bucket].named(index[1]) is not None
+        return bool(self._catalogs[bucket].named(index[1])) or index[1] in self._wanted.get(
+            bucket, ()
+        )
 
     def replace_entry(self, index: tuple[Key, str], name: bytes, saved: Version) -> Call[bool]:
         """Write an entry over the ring's, unless its index is stored. Returns whether the ring has
@@ -127,27 +135,26 @@ class RingIndexes:
         bucket, reason = shown(split_name(name)[0]), str(error)
         if not (catalog := (yield from load(self._scope_of(bucket)))).version:
             raise error
-        for it in catalog.indexes:
-            if it.state != "dropping" and it.definition is None:
+        for it in living(catalog):
+            if it.definition is None:
                 self.lacks_function = reason = (
-                    f"the index {it.name!r} of the bucket {bucket!r} is by a function, which only "
-                    "the application has: drop it with `dynamokv index drop`, repeat this, and "
-                    "let the application call create_index() again"
+                    f"{_subject(bucket, it.name)} is by a function, which only the application "
+                    "has: drop it with `dynamokv index drop`, repeat this, and let the application "
+                    "call create_index() again"
                 )
         self._leave_out(f"{described(name)} is left out: {reason}")
 
     def finish(self) -> None:
-        """Create the indexes, after the last row was written. Raises ``UsageError``."""
+        """Store and complete the indexes, after the last row. Raises ``UsageError``."""
         failures = []
-        for bucket, index in self._wanted:
-            try:
-                self._create(self._store.adapter_bucket(bucket), index)
-            except (UsageError, UniqueViolation) as error:
-                failures += [f"the index {index.name!r} of the bucket {bucket!r} failed: {error}"]
+        for bucket in self._wanted:
+            for index in self._store_definitions(bucket):
+                try:
+                    self._complete(bucket, index)
+                except (UsageError, UniqueViolation) as error:
+                    failures += [f"{_subject(bucket, index.name)} failed: {error}"]
         if self._store.has_transactions():
-            for bucket in sorted(self._written - self._catalogs.keys(), key=repr)[
-                :BUCKETS_SEARCHED
-            ]:
+            for bucket in sorted(self._wanted.keys() - self._catalogs, key=repr)[:BUCKETS_SEARCHED]:
                 self._warn_if_declared(bucket)
         if self._refusals:
             failures += [
@@ -157,31 +164,48 @@ class RingIndexes:
         if failures:
             raise UsageError(". ".join([*failures, "All other keys were written"]))
 
-    def _create(self, bucket: AtomicBucket[Any], index: StoredIndex) -> None:
-        items = Internals(bucket)
-        catalog = self._pace.run(partial(load, items.scope))
-        if (found := catalog.named(index.name)) and found.state != "dropping":
-            try:
-                catalog.with_index(index)
-            except UsageError as error:
-                _log.warning("an index of %r is not restored: %s", items.scope.bucket, error)
-                return
-        if index.definition:
-            bucket.create_index(index.definition)
-        elif items.begin_index(index).state != "ready":
+    def _store_definitions(self, bucket: Key) -> list[StoredIndex]:
+        """Store those of the file, unless the bucket has a catalog. Returns its indexes."""
+        wanted = self._wanted[bucket].values()
+
+        def step(it: IndexCatalog) -> IndexCatalog:
+            return it if it.version else reduce(IndexCatalog.with_index, wanted, it)
+
+        stored = living(self._pace.run(partial(change, self._scope_of(bucket), step)))
+        for it in map(exported, wanted):
+            if it not in map(exported, stored):
+                _log.warning(
+                    "the index %s of the bucket %r is left out, because the ring's own indexes of "
+                    "that bucket count, also dropped ones: call create_index() if you need it",
+                    *(it, bucket),
+                )
+        return stored
+
+    def _complete(self, bucket: Key, index: StoredIndex) -> None:
+        items = self._store.adapter_bucket(bucket)
+        # It may have been dropped during an earlier build.
+        state = self._pace.run(partial(load, self._scope_of(bucket))).state_of(index)
+        if index.definition and state == "ready":
+            items.check_index(index.name, repair=True)
+        elif state != "building":
+            return
+        elif index.definition:
+            items.create_index(index.definition)
+        else:
+            Internals(items).begin_index(index)
             _log.warning(
-                "the index %r of the bucket %r is by a function, so it stays building, and answers "
-                "no query: call create_index() with that function in the application",
-                *(index.name, items.scope.bucket),
+                "%s is by a function, so it stays building, and answers no query: call "
+                "create_index() with that function in the application",
+                _subject(bucket, index.name),
             )
 
     def _warn_if_declared(self, bucket: Key) -> None:
         page_ms = self._store.scope.budget_ms
         if stem := self._pace.run(partial(self._store.declared_index, bucket, page_ms)):
             _log.warning(
-                "the index %r of the bucket %r is not stored in the ring, so it was not updated. "
-                "Queries can miss keys until the application calls check_index(name, repair=True)",
-                *(sort_key_parts(stem)[-1], bucket),
+                "%s is not stored in the ring, so it was not updated. Queries can miss keys until "
+                "the application calls check_index(name, repair=True)",
+                _subject(bucket, sort_key_parts(stem)[-1]),
             )
 
     def _leave_out(self, text: str) -> None:

@@ -231,7 +231,7 @@ class RingWrites:
             return
         if SEPARATOR in name:
             self.require_level(level_for(name))
-            if self.indexes.is_kept_by_ring(name):
+            if self.indexes.is_left_to_build(name):
                 return
         if name.startswith(_LABEL):
             self._labels[name] = record
@@ -261,7 +261,7 @@ class RingWrites:
             self._count(self._under_way.popleft())
 
     def finish(self) -> None:
-        """``flush`` after the last row, and create the indexes.
+        """``flush`` after the last row, and complete the indexes.
 
         Raises:
             UsageError: an index has refused keys, or could not be built.
@@ -459,7 +459,7 @@ class RingWrites:
         write, run = partial(_write_atomic, self._scope, self.indexes, rows), self._pace.run
         replaced = replaced & {name for name, it in rows.items() if self._may_replace(name, it)}
         written, lag = run(partial(write, replaced))
-        self.indexes.note_written(written)
+        self.indexes.note_items(rows)
         while 0 < lag <= self._catch_up_seconds:
             self._catch_up_seconds -= lag + CATCH_UP_MARGIN_SECONDS
             self._pace.wait(lag + CATCH_UP_MARGIN_SECONDS)

@@ -70,6 +70,10 @@ def states(kv, bucket="users"):
     return {it.name: it.state for it in kv.atomic(bucket).indexes()}
 
 
+def entries(kv):
+    return [*kv.atomic("dynamokv.indexes").partition_keys()]
+
+
 def owners(kv, *emails):
     return [it.key for email in emails for it in kv.atomic("users").query("email", email)]
 
@@ -147,18 +151,67 @@ def test_only_building_and_ready_indexes_count(kv, other, save):
 
 
 @slow
+def test_a_restore_that_is_interrupted_in_a_build_ends_with_all_indexes(
+    kv, other, save, monkeypatch
+):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    fill(kv, EMAIL, ada="a").create_index(Index("second", field="email"))
+    copy = save(kv)
+    with monkeypatch.context() as patch:
+        patch.setattr(dynamokv.AtomicBucket, "create_index", interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            copy(other)
+    copy(other)
+    assert states(other) == {"email": "ready", "second": "ready"}
+
+
+@slow
 def test_the_definitions_of_the_ring_stay(kv, other, save, caplog):
     fill(kv, EMAIL, ada="a").create_index(Index("second", field="email"))
-    users = fill(other, Index("second", field="name"), bob="b")
-    users.drop_index("second")
-    users.create_index(Index("email", field="email"))
+    users = fill(other, Index("email", field="email"), bob="b")
     save(kv)(other, overwrite=True)
-    assert [(it.name, it.unique, it.state) for it in users.indexes()] == [
-        ("email", False, "ready"),
-        ("second", False, "ready"),
-    ]
-    assert owners(other, "a", "b") == ["ada", "bob"]
-    assert "another index called 'email'" in caplog.text
+    assert [(it.name, it.unique, it.state) for it in users.indexes()] == [("email", False, "ready")]
+    assert (owners(other, "a", "b"), len(entries(other))) == (["ada", "bob"], 2)
+    assert [it.split("'")[3] for it in caplog.messages] == ["email", "second"]
+
+
+@slow
+@pytest.mark.parametrize("was_stored", [True])
+def test_a_dropped_index_and_its_entries_stay_dropped(kv, save, was_stored):
+    """A restore brought back an index whose function was gone, and all writes failed."""
+    users = kv.atomic("users", indexes=[BY_FUNCTION])
+    users["ada"] = {"email": "a"}
+    if was_stored:
+        users.create_index(BY_FUNCTION)
+    copy = save(kv)
+    users.create_index(BY_FUNCTION)
+    users.drop_index("email")
+    copy(kv, overwrite=True)
+    fill(kv, bob="b")
+    assert (states(kv), entries(kv)) == ({}, [])
+
+
+@slow
+@pytest.mark.parametrize("overwrite", [True, False])
+@pytest.mark.parametrize("file_has_index", [True, False])
+def test_a_restore_repairs_a_ready_index(kv, save, overwrite, file_has_index):
+    """All items were there after a loss and a restore, but the ready index lacked some."""
+    fill(kv, EMAIL if file_has_index else None, ada="a", bob="b")
+    copy = save(kv)
+    fill(kv, EMAIL)
+    kv.atomic("dynamokv.indexes").ordered(dynamokv.sort_key("users", "email", "a")).clear()
+    assert owners(kv, "a", "b") == ["bob"]
+    copy(kv, overwrite=overwrite)
+    assert owners(kv, "a", "b") == ["ada", "bob"]
+
+
+@slow
+def test_a_reserved_bucket_gets_no_catalog(kv):
+    with pytest.raises(UsageError, match="reserved"):
+        load(kv, {"bucket": "dynamokv.indexes", "value": [DEFINITION], "indexes": True})
+    assert Internals(kv).stored_indexes() == []
 
 
 @slow
