@@ -97,11 +97,13 @@ def outbox(kv: AsyncStore) -> AsyncOrderedAtomicBucket[Order]:
 
 
 def users(kv: AsyncStore) -> AsyncAtomicBucket[User]:
-    """The declaration keeps addresses unique from the first request, before the index is stored."""
+    """``store_indexes`` makes every writer keep the index. The declaration only covers the first
+    requests of a new ring, which may come before that."""
     return kv.atomic("users", type=User, indexes=[by_email])
 
 
 def invoices(kv: AsyncStore) -> AsyncAtomicBucket[Invoice]:
+    """The ring stores no code, so each process declares the function of this stored index."""
     return kv.atomic("invoices", type=Invoice, indexes=[unpaid])
 
 
