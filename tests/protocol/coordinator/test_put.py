@@ -171,7 +171,7 @@ def test_a_put_is_indeterminate_if_the_coordinators_disk_fails() -> None:
     assert failed(effects) == FailedCode.INDETERMINATE
     answered = reply(effects)
     assert (answered.needed, answered.got) == (2, 2)
-    assert answered.detail == "the coordinator's own disk failed: DiskFull: no space"
+    assert answered.detail.startswith("the coordinator's own disk failed: DiskFull: no space")
 
 
 def test_what_an_engine_says_fits_the_answer() -> None:

@@ -25,7 +25,7 @@ class Noted:
         self.replies: list[Any] = []
 
     def __getattr__(self, name: str) -> Any:
-        return lambda *_: self.told.append(name)
+        return lambda *_, **__: self.told.append(name)
 
     def time(self) -> float:
         return 0.0
@@ -89,7 +89,7 @@ def shared(monkeypatch):
     """Calls in which a put is under way for itself, and for an earlier one that it has replaced."""
     monkeypatch.setattr(limits, "CALLS_AT_ONCE", 1)
     noted, waiter = Noted(), Waiter()
-    noted.call_at = noted.call_later = lambda *_: Noted()
+    noted.call_at = noted.call_later = lambda *_, **__: Noted()
     calls = calls_of(noted)
     window = [calls.submit(put_request(names=[b"\0%d" % it]), Waiter()) for it in range(2)]
     replaced, sent = calls.submit(put_request(), waiter), calls.submit(put_request(), Waiter())

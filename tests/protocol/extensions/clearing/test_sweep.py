@@ -129,7 +129,9 @@ def test_the_sweep_waits_for_its_deletes() -> None:
 def test_a_full_member_sweeps_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """It refused the writes that followed a clear for half a second."""
     ring = CacheRing(1, sweeps=True)
-    monkeypatch.setattr(ring.coordinator.state.health, "memory_full", Refusal("full", "no room"))
+    health = ring.coordinator.state.health
+    health.on_bound(Refusal("full", "no room"))
+    monkeypatch.setattr(health, "on_bound", bool)  # the store itself has room
     ring.clear(ring.coordinator)
     ring.cluster.run(0.05)
     assert cleared_rows(ring.coordinator) == 0
