@@ -134,6 +134,7 @@ class Manager:
         # By request: the leaves that a record has shown, and the stays that the leader has granted.
         self._granted: set[int] = set()
         self._last_leaving: dict[NodeId, int] = {}  # by member, the last epoch as ``LEAVING``
+        self._leave_began: dict[bytes, int] = {}  # by member, the epoch of the call for its leave
         # Requests that no caller waits for, by the member that they are about.
         self._background: RpcCaller[bytes] = RpcCaller(state.calls, self._on_answer)
 
@@ -218,6 +219,7 @@ class Manager:
         change = m.ChangeRequest(self.state.new_id(), member.node_id, _STATES[action])
         if is_new_leave and 0 < since <= self._last_leaving.get(member.node_id, 0):
             self._granted.add(change.id)  # a client repeats a leave that was undone meanwhile
+        self._leave_began[member.node_id] = since or self.state.ring.epoch
         self._waiting.send(origin, ANY_LEADER, change)
         return self.tick(self.state.clock.monotonic(), anyway=True)
 
@@ -283,6 +285,9 @@ class Manager:
             if it.state is MemberState.LEAVING
             else self._last_leaving.get(it.node_id, 0)
             for it in members
+        }
+        self._leave_began = {
+            it: at for it, at in self._leave_began.items() if it in self._last_leaving
         }
         is_leaving = mine is not None and mine.state is MemberState.LEAVING
         if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
@@ -367,10 +372,15 @@ class Manager:
         return topology.member(NodeId(request.node_id)) if topology is not None else None
 
     def _ask_leader(self, request: m.ChangeRequest) -> list[Effect]:
-        leader = self.state.leader()
-        if leader == self.state.node_id:
+        if (leader := self.state.leader()) is None:
+            return []
+        is_here = leader == self.state.node_id
+        is_called_for = request.id and request.state == MemberState.LEAVING
+        if is_called_for and (is_here or self.state.features.supports(leader, Feature.RELEASE_0_9)):
+            request = request._replace(state=m.LEAVING_SINCE + self._leave_began[request.node_id])
+        if is_here:
             return self._join_server.on_change_request(Origin(leader, request.id), request)
-        return [] if leader is None else [Send(leader, request)]
+        return [Send(leader, request)]
 
     def _on_answer(self, call: Rpc[Any], message: RpcResult) -> list[Effect]:
         """Note the leader's grant of a stay, or its final refusal. The topology shows the rest."""

@@ -140,6 +140,10 @@ STAYING: Final = 101
 LEAVING_AGAIN: Final = 102
 """Leaving, unless an operator has called this leave off. Releases before 0.8 refuse it likewise."""
 
+LEAVING_SINCE: Final = 1000
+"""Leaving, for a call that began in an epoch, which is added to this number. It needs
+``Feature.RELEASE_0_9``."""
+
 
 @message(162)
 class WantN(NamedTuple):

@@ -9,7 +9,7 @@ from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
 from dynamokv.wire.messages.stops import StopNotice
-from tests.protocol.membership.changing_ring import ChangingRing, record_of
+from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
 from tests.protocol.membership.test_management import RING, TICKET, follower, manage
 from tests.protocol.single_node import no_reply, only, reply, sent
 
@@ -38,6 +38,21 @@ def test_a_stay_ends_the_leave_that_waits_at_another_member():
     assert state_of(ring, leaver) is MemberState.UP
     ring.call(leaver, Management.LEAVE, leaver.address)
     ring.cluster.run_until(lambda: state_of(ring, leaver) is MemberState.LEAVING, 30)
+
+
+@pytest.mark.slow
+def test_a_stay_ends_an_earlier_leave_of_which_the_leader_has_not_heard_yet(monkeypatch):
+    """The member with the call was cut off. It began the leave after the stay had succeeded."""
+    ring = ChangingRing(5)
+    leader = ring.leader()
+    leaver, other = [it for it in ring.members if it is not leader][:2]
+    monkeypatch.setattr(core_of(leaver).life.manager, "_ask_leader", lambda _: [])
+    ticket = ring.call(leaver, Management.LEAVE, leaver.address)
+    assert ring.result(other, ring.call(other, Management.STAY, leaver.address)) == {}
+    monkeypatch.undo()
+    assert "called off" in ring.result(leaver, ticket)
+    ring.cluster.run(3)
+    assert state_of(ring, leaver) is MemberState.UP
 
 
 def test_only_a_restart_lets_a_leave_go_on_that_was_undone():
@@ -110,4 +125,4 @@ def test_a_leave_that_a_client_repeats_is_not_taken_for_a_new_one():
         return only(m.ChangeRequest, lone.receive(b"client", request)).state
 
     assert asked(RING.epoch) == m.LEAVING_AGAIN
-    assert asked(RING.epoch + 2) == asked(0) == MemberState.LEAVING
+    assert asked(RING.epoch + 2) == asked(0) == m.LEAVING_SINCE + RING.epoch + 2

@@ -83,7 +83,7 @@ def test_a_request_is_repeated_until_the_topology_has_it() -> None:
     leader = RING.voters[0]
     asked = sent(m.ChangeRequest, manage(lone, Management.LEAVE, lone.me.hex()[:8]))
     assert {(to, x.node_id, x.state) for to, x in asked.items()} == {
-        (leader, lone.me, MemberState.LEAVING)
+        (leader, lone.me, m.LEAVING_SINCE + RING.epoch)
     }
     again = sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
     assert again == asked

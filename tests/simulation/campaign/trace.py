@@ -366,7 +366,10 @@ class Trace:
                 pairs = zip(message.partitions, message.marks, strict=True)
                 yield " ".join(f"{partition}:{mark}" for partition, mark in pairs)
             case m.ChangeRequest():
-                yield f"{self.name(message.node_id)} {MemberState(message.state).name.lower()}"
+                names = {it.value: it.name.lower() for it in MemberState}
+                state = min(message.state, m.LEAVING_SINCE)
+                names |= {m.STAYING: "staying", m.LEAVING_SINCE: "leaving"}
+                yield f"{self.name(message.node_id)} {names.get(state, state)}"
             case m.ManageRequest():
                 yield f"{m.Management(message.action).name} {' '.join(message.members)}"
         if isinstance(message, (m.PutDone, m.GetDone)):

@@ -89,6 +89,7 @@ _ASKED_STATES: Final[dict[int, MemberState]] = {
     **{state.value: state for state in MemberState},
     m.LEAVING_IF_SPARE: MemberState.LEAVING,
     m.LEAVING_AGAIN: MemberState.LEAVING,
+    m.LEAVING_SINCE: MemberState.LEAVING,
     m.STAYING: MemberState.UP,
 }
 """The state for which each kind of ``ChangeRequest`` asks."""
@@ -192,7 +193,7 @@ class JoinServer:
         if elsewhere := self._not_leading(origin, topology):
             return elsewhere
         if_spare = request.state == m.LEAVING_IF_SPARE
-        if (wanted := _ASKED_STATES.get(request.state)) is None:
+        if (wanted := _ASKED_STATES.get(min(request.state, m.LEAVING_SINCE))) is None:
             why = f"this release does not know the member state {request.state}"
             refusal = m.JoinAnswer(origin.id, m.JoinReason.REFUSED, f"{why}: upgrade all members")
             return self.changes.tell(origin, refusal)
