@@ -18,6 +18,7 @@ from weakref import ref
 from dynamokv import errors, limits
 from dynamokv.api.generics import V
 from dynamokv.api.key_errors import name_key
+from dynamokv.api.known_catalogs import Catalogs
 from dynamokv.api.pending_writes import PendingWrites
 from dynamokv.api.receipts import REPLACE_NOTHING, Entry, Receipt
 from dynamokv.api.replies import error_of, hex_of, receipt_in, whole_key
@@ -123,7 +124,7 @@ class Lookups:
 PROCESS_LOOKUPS: Final = Lookups()
 forks.in_child(vars(PROCESS_LOOKUPS).clear)
 
-_DEFAULT_CATALOGS: Final[dict[bytes, Any]] = {}
+_DEFAULT_CATALOGS: Final = Catalogs()
 
 
 def _without_handle(*_: object) -> NoReturn:
@@ -148,7 +149,7 @@ class Scope(NamedTuple):
         intercept: within a transaction, returns the call that answers an atomic request.
         failed_batches: within a transaction, collects the results of batches with failed keys.
         indexes: the ``DeclaredIndexes`` of the bucket object, if it has any.
-        catalogs: what the handle knows of stored indexes: a ``KnownCatalog`` by bucket prefix.
+        catalogs: what the handle knows of stored indexes.
         pending: the handle's atomic writes that are under way.
         indexed_write: makes an ``IndexedWrite``, which stands above the calls that need it.
     """
@@ -171,7 +172,7 @@ class Scope(NamedTuple):
     intercept: Callable[[m.AtomicRequest], Call[m.AtomicDone]] | None = None
     failed_batches: list[Any] | None = None
     indexes: Any = ()
-    catalogs: dict[bytes, Any] = _DEFAULT_CATALOGS
+    catalogs: Catalogs = _DEFAULT_CATALOGS
     pending: PendingWrites = PendingWrites()
     indexed_write: Callable[..., Any] = _without_handle
 

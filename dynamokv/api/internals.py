@@ -48,6 +48,7 @@ class Internals:
 
     def __init__(self, handle: BaseStore) -> None:
         self._handle, self._session = handle, handle._session
+        handle._scope.catalogs.follow(self._session)
         self.scope, self.clock = handle._scope, handle._scope.clock
         self.connection_id = id(self._session)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.api.calls import PROCESS_COPIES, PROCESS_LOOKUPS, SYSTEM_CLOCK, Lookups, Scope
+from dynamokv.api.known_catalogs import Catalogs
 from dynamokv.api.pending_writes import PendingWrites
 from dynamokv.api.values import CBOR
 from dynamokv.config import ClientConfig, NodeConfig
@@ -30,17 +31,10 @@ def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> 
     return keeping_indexes(scope)
 
 
-class _Catalogs(dict[bytes, Any]):
-    """What a handle remembers of stored indexes. A copy of a result does without it."""
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return _Catalogs, ()
-
-
 def keeping_indexes(scope: Scope) -> Scope:
     """These settings, with what one handle needs to write buckets with indexes."""
     return scope._replace(
-        catalogs=_Catalogs(), pending=PendingWrites(), indexed_write=_indexed_write
+        catalogs=Catalogs(), pending=PendingWrites(), indexed_write=_indexed_write
     )
 
 

@@ -324,6 +324,10 @@ CHANGE_OF_N_LEVEL: Final = 18
 FENCES_LEVEL: Final = 18
 """From this level on, buckets can have fences. Earlier releases would let any writer pass."""
 
+ERA: Final = 2**44
+"""A loss of rows raises each fence to the next multiple of this, which no catalog has reached: a
+catalog's version is such a multiple plus a time in ms. So the catalog shows as outdated."""
+
 MORE_VOTERS_LEVEL: Final = 19
 """From this level on, there may be as many voters as copies. Earlier releases refuse such a
 record."""
@@ -368,7 +372,7 @@ class RingRecord:
         regrouping_held: an upgrade has taken the level past that of regrouping, but no operator has
             asked for regrouping yet.
         fences: each bucket with stored indexes, in ascending order, and the lowest version of its
-            catalog that a writer must know; none in a copy for a client.
+            catalog that a writer must know; none in a copy for a client before 0.9.
         region_of: the region of each member.
 
     Raises:
@@ -743,7 +747,9 @@ class RingRecord:
         late = {id(move): move for move in after.moves if move and move.began > epoch}
         begun = {at: replace(move, began=epoch) for at, move in late.items()}
         moves = [begun.get(id(move), move) for move in after.moves]
-        versions = [min(version, epoch) for version in after.versions]
+        # As in ``fenced``, so that nobody serves or is served without the new fences.
+        is_fenced = after.fences != self.fences
+        versions = [epoch if is_fenced else min(version, epoch) for version in after.versions]
         return replace(after, epoch=epoch, moves=tuple(moves), versions=tuple(versions))
 
     def recovered(
@@ -801,6 +807,11 @@ class RingRecord:
 
 Step: TypeAlias = Callable[[RingRecord], RingRecord]
 """For example ``lambda record: record.joint([7])``."""
+
+
+def next_era(fence: int) -> int:
+    """What a loss of rows makes of a fence."""
+    return fence - fence % ERA + ERA
 
 
 def _check_members(members: object) -> None:

@@ -54,6 +54,7 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         self._run: AsyncRun = gated_run(run, scope, session)
         self._scope = scope
         self._session = session
+        scope.catalogs.follow(session)
 
     @property
     def blocking(self) -> AtomicBucket[V]:

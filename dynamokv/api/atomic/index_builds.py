@@ -73,7 +73,6 @@ class IndexBuild(IndexCheck):
     """One caller's part in the build of an index, after it has raised the fence.
 
     Attributes:
-        is_new: it had no entries before it was stored, so those of writers need no examination.
         last_entries: those of its latest step, which a concurrent drop may have missed.
     """
 
@@ -87,7 +86,6 @@ class IndexBuild(IndexCheck):
         self._by_name = HeldKeys(ask, self._items, 0).scope
         self._shared = SharedCheckpoint(self._items, self._entries.index.name)
         self._done = BuildCheckpoint()
-        self.is_new = False
         self.last_entries: list[bytes] = []
 
     def run(self) -> Call[IndexReport]:
@@ -136,8 +134,9 @@ class IndexBuild(IndexCheck):
             with suppress(errors.DynamoKVError):  # so that the next caller need not wait
                 yield from self._shared.save(self._done, goes_on=False)
             raise
+        leaves_out = bool(self._tally.left_out and self._entries.index.key)
         yield from self._persist(
-            partial(catalogs.change, self._items, lambda it: it.with_ready(stored))
+            partial(catalogs.change, self._items, lambda it: it.with_ready(stored, leaves_out))
         )
 
     def _goes_on(self, saved: bytes) -> Call[bool]:
@@ -158,7 +157,7 @@ class IndexBuild(IndexCheck):
         """Examine the entries that a dead builder, or a declared index, may have left."""
         entries = self._entries
         yield from self._examine_all(self._done.adding, self._of_entry)
-        if self._done.position or self.is_new:
+        if self._done.position:
             return True
         pages = Pages(entries.scope, entries.stem, of_items=True)
         while not pages.over:

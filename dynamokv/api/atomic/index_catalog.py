@@ -5,13 +5,17 @@ compare-and-set, with the steps of ``IndexCatalog``. ``docs/formats/indexes.md``
 
 ::
 
-    with_index -> building -> with_ready -> ready -> with_dropping -> dropping -> without
+    with_index -> building -> with_ready -> ready -> with_dropping -> dropping -> with_dropped
+                     ^------------ renewed ---'
 
 Rules:
     - A step that changes what writers must do raises the version. The bucket's *fence* in the ring
       record then refuses the writes that name a lower one.
-    - The key is never deleted, so no version is used twice. The version that created an index is
-      its identity: a slow caller cannot finish or remove a later index of the same name.
+    - A new index takes its version from the clock, so none is used twice, even in another ring. It
+      is its identity: a slow caller cannot finish or remove a later index of the same name.
+    - A catalog is written before its fence is raised. So one below its fence has seen a loss of
+      rows (``ring.record.ERA``), and whoever reads it first sends its indexes back to building.
+    - A dropped name stays until its place is needed, so that no declaration brings it back.
     - Each step may be repeated, so any process can finish the work of one that died.
     - What is read is checked. A writer that misread a definition would hide items from queries.
 """
@@ -28,6 +32,7 @@ from dynamokv.api.calls import ORDINARY, Call, Scope
 from dynamokv.api.ordered.sort_keys import sort_key
 from dynamokv.api.replies import shown
 from dynamokv.api.values import CBOR
+from dynamokv.ring.record import ERA
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.atomic import Action
@@ -57,8 +62,7 @@ class StoredIndex(NamedTuple):
             ``field`` nor ``each``.
         state: "building", "ready" or "dropping". Only a ready index answers queries.
         created: a number that tells it from earlier and later indexes of the same name.
-        was_declared: it had entries before it was stored. While it is building, it then answers
-            the queries of bucket objects that declare it, as it did before.
+        was_declared: a mark for dynamokv's own use, whose meaning depends on the state.
     """
 
     name: str
@@ -69,6 +73,11 @@ class StoredIndex(NamedTuple):
     state: IndexState
     created: int
     was_declared: bool = False
+
+    @property
+    def is_dropped(self) -> bool:
+        """Whether its drop has ended, so that only its name is remembered."""
+        return self.was_declared and self.state == "dropping"
 
     @property
     def definition(self) -> Index[Any] | None:
@@ -95,20 +104,19 @@ class IndexCatalog(NamedTuple):
         found = self.named(index.name)
         return found.state if found and found.created == index.created else None
 
-    def with_index(
-        self, index: Index[Any] | StoredIndex, *, was_declared: bool = False
-    ) -> IndexCatalog:
-        """With this index as building, unless an equal one is there. Raises ``UsageError``."""
+    @property
+    def stored(self) -> list[StoredIndex]:
+        """Its indexes, without the names of dropped ones."""
+        return [it for it in self.indexes if not it.is_dropped]
+
+    def with_index(self, index: Index[Any] | StoredIndex, version: int = 0) -> IndexCatalog:
+        """With this index as building, in at least this version, unless its name is taken.
+        Raises ``UsageError`` if that is by another definition, which is not being dropped."""
         definition = index.name, index.field, index.each, index.sort_by, index.unique
-        if (found := self.named(index.name)) is None:
-            new = StoredIndex(*definition, "building", self.version + 1, was_declared)
-            return _within_limits(IndexCatalog(new.created, (*self.indexes, new)))
-        if found.state == "dropping":
-            raise errors.UsageError(
-                f"the index {index.name!r} is being dropped: let drop_index({index.name!r}) "
-                "finish, or call it again, and then create the index"
-            )
-        if found[: len(definition)] != definition:
+        if (found := self.named(index.name)) is None or found.is_dropped:
+            version = max(self.version + 1, version)
+            return self._with(StoredIndex(*definition, "building", version), version)
+        if found.state != "dropping" and found[: len(definition)] != definition:
             stored = found.definition or f"one by a function, with unique={found.unique}"
             raise errors.UsageError(
                 f"the bucket has another index called {index.name!r} ({stored}): choose a new "
@@ -116,25 +124,45 @@ class IndexCatalog(NamedTuple):
             )
         return self
 
-    def with_ready(self, index: StoredIndex) -> IndexCatalog:
-        """With this very index as ready, if it is still building."""
-        return self._with(index, "ready") if self.state_of(index) == "building" else self
+    def with_ready(self, index: StoredIndex, leaves_out: bool = False) -> IndexCatalog:
+        """With this very index as ready, unless its drop has begun. It gets the mark if it
+        ``leaves_out`` items for which its function has failed: another process may succeed."""
+        if self.state_of(index) in (None, "dropping"):
+            return self
+        return self._with(index._replace(state="ready", was_declared=leaves_out), self.version)
 
     def with_dropping(self, name: str) -> IndexCatalog:
-        """With the index of this name as dropping, if there is one."""
-        if (found := self.named(name)) is None or found.state == "dropping":
+        """With the index of this name as dropping. An unknown name counts as dropped, if the bucket
+        has ever had an index: release 0.8.0 forgot the names, but not all their entries."""
+        found, version = self.named(name), self.version
+        if found is None and name and version:
+            return self._with(
+                StoredIndex(name, None, None, (), False, "dropping", 1, True), version
+            )
+        if found is None or found.state == "dropping":
             return self
-        return IndexCatalog(self.version + 1, self._with(found, "dropping").indexes)
+        return self._with(found._replace(state="dropping", was_declared=False), version + 1)
 
-    def without(self, index: StoredIndex) -> IndexCatalog:
-        """Without this very index, if it is dropping."""
+    def with_dropped(self, index: StoredIndex) -> IndexCatalog:
+        """With only the memory of this very index, if it is dropping."""
         if self.state_of(index) != "dropping":
             return self
-        return IndexCatalog(self.version, tuple(it for it in self.indexes if it.name != index.name))
+        return self._with(index._replace(was_declared=True), self.version)
 
-    def _with(self, index: StoredIndex, state: IndexState) -> IndexCatalog:
-        indexes = (it._replace(state=state) if it.name == index.name else it for it in self.indexes)
-        return IndexCatalog(self.version, tuple(indexes))
+    def renewed(self, version: int) -> IndexCatalog:
+        """With all indexes as new ones that are building, in at least this version."""
+        version = max(self.version + 1, version)
+        indexes = (
+            it if it.state == "dropping" else StoredIndex(*it[:5], "building", version)
+            for it in self.indexes
+        )
+        return IndexCatalog(version, tuple(indexes))
+
+    def _with(self, index: StoredIndex, version: int) -> IndexCatalog:
+        indexes = [*{it.name: it for it in (*self.indexes, index)}.values()]
+        if len(indexes) > INDEXES_MAX and (dropped := [it for it in indexes if it.is_dropped]):
+            indexes.remove(dropped[0])
+        return _within_limits(IndexCatalog(version, tuple(indexes)))
 
     def as_value(self) -> dict[str, Any]:
         """The value of its key."""
@@ -166,10 +194,22 @@ def catalog_name(scope: Scope) -> bytes:
     return atomic_name(CATALOG_BUCKET, catalog_key(scope).encode())
 
 
+def fence_of(scope: Scope) -> int:
+    """A bucket's fence, as far as this process knows. A read of the catalog brings it up to date,
+    but members of 0.8.0 do not tell their clients."""
+    fence: int = scope.catalogs.ring().fences.get(split_name(scope.prefix)[0], 0)
+    return fence
+
+
+def new_version(scope: Scope) -> int:
+    """A version that passes the bucket's fence, and that no earlier ring has used."""
+    fence = fence_of(scope)
+    return max(fence + 1, fence - fence % ERA + scope.clock.wall_ms())
+
+
 def load(scope: Scope, timeout: Duration | None = None) -> Call[IndexCatalog]:
     """The present catalog of the bucket with these settings."""
-    found = yield from calls.ask(catalogs_of(scope), catalog_key(scope), timeout, Action.READ)
-    return catalog_in(scope, found.content)
+    return change(scope, lambda it: it, timeout)
 
 
 def change(
@@ -180,8 +220,10 @@ def change(
     catalogs, key = catalogs_of(scope), catalog_key(scope)
     while True:
         found = yield from calls.ask(catalogs, key, timeout, Action.READ)
-        before = catalog_in(scope, found.content)
-        if (after := step(before)) == before:
+        after = before = catalog_in(scope, found.content)
+        if 0 < before.version < fence_of(scope):  # if it has only changed since, the write fails
+            after = before.renewed(new_version(scope))
+        if (after := step(after)) == before:
             return after
         write = calls.write(catalogs, key, after.as_value(), version=found.version, timeout=timeout)
         if (yield from write).applied:

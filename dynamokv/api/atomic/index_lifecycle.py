@@ -1,10 +1,14 @@
 """Creates and drops stored indexes: the order of the steps in the catalog and at the fence. ::
 
     create:  building -> raise the fence -> backfill (``index_builds``) -> ready
-    drop:    dropping -> raise the fence -> delete the entries -> remove -> lift the fence
+    drop:    dropping -> raise the fence -> delete the entries -> dropped -> lift the fence
 
 Rules:
     - Each step may be repeated, so any caller finishes the work of one that died.
+    - A creation always raises the fence. If a ready index had none, as after a restore by 0.7.0, no
+      writer has kept it, so it is built again.
+    - A creation checks a ready index whose function has failed for some items, and a drop deletes
+      the entries of a dropped name again: a declaration may have written some since.
     - The fence is lifted once the bucket has no index, so that it takes plain writes again.
     - A drop first waits for the items that are held. Their transactions may still write entries.
     - Entries are deleted in transactions that read the catalog. Otherwise a frozen caller could
@@ -24,7 +28,13 @@ from dynamokv.api.atomic.commit import run_step
 from dynamokv.api.atomic.index_builds import IndexBuild
 from dynamokv.api.atomic.index_catalog import IndexCatalog, IndexState, StoredIndex
 from dynamokv.api.atomic.index_checkpoints import SharedCheckpoint
-from dynamokv.api.atomic.index_checks import IndexReport, IndexTally, Progress, check_progress
+from dynamokv.api.atomic.index_checks import (
+    IndexCheck,
+    IndexReport,
+    IndexTally,
+    Progress,
+    check_progress,
+)
 from dynamokv.api.atomic.index_definitions import Index, warn_if_mistyped
 from dynamokv.api.atomic.indexes import (
     NO_ENTRY,
@@ -44,6 +54,7 @@ from dynamokv.api.sessions.access import Access
 from dynamokv.api.waiting import seconds_to_wait
 from dynamokv.util.durations import Duration
 from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.features import Feature
 
 DELETES_AT_ONCE: Final = 128
 """Entries that one transaction deletes. It is halved after each failure, as under a rate limit."""
@@ -54,7 +65,7 @@ _RESERVED: Final = "dynamokv."
 def stored_indexes(scope: Scope, timeout: Duration | None) -> Call[list[StoredIndex]]:
     """``AtomicBucket.indexes``."""
     check_whole_bucket(scope)
-    return [*(yield from catalogs.load(scope, timeout)).indexes]
+    return (yield from catalogs.load(scope, timeout)).stored
 
 
 def create_index(
@@ -92,12 +103,6 @@ def drop_index(
     return _IndexChange(session, scope, name, "is not dropped", timeout, progress).drop(progress)
 
 
-def _with_new(
-    index: Index[Any] | StoredIndex, was_declared: bool, it: IndexCatalog
-) -> IndexCatalog:
-    return it if it.named(index.name) else it.with_index(index, was_declared=was_declared)
-
-
 class _IndexChange:
     """One call that creates or drops the index of this name."""
 
@@ -116,7 +121,7 @@ class _IndexChange:
         seconds, scope = seconds_to_wait(timeout), whole_bucket(scope)
         self._persist = Persistence(scope, f"{self._subject} {unfinished}", seconds)
         self._session, self._scope, self._name = session, self._persist.scope, name
-        self._deleted, self._at_once, self._is_new = 0, DELETES_AT_ONCE, False
+        self._deleted, self._at_once = 0, DELETES_AT_ONCE
 
     def begin(self, index: Index[Any] | StoredIndex) -> Call[StoredIndex]:
         """Return once every write keeps this index."""
@@ -124,31 +129,39 @@ class _IndexChange:
             raise errors.UsageError(
                 f"names that begin with {_RESERVED!r} are reserved: use another"
             )
-        catalog = yield from self._change(lambda it: it)
+        catalog = yield from self._change(self._renewed_if_unkept)
         while (stored := catalog.named(self._name)) is None or stored.state == "dropping":
             if stored is not None:
                 catalog = yield from self._finish_drop(catalog, stored, None)
-                continue
             catalog.with_index(index)  # an index beyond the limits does not end an upgrade
             yield from self._persist(partial(require_stored_indexes, self._session, self._scope))
-            self._is_new = not (yield from self._has_entries())
-            # The entries that a restore has copied are no sign of a declaration.
-            was_declared = isinstance(index, Index) and not self._is_new
-            catalog = yield from self._change(partial(_with_new, index, was_declared))
+            catalog = yield from self._change(
+                lambda it: it.with_index(index, catalogs.new_version(self._scope))
+            )
         catalog.with_index(index)  # refuses another definition
-        if stored.state != "ready":
-            yield from self._raise_fence(catalog, stored)
+        yield from self._raise_fence(catalog, stored)
         return stored
+
+    def _renewed_if_unkept(self, catalog: IndexCatalog) -> IndexCatalog:
+        """Mends a catalog that is lost, or one whose ready indexes lack their fence. Only in a ring
+        of this level is a client sure to know the fences."""
+        fence = catalogs.fence_of(self._scope)
+        if catalog.version < fence or (
+            any(it.state == "ready" and it.created > fence for it in catalog.indexes)
+            and self._scope.catalogs.ring().record.level >= Feature.RELEASE_0_9
+        ):
+            return catalog.renewed(catalogs.new_version(self._scope))
+        return catalog
 
     def create(self, index: Index[Any], progress: Progress) -> Call[IndexReport]:
         """Return once this index is ready."""
-        if (stored := (yield from self.begin(index))).state == "ready":
+        stored = yield from self.begin(index)
+        if (is_ready := stored.state == "ready") and not stored.was_declared:
             return IndexTally().report()
         found = FoundIndex(IndexEntries(index, self._scope), stored)
         build = IndexBuild(self._session, found, progress, self._persist)
-        build.is_new = self._is_new
         try:
-            report = yield from build.run()
+            report = yield from IndexCheck.run(build) if is_ready else build.run()
         except errors.UsageError:  # if it was dropped, this call may have come after the drop
             with suppress(errors.DynamoKVError):
                 yield from self._delete(build.last_entries, (None, "dropping"), None)
@@ -159,35 +172,29 @@ class _IndexChange:
                 "%s leaves out %d items, which the report of create_index() or check_index() names",
                 *(self._subject, report.left_out_count),
             )
+        elif is_ready and not report.duplicates:
+            yield from self._change(lambda it: it.with_ready(stored))
         return report
 
     def drop(self, progress: Callable[[int], object] | None) -> Call[bool]:
         """Return once the index is gone: whether there was one."""
-        catalog = yield from self._change(lambda it: it.with_dropping(self._name))
+        catalog = yield from self._change(
+            lambda it: self._renewed_if_unkept(it).with_dropping(self._name)
+        )
         if (stored := catalog.named(self._name)) is not None:
             catalog = yield from self._finish_drop(catalog, stored, progress)
         yield from self._persist(partial(self._lift_unused, catalog))
-        return stored is not None
+        return stored is not None and not stored.is_dropped
 
     def _change(self, step: Callable[[IndexCatalog], IndexCatalog]) -> Call[IndexCatalog]:
         return self._persist(partial(catalogs.change, self._scope, step))
-
-    def _entries(self) -> Pages:
-        return Pages(*place_of_entries(self._scope, self._name), of_items=True)
-
-    def _has_entries(self) -> Call[bool]:
-        pages = self._entries()
-        while not (pages.over or pages.shown):
-            yield from self._persist(partial(pages.names, self._session))
-        return bool(pages.shown)
 
     def _raise_fence(self, catalog: IndexCatalog, index: StoredIndex) -> Call[None]:
         """If the ring has no room for the bucket's fence, no writer has ever kept this index. So it
         is removed, and the entries of a declared one stay."""
 
         def undo(it: IndexCatalog) -> IndexCatalog:
-            is_same = it.state_of(index) == "building"
-            return it.with_dropping(index.name).without(index) if is_same else it
+            return it._replace(indexes=tuple(other for other in it.indexes if other != index))
 
         try:
             yield from self._persist(
@@ -201,23 +208,24 @@ class _IndexChange:
                 raise
 
     def _lift_unused(self, catalog: IndexCatalog) -> Call[None]:
-        if catalog.version and not catalog.indexes:
+        if catalog.version and not catalog.stored:
             yield from lift_fence(self._session, self._scope, catalog.version)
 
     def _finish_drop(
         self, catalog: IndexCatalog, index: StoredIndex, progress: Callable[[int], object] | None
     ) -> Call[IndexCatalog]:
-        yield from self._raise_fence(catalog, index)
-        items = Pages(self._scope.of_any_kind())
-        while not items.over:  # a listing waits for held keys
-            yield from self._persist(partial(items.names, self._session))
-        entries = self._entries()
+        if not index.is_dropped:
+            yield from self._raise_fence(catalog, index)
+            items = Pages(self._scope.of_any_kind())
+            while not items.over:  # a listing waits for held keys
+                yield from self._persist(partial(items.names, self._session))
+        entries = Pages(*place_of_entries(self._scope, self._name), of_items=True)
         while not entries.over:
             names = yield from self._persist(partial(entries.names, self._session))
             if not (yield from self._delete(names, ("dropping",), progress)):
                 break  # another caller has finished
         yield from self._persist(SharedCheckpoint(self._scope, index.name).delete)
-        return (yield from self._change(lambda it: it.without(index)))
+        return (yield from self._change(lambda it: it.with_dropped(index)))
 
     def _delete(
         self,

@@ -11,8 +11,8 @@ Rules:
       object may have the wrong type or serializer, so that raises.
     - A page of a stored index counts only if the catalog shows the same index as ready before and
       after it. Otherwise a build or a drop could leave a part of the matches. The first look may
-      be that of an earlier query. An index that is only declared needs only the second.
-    - While an index that was declared is being stored, those who declare it go on querying it.
+      be that of an earlier call. An index that is only declared needs only the second.
+    - Once a name is stored, a declaration changes nothing: nobody knows that it was complete.
 """
 
 from __future__ import annotations
@@ -24,8 +24,9 @@ from types import EllipsisType
 from typing import Any, Final, Generic, cast
 
 from dynamokv.api.atomic import calls
-from dynamokv.api.atomic.index_catalog import IndexCatalog, StoredIndex, load
+from dynamokv.api.atomic.index_catalog import IndexCatalog, StoredIndex, fence_of, load
 from dynamokv.api.atomic.index_definitions import warn_if_mistyped
+from dynamokv.api.atomic.index_upkeep import IndexUpkeep
 from dynamokv.api.atomic.indexes import IndexEntries, index_in, index_named, place_of_entries
 from dynamokv.api.atomic.query_hints import QueryHints
 from dynamokv.api.atomic.ranges import AtomicRangePages, contents_of
@@ -54,9 +55,6 @@ _WHOLE_KEY: Final = re.compile(rb" ((?:[0-9a-f]{2}){1,48})\Z")
 PAUSE_SECONDS: Final = 0.1
 """Between two looks at an index that is building."""
 
-SEEN_MAX: Final = 1024
-"""Catalogs that a process remembers for its queries. With more, all are forgotten."""
-
 _log: Final = get_logger("dynamokv.ranges")
 
 
@@ -77,10 +75,6 @@ class IndexMatch(Generic[V]):
     def __repr__(self) -> str:
         under = "" if self.partition_key is None else f"partition_key={self.partition_key!r}, "
         return f"IndexMatch({under}key={self.key!r}, value={self.value!r})"
-
-
-class SeenCatalogs(dict[bytes, IndexCatalog]):
-    """The catalogs that the queries of one process have last read, by their buckets' prefixes."""
 
 
 class QueryPages(AtomicRangePages):
@@ -120,15 +114,15 @@ class QueryPages(AtomicRangePages):
     def matches(self, session: Access) -> Call[list[IndexMatch[Any]]]:
         """The next page. It may be empty."""
         session.running()  # raises within a transaction
-        seen: SeenCatalogs = session.parts().setdefault(SeenCatalogs, SeenCatalogs())
         if not has_transactions(session):
             yield from self._look_up()  # its read also brings a topology with a higher level
             if not has_transactions(session):  # so no entry has been written yet
                 index_in(self._catalog, self._bucket, self._index)  # raises for an unknown name
                 self.over = True
                 return []
+        upkeep = IndexUpkeep(self._bucket)
         if not self._has_begun:
-            self._catalog = seen.get(self._bucket.prefix, self._catalog)
+            self._catalog = upkeep.known.catalog
             if not self._is_usable():
                 yield from self._look_up()
         while True:
@@ -137,10 +131,7 @@ class QueryPages(AtomicRangePages):
             warn_if_mistyped(entries.index, self._bucket)
             page = yield from self._page(session, entries)
             yield from self._look_up()
-            if len(seen) >= SEEN_MAX:
-                seen.clear()
-            if self._catalog.version:
-                seen[self._bucket.prefix] = self._catalog
+            upkeep.note(self._catalog)
             if self._stored == before:
                 self._has_begun = True
                 wanted = self._take(sorted(page, reverse=self._reverse))
@@ -157,12 +148,7 @@ class QueryPages(AtomicRangePages):
             stored = index_in(self._catalog, self._bucket, self._index).stored
         except UsageError:
             return False
-        return stored is None or stored.state == "ready" or self._goes_on(stored)
-
-    def _goes_on(self, stored: StoredIndex | None) -> bool:
-        """Whether this bucket object could query a building index before it was stored."""
-        is_declared = any(it.name == self._index for it in self._bucket.indexes)
-        return bool(is_declared and stored and stored.state == "building" and stored.was_declared)
+        return stored is None or stored.state == "ready"
 
     def _look_up(self) -> Call[None]:
         """Read the catalog, and wait for a build. Raises ``IndexNotReady``."""
@@ -172,12 +158,14 @@ class QueryPages(AtomicRangePages):
         while True:
             self._catalog = yield from load(bucket)
             state = self._stored.state if self._stored else None
+            if not self._catalog.version and fence_of(bucket):  # its catalog is lost
+                state = "building"
             if state == "dropping" or (begun and not self._catalog.state_of(begun)):
                 raise IndexNotReady(
-                    f"the index {name!r} of the bucket {bucket.bucket!r} has been dropped: query "
-                    "another one, or let drop_index() finish and call create_index()"
+                    f"the index {name!r} of the bucket {bucket.bucket!r} has been dropped, or "
+                    "has lost entries: query another one, or call create_index()"
                 )
-            if state != "building" or self._goes_on(self._stored):
+            if state != "building":
                 return
             if now() >= deadline:
                 raise IndexNotReady(

@@ -9,6 +9,9 @@ Rules:
     - Only the fence decides whether a write is right, so what is remembered may be wrong in any
       way. If the ring refuses the present version, there is no fence: its creator has died, or the
       last index is gone. The handle then forgets the catalog.
+    - What is remembered ends with its topology, so also with its ring.
+    - A dropped index may have left no fence. So a bucket object that declares indexes does ask in
+      advance, once for each topology, and then writes no entries for a dropped name.
     - A write that the indexes refuse meets no fence. So its error is raised only after the catalog
       is found unchanged. Otherwise a dropped unique index would refuse values for ever.
     - The end of a build raises no version. So a catalog with an unfinished index is read again now
@@ -91,16 +94,17 @@ class KnownCatalog:
     Attributes:
         by_fields: the entries of the indexes that need no declaration, by name.
         due: when to read the catalog again.
+        version: what writes name: that of the catalog, or 0 if the bucket has no fence.
     """
 
-    def __init__(self, catalog: IndexCatalog, scope: Scope) -> None:
-        self.catalog, self.due = catalog, inf
+    def __init__(self, catalog: IndexCatalog, scope: Scope, version: int = 0) -> None:
+        self.catalog, self.due, self.version = catalog, inf, version
         self.by_fields = {
             it.name: IndexEntries(index, scope)
             for it in catalog.indexes
             if (index := it.definition)
         }
-        if any(it.state != "ready" for it in catalog.indexes):
+        if any(it.state != "ready" for it in catalog.stored):
             self.due = scope.clock.monotonic() + REFRESH_SECONDS
 
 
@@ -122,16 +126,17 @@ class IndexUpkeep:
 
     def recall(self) -> None:
         """Go by what the handle remembers now."""
+        self._scope.catalogs.check()
         self.known: KnownCatalog = self._scope.catalogs.get(self._prefix, _UNKNOWN)
 
     @property
     def is_plain(self) -> bool:
         """Whether a write needs no transaction."""
-        return self.known is _UNKNOWN and not self._scope.indexes
+        return not (self.known.version or self._scope.indexes)
 
     def write(self, space: Workspace, item: bytes, after: KeyCopy) -> None:
         """A step that changes an item and its entries. If it raises, it has written nothing."""
-        changes, version = {item: after}, self.known.catalog.version
+        changes, version = {item: after}, self.known.version
         if kept := self._kept():
             if after.content.startswith(_UNFIT) and after.version != space[item].version:
                 raise _unfit(item, after.content)
@@ -144,7 +149,7 @@ class IndexUpkeep:
         versions[self._bucket] = min(version, versions.get(self._bucket, version))
 
     def _kept(self) -> list[tuple[IndexEntries, bool]]:
-        """The indexes to keep, and whether each is ready. Raises for a missing function."""
+        """The indexes to keep, and whether each is complete. Raises for a missing function."""
         known, scope, kept = self.known, self._scope, []
         declared = {**scope.indexes.entries} if scope.indexes else {}
         for stored in known.catalog.indexes:
@@ -155,7 +160,7 @@ class IndexUpkeep:
                     warn_if_overruled(own.index, stored, scope)
                 if entries is None or entries.is_unique != stored.unique:
                     entries = index_in(known.catalog, scope, stored.name).entries  # it raises
-                kept += [(entries, stored.state == "ready")]
+                kept += [(entries, stored.state == "ready" and not stored.was_declared)]
         for entries in declared.values():
             kept += [(entries, False)]
         return kept
@@ -163,7 +168,7 @@ class IndexUpkeep:
     def learn(self, refused_version: int, until: float) -> Call[None]:
         """After the fence has refused a write that named this version of the catalog."""
         self.recall()
-        if self.known.catalog.version != refused_version:
+        if self.known.version not in (0, refused_version):
             return  # another call has learnt meanwhile
         catalog = yield from self._load(until)
         self._refusals = 1 + self._refusals * (catalog == self._loaded)
@@ -171,48 +176,54 @@ class IndexUpkeep:
         if self._refusals > REFUSALS_MAX or not (catalog.version or refused_version):
             error = errors.UsageError(
                 f"the bucket {self._scope.bucket!r} has stored indexes whose definitions are lost "
-                "or outdated, so nothing was written: call create_index() for each of them again"
+                "or outdated, so nothing was written: call create_index() for each of them again, "
+                "or drop_index() to do without them"
             )
             error.cause = Cause.INDEXED
             raise error
-        is_unfenced = catalog.version == refused_version or not catalog.indexes
-        self._remember(None if refused_version and is_unfenced else catalog)
+        is_unfenced = catalog.version == refused_version or not catalog.stored
+        self._remember(catalog, 0 if refused_version and is_unfenced else catalog.version)
         if self._refusals > 2:
             yield PAUSE_SECONDS * 2 ** (self._refusals - 3)
 
     def has_changed(self, until: float) -> Call[bool]:
         """Whether it has gone by an outdated catalog. It then goes by the present one."""
-        if (known := self.known) is _UNKNOWN:
-            return False
-        if (catalog := (yield from self._load(until))) != known.catalog:
-            self._remember(catalog if catalog.version else None)
-        return catalog != known.catalog
+        return not self.is_plain and self.note((yield from self._load(until)))
+
+    def note(self, catalog: IndexCatalog) -> bool:
+        """Go by this catalog, which has just been read. Returns whether it is news."""
+        if is_news := catalog != self.known.catalog:
+            self._remember(catalog, catalog.version if catalog.stored else 0)
+        return is_news
 
     def is_due(self) -> bool:
         """Whether it is time to ``refresh``."""
+        if self.known is _UNKNOWN:
+            return bool(self._scope.indexes)
         return self.known.due < inf and self.known.due <= self._scope.clock.monotonic()
 
     def refresh(self) -> Call[None]:
-        """Read the catalog again. The write does not depend on the answer."""
+        """Read the catalog again. The write goes on without an answer."""
         now = self._scope.clock.monotonic()
         self.known.due = now + REFRESH_SECONDS
         with suppress(errors.QuorumError, errors.Overloaded):
             yield from self.has_changed(now)
+        if self.known is _UNKNOWN:
+            self._remember(IndexCatalog(), 0)
 
     def _load(self, until: float) -> Call[IndexCatalog]:
         # Only requests with equal timeouts share a message.
         seconds = max(round(until - self._scope.clock.monotonic()), REQUEST_SECONDS_MIN)
         try:
             return (yield from load(self._scope, seconds))
-        except errors.ReadFailed as error:
+        except (errors.ReadFailed, errors.Indeterminate) as error:
             raise errors.Unavailable(*error.args) from None  # of a write: nothing was written
 
-    def _remember(self, catalog: IndexCatalog | None) -> None:
-        if catalog is None:
-            self.known = _UNKNOWN
+    def _remember(self, catalog: IndexCatalog, version: int) -> None:
+        self.known = KnownCatalog(catalog, self._scope, version)
+        self._scope.catalogs[self._prefix] = self.known
+        if self.is_plain:
             self._scope.catalogs.pop(self._prefix, None)
-        else:
-            self.known = self._scope.catalogs[self._prefix] = KnownCatalog(catalog, self._scope)
 
 
 _UNFIT: Final = (*HEAD_KINDS, evictable.VALUE)

@@ -68,7 +68,7 @@ class IndexedWrite:
             try:
                 done = yield from self._commit(request)
             except FenceRefusal:
-                yield from upkeep.learn(upkeep.known.catalog.version, self.until)
+                yield from upkeep.learn(upkeep.known.version, self.until)
             except REFUSALS:
                 if not (yield from upkeep.has_changed(self.until)):
                     raise
@@ -94,7 +94,7 @@ class IndexedWrite:
         if (turn := self._pending.turn).is_behind:
             turn.timeout = self._timeout
             self.until = yield from turn.wait(scope, self.until)
-        self._upkeep.recall()
+            self._upkeep.recall()
 
     def _commit(self, request: AtomicRequest) -> Call[AtomicDone]:
         scope, item = self._scope, request.names[0]
@@ -121,9 +121,7 @@ class IndexedWrite:
             return (first, space), None
 
         # A catalog is known only after a fence has refused a write, which needs that level.
-        is_upgraded = bool(self._upkeep.known.catalog.version) or has_release_0_8(
-            scope.indexes.session
-        )
+        is_upgraded = bool(self._upkeep.known.version) or has_release_0_8(scope.indexes.session)
         if not is_upgraded:
             yield from require_entries(scope.indexes.session, scope)
         attempt = attempt_with_id if has_id else attempt_of(step)

@@ -199,14 +199,16 @@ def index_in(catalog: IndexCatalog, scope: Scope, name: str) -> FoundIndex:
     index: it only supplies the function, if one is needed."""
     declared = {it.name: it for it in scope.indexes}
     index, stored = declared.get(name), catalog.named(name)
-    if stored is not None:
+    if stored is not None and stored.is_dropped:
+        index = None
+    elif stored is not None:
         warn_if_overruled(index, stored, scope)
         index = stored.definition or _with_function(stored, index, scope)
     if index is None:
-        names = sorted({*declared, *(it.name for it in catalog.indexes)})
+        names = sorted({*declared, *(it.name for it in catalog.stored)} - {name})
         raise errors.UsageError(
             f"the bucket {scope.bucket!r} has the indexes {names}, and not {name!r}: call "
-            "create_index(), or declare it in kv.atomic(name, indexes=[...])"
+            "create_index(), which is also the only way to bring back one that was dropped"
         )
     return FoundIndex(IndexEntries(index, scope), stored)
 

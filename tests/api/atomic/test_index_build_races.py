@@ -16,7 +16,7 @@ from dynamokv.protocol.extensions.feeds import page_forward
 from dynamokv.testing import Ring
 from dynamokv.wire.messages import ReadPage, scan_of
 from dynamokv.wire.messages.atomic import Action, AtomicRequest
-from dynamokv.wire.stored.keys import BUILD_BUCKET, INDEX_BUCKET, split_name
+from dynamokv.wire.stored.keys import INDEX_BUCKET, split_name
 from tests.api.atomic.callers import SteppedCaller
 from tests.api.atomic.test_index_builds import CITY, EMAIL, USERS, Died, filled, in_rome, states
 from tests.support.handles import scope_of, session_of
@@ -124,20 +124,6 @@ def test_items_that_change_during_a_step_leave_no_stale_entries(ring):
     users = filled(ring[0])
     assert build(users, write).stale == 2
     assert is_exact(users)
-
-
-def test_the_entries_that_writers_give_a_new_index_are_not_examined(ring, monkeypatch):
-    monkeypatch.setattr(IndexBuild, "_of_entry", None)
-    users = filled(ring[0])
-
-    def is_claim(it):
-        return type(it) is AtomicRequest and split_name(it.names[0])[0] == BUILD_BUCKET
-
-    def write():
-        ring[1].atomic("users").put("new", {"city": "Rome"})
-
-    report = run(users, create_index, CITY, None, None, before=is_claim, then=write)
-    assert report == (25, 24, 0, [])
 
 
 def test_the_next_builder_examines_the_last_step_of_a_dead_one(ring, small_steps, monkeypatch):

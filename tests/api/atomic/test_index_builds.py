@@ -52,7 +52,7 @@ def test_an_index_is_built_listed_and_dropped(store, key):
         users.create_index(Index("city", field="town"))
     assert (users.drop_index("city", progress=counts.append), counts[-1]) == (True, 25)
     assert (users.drop_index("city"), users.indexes()) == (False, [])
-    assert store.atomic(key, indexes=[CITY]).check_index("city") == (25, 25, 0, [])
+    assert users.create_index(CITY) == (25, 25, 0, [])
     assert not [it for it in store.atomic("dynamokv.builds") if key in it]
 
 

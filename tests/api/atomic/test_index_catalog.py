@@ -29,11 +29,11 @@ def test_the_golden_bytes_are_written_and_read():
 def test_each_step_may_be_repeated_and_spares_a_later_index_of_the_name():
     catalog = IndexCatalog().with_index(CITY)
     [first] = catalog.indexes
-    assert catalog.without(first) == catalog
+    assert catalog.with_dropped(first) == catalog
     for step, version, state in [
         (lambda it: it.with_ready(first).with_index(CITY), 1, "ready"),
         (lambda it: it.with_dropping("city").with_ready(first), 2, "dropping"),
-        (lambda it: it.without(first).with_dropping("city"), 2, None),
+        (lambda it: it.with_dropped(it.named("city")).with_dropping("city"), 2, "dropping"),
         (lambda it: it.with_index(CITY).with_ready(first), 3, None),
     ]:
         catalog = step(catalog)
@@ -43,7 +43,7 @@ def test_each_step_may_be_repeated_and_spares_a_later_index_of_the_name():
             catalog,
         )
     assert catalog.named("city").state == "building"
-    assert catalog.with_dropping("city").without(first).indexes
+    assert catalog.with_dropping("city").with_dropped(first).stored
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,6 @@ def test_each_step_may_be_repeated_and_spares_a_later_index_of_the_name():
     [
         (Index("city", field="home.city"), "sort_by"),
         (Index("email", str.lower), "unique=True"),
-        (Index("tag", each="tags"), "being dropped"),
         (Index("n" * 129, field="a"), "128"),
         (Index("n", field="a" * 1025), "1,024"),
     ],

@@ -1,6 +1,5 @@
 """The bounds of queries, their warnings, and items that change or cannot be indexed."""
 
-from contextlib import nullcontext
 from datetime import UTC, date, datetime
 from uuid import UUID
 
@@ -167,7 +166,7 @@ def begin_to_drop(catalog):
 
 
 def remove(catalog):
-    return catalog.without(catalog.named("i"))
+    return catalog.with_dropped(catalog.named("i"))
 
 
 @pytest.fixture
@@ -205,19 +204,16 @@ def test_a_query_waits_for_a_build(simulated, tagged, key, monkeypatch, declared
     assert len(looks) == 5, "the next query looks only after its page"
 
 
-@pytest.mark.parametrize("had_entries", [True, False])
-def test_a_declared_index_goes_on_answering_while_it_is_stored(simulated, tagged, key, had_entries):
-    index = TAGS if had_entries else Index("new", each="tags")
-    declaring = simulated[0].atomic(key, indexes=[index])
+def test_a_declared_index_answers_nothing_while_it_is_stored(simulated, tagged, key):
+    declaring = simulated[0].atomic(key, indexes=[TAGS])
 
     def look(_):
-        for bucket, answers in (declaring, had_entries), (tagged, False):
-            with nullcontext() if answers else pytest.raises(IndexNotReady):
-                assert [it.key for it in bucket.query(index.name, "b", timeout=0.1)] == ["b"]
+        with pytest.raises(IndexNotReady, match="building"):
+            found(declaring, "b", timeout=0.1)
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        tagged.create_index(index, progress=look)
+        tagged.create_index(TAGS, progress=look)
 
 
 @pytest.mark.parametrize("count", [1, 2, 4])
@@ -235,7 +231,7 @@ def test_a_remembered_catalog_neither_allows_nor_refuses_a_query(tagged):
     step(tagged, begin, finish)
     assert found(tagged, "a") == "a"
     step(tagged, begin_to_drop, remove)
-    with pytest.raises(UsageError, match="create_index"):
+    with pytest.raises(IndexNotReady, match="create_index"):
         found(tagged, "a")
     step(tagged, lambda it: it.with_index(PAIR[0]), finish)
     with pytest.raises(UsageError, match="function"):

@@ -49,7 +49,7 @@ class Operator:
 
     def drop(self, name, lifts=True):
         self.fence(version := self.change(lambda it: it.with_dropping(name)).version)
-        if not self.change(lambda it: it.without(it.named(name))).indexes and lifts:
+        if not self.change(lambda it: it.with_dropped(it.named(name))).stored and lifts:
             self.fence(version, ring_level.lift_fence)
 
     def entries(self, name):
@@ -152,9 +152,7 @@ def test_writes_go_on_after_each_step_at_which_an_operator_may_die(users, operat
     assert users.incr("n") == 3, "a plain write again"
 
 
-@pytest.mark.parametrize("has_catalog", [False, True])
-def test_a_fence_ahead_of_its_catalog_is_an_error(store, users, operator, has_catalog):
-    operator.create(*[TAG] * has_catalog)
+def test_a_fence_without_its_catalog_is_an_error(store, users, operator):
     operator.fence(9)
     with pytest.raises(UsageError, match="create_index"):
         users["n"] = 1

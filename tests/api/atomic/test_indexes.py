@@ -147,7 +147,7 @@ def test_a_typed_bucket_with_asyncio(kv, key):
         (lambda kv: kv.atomic("b", indexes=INDEXES, evict=True), "evict"),
         (lambda kv: kv.atomic("b", indexes=INDEXES).ordered("p").query("city", 1), "all partition"),
         (lambda kv: kv.atomic("b")["ada", 7], r"ordered\(partition_key\)"),
-        (lambda kv: [*kv.atomic("b").query("email", "a@x")], "declare"),
+        (lambda kv: [*kv.atomic("b").query("email", "a@x")], "create_index"),
         (lambda kv: kv.atomic("b", indexes=INDEXES).query(INDEXES[0], "a@x"), "the name of"),
         (lambda kv: kv.transact(lambda tx: tx[kv.atomic("b")].query("i", 1)), "without tx"),
         (lambda kv: kv.atomic("b", indexes=INDEXES).query("city", "Rome", after="ab"), "cursor"),

@@ -11,7 +11,7 @@ Rules:
     - A client or worker gets the record in a format that its release reads. Releases before 0.8
       refuse more owners than ``n``, so they get the higher number until a lowering has ended. That
       is safe, because they too count a quorum among the owners. Those before 0.9 get five voters at
-      most, and call none of them for a vote.
+      most, and call none of them for a vote. They get no fences.
 """
 
 from __future__ import annotations
@@ -77,8 +77,15 @@ class TopologyGossip:
         needed = min(needed_level(topology)[0], level) if level >= Feature.RING_LEVELS else 0
         n = topology.n if needed >= Feature.CHANGE_OF_N else topology.widest
         voters = topology.voters[: None if needed >= Feature.MORE_VOTERS else USUAL_VOTERS]
+        fences = topology.fences if level >= Feature.RELEASE_0_9 else ()
         shown = replace(
-            topology, n=n, voters=voters, context_key=b"", clears=(), fences=(), level=int(needed)
+            topology,
+            n=n,
+            voters=voters,
+            context_key=b"",
+            clears=(),
+            fences=fences,
+            level=int(needed),
         )
         return encode(shown)
 

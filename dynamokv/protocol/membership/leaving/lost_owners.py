@@ -13,7 +13,7 @@ from dataclasses import replace
 from shlex import quote
 
 from dynamokv.errors import ANY_ADDRESS, recover_advice
-from dynamokv.ring.record import MemberState, MovePhase, RingRecord
+from dynamokv.ring.record import MemberState, MovePhase, RingRecord, next_era
 from dynamokv.ring.regions import have_all_writes
 from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
@@ -97,7 +97,7 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
     else to any member. In a joint move, the next owners have acknowledged writes too, and stay
     beside the owners. They all compare their copies (``repair/recovery/survivors.py``), and moves
     then add the missing ones, or drop those above ``n``: any of them may have the last copy of a
-    write."""
+    write. Any stored index may lack entries then, so each fence begins a new era."""
     left = [m.node_id for m in record.members if m.state != MemberState.LOST and record.may_own(m)]
     owners, moves = list(record.owners), list(record.moves)
     for partition in partitions:
@@ -111,4 +111,5 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
         most = record.owners_max if holders else record.safe_n
         parts = record.by_region(holders or left).values()
         owners[partition], moves[partition] = sum([it[:most] for it in parts], ()), None
-    return replace(record, owners=tuple(owners), moves=tuple(moves))
+    fences = [(bucket, next_era(it) if partitions else it) for bucket, it in record.fences]
+    return replace(record, owners=tuple(owners), moves=tuple(moves), fences=tuple(fences))
