@@ -20,7 +20,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import partial, reduce
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -33,6 +33,7 @@ from dynamokv.api.atomic.index_catalog import (
     catalogs_of,
     change,
     load,
+    new_version,
 )
 from dynamokv.api.atomic.workspace import KeyCopy, Workspace
 from dynamokv.api.blocking import BlockingStore
@@ -105,13 +106,12 @@ class RingIndexes:
 
     def is_left_to_build(self, name: bytes) -> bool:
         """Whether a row is an entry of an index that is not merely declared."""
-        if (index := index_of(name)) is None:
+        if not (found := index_of(name)):
             return False
-        if (bucket := index[0]) not in self._catalogs:
+        bucket, index = found
+        if bucket not in self._catalogs:
             self._catalogs[bucket] = self._pace.run(partial(load, self._scope_of(bucket)))
-        return bool(self._catalogs[bucket].named(index[1])) or index[1] in self._wanted.get(
-            bucket, ()
-        )
+        return index in self._wanted.get(bucket, ()) or bool(self._catalogs[bucket].named(index))
 
     def replace_entry(self, index: tuple[Key, str], name: bytes, saved: Version) -> Call[bool]:
         """Write an entry over the ring's, unless its index is stored. Returns whether the ring has
@@ -136,7 +136,7 @@ class RingIndexes:
         if not (catalog := (yield from load(self._scope_of(bucket)))).version:
             raise error
         for it in living(catalog):
-            if it.definition is None:
+            if not it.definition:
                 self.lacks_function = reason = (
                     f"{_subject(bucket, it.name)} is by a function, which only the application "
                     "has: drop it with `dynamokv index drop`, repeat this, and let the application "
@@ -166,12 +166,15 @@ class RingIndexes:
 
     def _store_definitions(self, bucket: Key) -> list[StoredIndex]:
         """Store those of the file, unless the bucket has a catalog. Returns its indexes."""
-        wanted = self._wanted[bucket].values()
+        scope, wanted = self._scope_of(bucket), self._wanted[bucket].values()
 
-        def step(it: IndexCatalog) -> IndexCatalog:
-            return it if it.version else reduce(IndexCatalog.with_index, wanted, it)
+        def step(catalog: IndexCatalog) -> IndexCatalog:
+            if not catalog.version:
+                for it in wanted:
+                    catalog = catalog.with_index(it, new_version(scope))
+            return catalog
 
-        stored = living(self._pace.run(partial(change, self._scope_of(bucket), step)))
+        stored = living(self._pace.run(partial(change, scope, step)))
         for it in map(exported, wanted):
             if it not in map(exported, stored):
                 _log.warning(
@@ -183,16 +186,13 @@ class RingIndexes:
 
     def _complete(self, bucket: Key, index: StoredIndex) -> None:
         items = self._store.adapter_bucket(bucket)
-        # It may have been dropped during an earlier build.
-        state = self._pace.run(partial(load, self._scope_of(bucket))).state_of(index)
-        if index.definition and state == "ready":
-            items.check_index(index.name, repair=True)
-        elif state != "building":
-            return
-        elif index.definition:
+        if index not in self._pace.run(partial(load, self._scope_of(bucket))).indexes:
+            return  # another caller has changed it during an earlier build
+        if index.definition:
             items.create_index(index.definition)
-        else:
-            Internals(items).begin_index(index)
+            if index.state == "ready" and items.check_index(index.name, repair=True).duplicates:
+                raise UsageError("items share a value: `dynamokv index check` names them")
+        elif Internals(items).begin_index(index).state != "ready":
             _log.warning(
                 "%s is by a function, so it stays building, and answers no query: call "
                 "create_index() with that function in the application",

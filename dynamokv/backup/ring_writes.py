@@ -225,15 +225,14 @@ class RingWrites:
         """Write this record under this storage name, now or with later ones."""
         if is_lease_name(name):
             return
-        if name.startswith(CATALOGS):
-            self.require_level(level_for(name))
-            self.indexes.note_catalog(name, record)
-            return
         if SEPARATOR in name:
             self.require_level(level_for(name))
             if self.indexes.is_left_to_build(name):
                 return
-        if name.startswith(_LABEL):
+        if name.startswith(CATALOGS):
+            self.require_level(Feature.STORED_INDEXES)
+            self.indexes.note_catalog(name, record)
+        elif name.startswith(_LABEL):
             self._labels[name] = record
         elif is_atomic_name(name) and head_in(records.decode(record).versions[0].value):
             self._heads[name] = record

@@ -167,8 +167,10 @@ def _check(client: connection.Store, arguments: argparse.Namespace) -> int:
         report = bucket.check_index(
             arguments.name, repair=arguments.repair, progress=lambda it: show(it.items)
         )
-    text = f"had {report.missing:,} missing and {report.stale:,} stale entries"
-    text += f" for {report.items:,} items"
+    text = (
+        f"had {report.missing:,} missing and {report.stale:,} stale entries "
+        f"for {report.items:,} items"
+    )
     if report.missing or report.stale:
         text += ", which are repaired" if arguments.repair else ": add --repair to correct them"
     _print_report(arguments, text, report, report.duplicates)

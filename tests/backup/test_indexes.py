@@ -178,7 +178,7 @@ def test_the_definitions_of_the_ring_stay(kv, other, save, caplog):
 
 
 @slow
-@pytest.mark.parametrize("was_stored", [True])
+@pytest.mark.parametrize("was_stored", [True, False])
 def test_a_dropped_index_and_its_entries_stay_dropped(kv, save, was_stored):
     """A restore brought back an index whose function was gone, and all writes failed."""
     users = kv.atomic("users", indexes=[BY_FUNCTION])
@@ -205,6 +205,16 @@ def test_a_restore_repairs_a_ready_index(kv, save, overwrite, file_has_index):
     assert owners(kv, "a", "b") == ["bob"]
     copy(kv, overwrite=overwrite)
     assert owners(kv, "a", "b") == ["ada", "bob"]
+
+
+@slow
+def test_a_restore_fails_if_a_hole_in_a_ready_index_has_let_a_duplicate_in(kv, save):
+    users = fill(kv, EMAIL, ada="a")
+    copy = save(kv)
+    kv.atomic("dynamokv.indexes").ordered(dynamokv.sort_key("users", "email", "a")).clear()
+    users["twin"] = {"email": "a"}
+    with pytest.raises(UsageError, match="index check"):
+        copy(kv)
 
 
 @slow
