@@ -7,6 +7,8 @@ Rules:
     - A visitor (a member in memory, in a ring with disks) gets no extra copy. Visitors could
       otherwise be a majority, and acknowledge a write that no disk has.
     - No extra copy gives one zone half of the owners, if three copies would outlive every zone.
+      Nor the lighter of two zones, if three copies would outlive that one.
+    - No region has more extra copies than the first, which would lose its casting vote.
     - Copies that a zone has too many of are dropped only if the ring then survives as many crashes
       as before. Any other trade is for the operator to choose.
 """
@@ -28,9 +30,14 @@ def placed_n(region: Region) -> int:
     takers = takers_of(region)
     ids = {member.node_id for member in takers}
     present = max([len(ids.intersection(owners)) for owners in set(region.owners)])
-    most = min(region.n, len(takers))
+    most = min(_allowed_by_first(region), len(takers))
     kept = odd(min(most, present))
-    return max(limits.SAFE_COPIES, kept, *safe_counts(takers, range(most + 1)))
+    return max(limits.SAFE_COPIES, kept, _safe_count(takers, most))
+
+
+def _allowed_by_first(region: Region) -> int:
+    first = region._replace(members=region.first, first=())
+    return placed_n(first) if takers_of(first) else region.n
 
 
 def placed_by_region(record: RingRecord) -> dict[str, int]:
@@ -51,17 +58,19 @@ def caveats(record: RingRecord) -> list[str]:
 
 def _caveat(region: Region) -> str:
     takers, placed = takers_of(region), placed_n(region)
-    safe = max(safe_counts(takers, range(placed + 1)))
+    safe = _safe_count(takers, placed)
     if safe < placed:
         return (
-            f"the loss of the zone {_largest_zone(takers)!r} would stop calls, because it has most "
-            f"of the {placed} copies: add members in other zones, or change n to {safe}"
+            f"the loss of the zone {_zone_at_stake(takers)!r} would stop calls, because it has "
+            f"most of the {placed} copies: add members in other zones, or change n to {safe}"
         )
     left_out = f"keys get {placed} copies of n={region.n}"
+    if _allowed_by_first(region) < min(region.n, len(takers)):
+        return f"{left_out}, because the first region has no more, and has to win a tie"
     if placed < min(region.n, len(takers)):
         return (
-            f"{left_out}, because the loss of the zone {_largest_zone(takers)!r} would stop calls "
-            "with more: add members in other zones"
+            f"{left_out}, because the loss of the zone {_zone_at_stake(takers)!r} would stop "
+            "calls with more: add members in other zones"
         )
     staying = sum([member.state is MemberState.UP for member in region.members])
     if placed < min(region.n, staying):
@@ -75,5 +84,27 @@ def takers_of(region: Region) -> list[RingMember]:
     return [member for member in staying if member.durable or not region.durable]
 
 
-def _largest_zone(members: list[RingMember]) -> str:
-    return Counter(member.zone for member in members if member.zone).most_common(1)[0][0]
+def _safe_count(takers: list[RingMember], most: int) -> int:
+    """The most copies that outlive each zone that three copies outlive."""
+    zone = _light_zone(takers)
+    light = sum([it.zone == zone for it in takers]) if zone else 0
+    return max(
+        count
+        for count in safe_counts(takers, range(most + 1))
+        if count <= limits.SAFE_COPIES
+        or 2 * min(light, max(count // 2, count - len(takers) + light)) < count
+    )
+
+
+def _light_zone(members: list[RingMember]) -> str:
+    """Of two zones with several members, one that gets only one of three copies; else empty."""
+    sizes = Counter(member.zone for member in members)
+    if len(sizes) != 2 or "" in sizes or 1 in sizes.values():
+        return ""
+    weights = {zone: sum([it.weight for it in members if it.zone == zone]) for zone in sizes}
+    return next((zone for zone in sizes if 3 * weights[zone] <= sum(weights.values())), "")
+
+
+def _zone_at_stake(members: list[RingMember]) -> str:
+    sizes = Counter(member.zone for member in members if member.zone)
+    return _light_zone(members) or sizes.most_common(1)[0][0]

@@ -913,7 +913,7 @@ def choose_voters(
     able = _in_turns(able, lambda member: (member.region, member.zone or member.node_id))
     able.sort(key=lambda member: (record.regions or ("",)).index(member.region))
     able = _in_turns(able, lambda member: member.region)
-    most = min(max(USUAL_VOTERS, copies, record.copies), record.voters_max, len(able))
+    most = min(max(USUAL_VOTERS, copies, record.n), record.voters_max, len(able))
     counts = range(1, most + 1, 2)
     # With several regions, it is a region that they have to outlive.
     safe = counts if len(record.regions) > 1 else safe_counts(able, counts)

@@ -124,6 +124,7 @@ class Region(NamedTuple):
 
     Attributes:
         moves: only those that change the owners in this region.
+        first: the members of the first region, unless it is this one.
     """
 
     n: int
@@ -131,6 +132,7 @@ class Region(NamedTuple):
     members: tuple[RingMember, ...]
     owners: tuple[Owners, ...]
     moves: tuple[PartitionMove | None, ...]
+    first: tuple[RingMember, ...] = ()
 
 
 def region_in(record: RingRecord, name: str) -> Region:
@@ -146,7 +148,8 @@ def region_in(record: RingRecord, name: str) -> Region:
         else None
         for present, move in zip(owners, record.moves, strict=True)
     ]
-    return Region(record.n, record.durable, members, owners, tuple(moves))
+    first = tuple([it for it in record.members if it.region == record.regions[0] != name])
+    return Region(record.n, record.durable, members, owners, tuple(moves), first)
 
 
 def regions_in(record: RingRecord) -> dict[str, Region]:

@@ -54,6 +54,9 @@ def has_majority(group, without):
         ("aa  ", 4, 3),
         ("    ", 9, 4),
         ("aabb", 4, 4),
+        ("aabbbb", 4, 3),
+        ("aabbbb", 9, 6),
+        ("aaabbbbbb", 6, 5),
     ],
 )
 def test_an_extra_copy_is_placed_only_if_it_outlives_each_zone(zones, n, copies):
@@ -102,6 +105,34 @@ def test_a_caveat_names_its_region():
     owners = (ids(0, 2, 3, 4, 5, 6),) * record.partitions
     record = replace(record, members=tuple(members), regions=("us", "eu"), owners=owners)
     assert ["'us'" in text for text in caveats(record)] == [True]
+
+
+def in_regions(n, **zones):
+    """A ring at rest whose ``n`` was 3. Each region has a letter or a blank for each member."""
+    record = ring("".join(zones.values()), n=3)
+    names = [name for name, letters in zones.items() for _ in letters]
+    members = [replace(it, region=name) for it, name in zip(record.members, names, strict=True)]
+    record = at_rest(replace(record, members=tuple(members), regions=tuple(zones)))
+    return at_rest(record.with_n(n))
+
+
+@pytest.mark.parametrize(("first", "copies"), [("aabc", 3), ("   ", 3), ("    ", 4)])
+def test_the_first_region_keeps_its_casting_vote(first, copies):
+    """The second one had four of seven owners, so a broken link stopped the first."""
+    record = in_regions(4, us=first, eu="    ")
+    assert placed_by_region(record) == {"us": copies, "eu": copies}
+    assert owner_counts(record) == {2 * copies}
+    assert any("first region" in text for text in caveats(record)) is (copies < 4)
+    assert placed_by_region(record.without_region("us"))["eu"] == 4
+
+
+@pytest.mark.parametrize(
+    ("n", "sizes"), [(4, {"us": 3, "eu": 4}), (3, {"us": 2, "ap": 2, "eu": 5})]
+)
+def test_the_voters_outlive_a_region_that_the_owners_outlive(n, sizes):
+    """Voters for copies that no region had placed all went to the largest one."""
+    record = in_regions(n, **{name: " " * size for name, size in sizes.items()})
+    assert has_majority(record.voters, record.by_region(record.region_of)["eu"])
 
 
 def test_no_harmful_copy_is_made_in_place_of_one_for_a_member_that_is_down():
