@@ -7,6 +7,8 @@ The functions only read the member's ``Lifecycle``. A move copies a partition fr
 Rules:
     - Moves that are *waiting*, and so are not in the topology yet, count like those that have
       begun. Otherwise a change that goes in steps would promise the end of each step as its own.
+    - Moves that would only even out the loads at an owner without room are no change. Otherwise
+      one small member would keep ``status --check`` from ever passing.
     - A change with an obstacle promises no end, even while some of its partitions still move.
 """
 
@@ -14,6 +16,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from functools import cached_property
+from itertools import chain
 from typing import Any, Final, TypeAlias
 
 from dynamokv.errors import recover_advice
@@ -22,6 +25,7 @@ from dynamokv.protocol.membership.health.alerts import why_undecidable
 from dynamokv.protocol.membership.leaving.lost_owners import lost_members, without_quorum
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.admission import needed
 from dynamokv.ring.extra_copies import placed_by_region
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import Moves
@@ -93,13 +97,22 @@ def _waiting(life: Lifecycle) -> Moves:
     """The moves that have yet to begin. A plan holds up requests, so none is made for a ring in
     which all moves begin at once."""
     record, rooms = life.state.ring.record, life.changes.rooms.known
+    crowded = RoomLedger(record, rooms).crowded
     is_usual = (
         record.replicas == record.widest == record.safe_n
         and all(member.state is MemberState.UP for member in record.members)
         and not any(room.large for room in rooms.values())
-        and not RoomLedger(record, rooms).crowded
+        and not crowded
     )
-    return {} if is_usual else life.move_rate.waiting(life.state.member_ids_up())
+    waiting = {} if is_usual else life.move_rate.waiting(life.state.member_ids_up())
+    if not (full_owners := crowded and crowded.intersection(chain(*record.owners))):
+        return waiting
+    urgent = set(needed(record, waiting))
+    return {
+        p: following
+        for p, following in waiting.items()
+        if p in urgent or not full_owners.intersection(following).difference(record.owners[p])
+    }
 
 
 def _rows_of_partition(state: NodeState) -> float | None:
@@ -194,10 +207,10 @@ class _Obstacles:
         # This member's store is at its size limit, so it cannot take partitions.
         if (bound := state.health.memory_full) and node_id == state.node_id and not leaves:
             return bound.text
-        needed = self._needed[role] - self._lost
+        awaited = self._needed[role] - self._lost
         causes = (
-            (needed - state.peers.up, "which cannot be reached"),
-            (needed & state.peers.full, "whose disk refuses writes: free space there"),
+            (awaited - state.peers.up, "which cannot be reached"),
+            (awaited & state.peers.full, "whose disk refuses writes: free space there"),
             (self._involved[role] & self._wrong_clocks, _WRONG_CLOCK),
         )
         for members, cause in causes:
