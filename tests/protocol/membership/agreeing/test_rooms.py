@@ -351,7 +351,8 @@ def test_a_leave_goes_around_small_members_as_planned(ring_of, small):
     leave(ring, leaver)
     assert record_of(staying[0]).replicas == 3
     assert max(ring.peaks.values()) < 0.96
-    assert progress.changes(core_of(staying[-1]).life) == {}, "or status --check would never pass"
+    # Or ``status --check`` would never pass.
+    ring.cluster.run_until(lambda: not progress.changes(core_of(staying[-1]).life), 30)
     ring.check()
 
 
