@@ -18,7 +18,8 @@ This is how to extend it. Files without a folder are in ``campaign/``.
 - *A rare state* that campaigns must reach goes into ``STATES`` in ``coverage.py``. Count it there,
   or by a counter of the node.
 - *A release* needs its last message tag in ``earlier_releases.py``.
-- *A kind* of simulation is a row of ``PRESETS`` in ``presets.py``.
+- *A kind* of simulation is a row of ``PRESETS`` in ``presets.py``. One with its own world is a
+  row of ``KINDS`` in ``tests/simulation/kinds.py``.
 - *A safeguard* gets a test that fails without it. One that needs several rare events at once gets a
   scripted schedule, as in ``tests/simulation/schedules/``. Only a central safeguard against lost
   writes, stale reads or split rings also gets a ``Mutant`` in ``tests/simulation/mutants/``.

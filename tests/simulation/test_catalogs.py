@@ -1,0 +1,76 @@
+"""The kind ``catalogs``: its checker on small histories, and a few of its seeds."""
+
+from collections import Counter
+
+import pytest
+
+from tests.simulation.catalogs.checker import Promises, Query, View
+from tests.simulation.catalogs.run import RARE_STATES, CatalogRun
+
+ADA = {"email": "a", "nick": "a", "city": "x"}
+BOB = {"email": "b", "nick": "b", "city": "x"}
+ITEMS = {"ada": ADA, "bob": BOB}
+TWINS = {"ada": ADA, "bob": ADA}
+WHOLE, PART, REFUSED = (Query("city", "x", it) for it in ([*ITEMS.items()], [("ada", ADA)], None))
+READY, BUILDING = {"city": "ready"}, {"city": "building"}
+
+VIEWS = {
+    "exact": ("ready", View(ITEMS, READY, [WHOLE]), ""),
+    "a part": ("ready", View(ITEMS, READY, [PART]), "a query of a ready index is wrong"),
+    "an old value": ("ready", View(TWINS, READY, [WHOLE]), "a query of a ready index is wrong"),
+    "a part in a build": (
+        "",
+        View(ITEMS, BUILDING, [PART]),
+        "a query of a building index is wrong",
+    ),
+    "refused in a build": ("", View(ITEMS, BUILDING, [REFUSED]), ""),
+    "refused when ready": (
+        "ready",
+        View(ITEMS, READY, [REFUSED]),
+        "a created index does not answer",
+    ),
+    "merely declared": ("", View(ITEMS, {}, [PART]), ""),
+    "a part after a loss": ("stored", View(ITEMS, {}, [PART]), "a query of a lost index is wrong"),
+    "building again": ("ready", View(ITEMS, BUILDING), "a created index is not ready"),
+    "a part after a drop": (
+        "stored dropped",
+        View(ITEMS, {}, [PART]),
+        "a query of a dropped index is wrong",
+    ),
+    "back": ("dropped", View(ITEMS, BUILDING), "a dropped index is back"),
+    "entries": ("dropped", View(ITEMS, {}, [], ["city"]), "a dropped index has entries"),
+    "duplicates": ("", View(TWINS, {"email": "ready"}), "a ready unique index has duplicates"),
+    "duplicates in a build": ("", View(TWINS, {"email": "building"}), ""),
+}
+
+
+@pytest.mark.parametrize(("known_as", "view", "anomaly"), VIEWS.values(), ids=VIEWS)
+def test_each_wrong_view_is_named(known_as, view, anomaly):
+    promises = Promises(**{it: {"city"} for it in known_as.split()})
+    assert next(promises.of_view(view), "").partition(":")[0] == anomaly
+
+
+def test_a_write_is_refused_only_for_a_taken_value_or_before_the_cure():
+    assert not [*Promises().of_violation("eve", ADA, ITEMS)]
+    assert [*Promises().of_violation("ada", ADA, ITEMS)]
+    assert [*Promises(dropped={"email", "nick"}).of_violation("eve", ADA, ITEMS)]
+    assert not [*Promises(needs_cure=True).of_refusal(ValueError())]
+    assert [*Promises().of_refusal(ValueError())]
+
+
+@pytest.mark.slow
+def test_indexes_meet_each_event_and_stay_exact():
+    happened = Counter()
+    for seed in range(40):
+        run = CatalogRun(seed)
+        assert not run.play(), "\n".join([f"seed {seed}", *run.story])
+        happened += run.happened
+        if all(happened[it] for it in RARE_STATES):
+            return
+    pytest.fail(f"these never happened: {[it for it in RARE_STATES if not happened[it]]}")
+
+
+@pytest.mark.slow
+def test_a_seed_is_one_run():
+    first, second = CatalogRun(2), CatalogRun(2)
+    assert (first.play(), first.story) == (second.play(), second.story)
