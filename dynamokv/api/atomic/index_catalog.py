@@ -129,40 +129,37 @@ class IndexCatalog(NamedTuple):
         ``leaves_out`` items for which its function has failed: another process may succeed."""
         if self.state_of(index) in (None, "dropping"):
             return self
-        return self._with(index._replace(state="ready", was_declared=leaves_out), self.version)
+        return self._with(index._replace(state="ready", was_declared=leaves_out))
 
     def with_dropping(self, name: str) -> IndexCatalog:
         """With the index of this name as dropping. An unknown name counts as dropped, if the bucket
         has ever had an index: release 0.8.0 forgot the names, but not all their entries."""
-        found, version = self.named(name), self.version
-        if found is None and name and version:
-            return self._with(
-                StoredIndex(name, None, None, (), False, "dropping", 1, True), version
-            )
-        if found is None or found.state == "dropping":
+        if (found := self.named(name)) and found.state != "dropping":
+            return self._with(StoredIndex(*found[:5], "dropping", found.created), self.version + 1)
+        if found or not (name and self.version):
             return self
-        return self._with(found._replace(state="dropping", was_declared=False), version + 1)
+        return self._with(StoredIndex(name, None, None, (), False, "dropping", 1, True))
 
     def with_dropped(self, index: StoredIndex) -> IndexCatalog:
         """With only the memory of this very index, if it is dropping."""
         if self.state_of(index) != "dropping":
             return self
-        return self._with(index._replace(was_declared=True), self.version)
+        return self._with(index._replace(was_declared=True))
 
     def renewed(self, version: int) -> IndexCatalog:
         """With all indexes as new ones that are building, in at least this version."""
         version = max(self.version + 1, version)
-        indexes = (
+        indexes = tuple(
             it if it.state == "dropping" else StoredIndex(*it[:5], "building", version)
             for it in self.indexes
         )
-        return IndexCatalog(version, tuple(indexes))
+        return IndexCatalog(version, indexes)
 
-    def _with(self, index: StoredIndex, version: int) -> IndexCatalog:
+    def _with(self, index: StoredIndex, version: int = 0) -> IndexCatalog:
         indexes = [*{it.name: it for it in (*self.indexes, index)}.values()]
         if len(indexes) > INDEXES_MAX and (dropped := [it for it in indexes if it.is_dropped]):
             indexes.remove(dropped[0])
-        return _within_limits(IndexCatalog(version, tuple(indexes)))
+        return _within_limits(IndexCatalog(version or self.version, tuple(indexes)))
 
     def as_value(self) -> dict[str, Any]:
         """The value of its key."""
@@ -197,8 +194,7 @@ def catalog_name(scope: Scope) -> bytes:
 def fence_of(scope: Scope) -> int:
     """A bucket's fence, as far as this process knows. A read of the catalog brings it up to date,
     but members of 0.8.0 do not tell their clients."""
-    fence: int = scope.catalogs.ring().fences.get(split_name(scope.prefix)[0], 0)
-    return fence
+    return scope.catalogs.ring().fences.get(split_name(scope.prefix)[0], 0)  # type: ignore[no-any-return]
 
 
 def new_version(scope: Scope) -> int:
@@ -272,8 +268,8 @@ def _is_valid(catalog: IndexCatalog) -> bool:
         and 0 <= version <= _VERSION_MAX
         and len({it.name for it in indexes}) == len(indexes)
         and all(
-            (type(it.name), type(it.unique), type(it.created)) == (str, bool, int)
-            and type(it.was_declared) is bool
+            [*map(type, (it.name, it.unique, it.created, it.was_declared))]
+            == [str, bool, int, bool]
             and it.name
             and it.state in ("building", "ready", "dropping")
             and 0 < it.created <= version

@@ -26,7 +26,7 @@ from dynamokv import errors
 from dynamokv.api.atomic import index_catalog as catalogs
 from dynamokv.api.atomic.commit import run_step
 from dynamokv.api.atomic.index_builds import IndexBuild
-from dynamokv.api.atomic.index_catalog import IndexCatalog, IndexState, StoredIndex
+from dynamokv.api.atomic.index_catalog import IndexCatalog, StoredIndex
 from dynamokv.api.atomic.index_checkpoints import SharedCheckpoint
 from dynamokv.api.atomic.index_checks import (
     IndexCheck,
@@ -164,7 +164,7 @@ class _IndexChange:
             report = yield from IndexCheck.run(build) if is_ready else build.run()
         except errors.UsageError:  # if it was dropped, this call may have come after the drop
             with suppress(errors.DynamoKVError):
-                yield from self._delete(build.last_entries, (None, "dropping"), None)
+                yield from self._delete(build.last_entries, None)
                 yield from self._lift_unused((yield from catalogs.load(self._scope)))
             raise
         if report.left_out:
@@ -184,7 +184,7 @@ class _IndexChange:
         if (stored := catalog.named(self._name)) is not None:
             catalog = yield from self._finish_drop(catalog, stored, progress)
         yield from self._persist(partial(self._lift_unused, catalog))
-        return stored is not None and not stored.is_dropped
+        return bool(stored and not stored.is_dropped)
 
     def _change(self, step: Callable[[IndexCatalog], IndexCatalog]) -> Call[IndexCatalog]:
         return self._persist(partial(catalogs.change, self._scope, step))
@@ -192,10 +192,6 @@ class _IndexChange:
     def _raise_fence(self, catalog: IndexCatalog, index: StoredIndex) -> Call[None]:
         """If the ring has no room for the bucket's fence, no writer has ever kept this index. So it
         is removed, and the entries of a declared one stay."""
-
-        def undo(it: IndexCatalog) -> IndexCatalog:
-            return it._replace(indexes=tuple(other for other in it.indexes if other != index))
-
         try:
             yield from self._persist(
                 partial(raise_fence, self._session, self._scope, catalog.version)
@@ -204,7 +200,9 @@ class _IndexChange:
             raise
         except errors.UsageError:
             if index.state != "dropping":
-                yield from self._change(undo)
+                yield from self._change(
+                    lambda it: it._replace(indexes=tuple(filter(index.__ne__, it.indexes)))
+                )
                 raise
 
     def _lift_unused(self, catalog: IndexCatalog) -> Call[None]:
@@ -222,25 +220,20 @@ class _IndexChange:
         entries = Pages(*place_of_entries(self._scope, self._name), of_items=True)
         while not entries.over:
             names = yield from self._persist(partial(entries.names, self._session))
-            if not (yield from self._delete(names, ("dropping",), progress)):
+            if not (yield from self._delete(names, progress)):
                 break  # another caller has finished
         yield from self._persist(SharedCheckpoint(self._scope, index.name).delete)
         return (yield from self._change(lambda it: it.with_dropped(index)))
 
-    def _delete(
-        self,
-        entries: list[bytes],
-        states: tuple[IndexState | None, ...],
-        progress: Callable[[int], object] | None,
-    ) -> Call[bool]:
-        """Delete entries while the index of this name has one of these states, of which None
-        stands for no index. Returns whether all are deleted."""
+    def _delete(self, entries: list[bytes], progress: Callable[[int], object] | None) -> Call[bool]:
+        """Delete entries while the index of this name is dropping, or dropped. Returns whether all
+        are deleted."""
         scope = self._scope
 
         def step(space: Workspace) -> int:
             catalog = catalogs.catalog_in(scope, space[catalogs.catalog_name(scope)].content)
             found = catalog.named(self._name)
-            if (found.state if found else None) in states:
+            if found and found.state == "dropping":
                 space.writes |= dict.fromkeys(entries[: self._at_once], NO_ENTRY)
             return len(space.writes)
 

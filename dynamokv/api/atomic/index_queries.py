@@ -148,7 +148,7 @@ class QueryPages(AtomicRangePages):
             stored = index_in(self._catalog, self._bucket, self._index).stored
         except UsageError:
             return False
-        return stored is None or stored.state == "ready"
+        return not stored or stored.state == "ready"
 
     def _look_up(self) -> Call[None]:
         """Read the catalog, and wait for a build. Raises ``IndexNotReady``."""

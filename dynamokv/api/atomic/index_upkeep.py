@@ -30,15 +30,13 @@ from dynamokv.api.atomic.index_catalog import IndexCatalog, load
 from dynamokv.api.atomic.index_definitions import Index, warn_if_mistyped
 from dynamokv.api.atomic.indexes import IndexEntries, check_serializer, index_in, warn_if_overruled
 from dynamokv.api.atomic.workspace import KeyCopy, Workspace
+from dynamokv.api.atomic_request import TO_PREFIX_BYTES
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.held_keys import REQUEST_SECONDS_MIN
 from dynamokv.api.key_errors import describe_key
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.sessions.view import for_tasks
 from dynamokv.api.values import TypedSerializer
 from dynamokv.wire.messages.causes import Cause
 from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored.keys import split_name
 from dynamokv.wire.stored.part_names import HEAD_KINDS
 
 REFRESH_SECONDS: Final = 1.0
@@ -50,6 +48,9 @@ REFUSALS_MAX: Final = 8
 PAUSE_SECONDS: Final = 0.02
 """After the third such refusal. It doubles."""
 
+BUCKETS_MAX: Final = 1024
+"""If a handle knows the catalogs of more, it forgets all."""
+
 REFUSALS: Final = (errors.UsageError, errors.UniqueViolation)
 """What a write raises if an index does not take it."""
 
@@ -59,13 +60,11 @@ class DeclaredIndexes:
 
     Attributes:
         entries: by the name of the index.
-        session: of its handle, for any thread.
     """
 
-    def __init__(self, scope: Scope, indexes: Iterable[Index], session: Access) -> None:
+    def __init__(self, scope: Scope, indexes: Iterable[Index]) -> None:
         if scope.evict:
             raise errors.UsageError("an eviction would leave entries behind: drop evict or indexes")
-        self.session = for_tasks(session)
         self.entries: dict[str, IndexEntries] = {}
         for index in indexes if isinstance(indexes, Iterable) else [None]:
             if not isinstance(index, Index):
@@ -82,9 +81,9 @@ class DeclaredIndexes:
         return (it.index for it in self.entries.values())
 
 
-def with_indexes(scope: Scope, indexes: Iterable[Index], session: Access) -> Scope:
+def with_indexes(scope: Scope, indexes: Iterable[Index]) -> Scope:
     """These settings, for a bucket object that declares these indexes."""
-    declared = DeclaredIndexes(scope, indexes, session)
+    declared = DeclaredIndexes(scope, indexes)
     return scope._replace(indexes=declared) if declared.entries else scope
 
 
@@ -118,16 +117,20 @@ class IndexUpkeep:
         known: the catalog that it goes by.
     """
 
+    _refusals = 0
+    _loaded = IndexCatalog()
+
     def __init__(self, scope: Scope) -> None:
-        self._scope, self._bucket = scope, split_name(scope.prefix)[0]
-        self._prefix = scope.prefix[: 1 + len(self._bucket)]
-        self._refusals, self._loaded = 0, IndexCatalog()
+        self._scope, self._prefix = scope, scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES]
         self.recall()
 
     def recall(self) -> None:
         """Go by what the handle remembers now."""
-        self._scope.catalogs.check()
-        self.known: KnownCatalog = self._scope.catalogs.get(self._prefix, _UNKNOWN)
+        catalogs = self._scope.catalogs
+        if (topology := catalogs.ring().topology) is not catalogs.topology:
+            catalogs.clear()
+            catalogs.topology = topology
+        self.known: KnownCatalog = catalogs.get(self._prefix, _UNKNOWN)
 
     @property
     def is_plain(self) -> bool:
@@ -145,8 +148,8 @@ class IndexUpkeep:
                     warn_if_mistyped(entries.index, self._scope)
                 changes |= entries.changes(space, item, after, is_complete=is_complete)
         space.writes |= changes
-        versions = space.catalog_versions
-        versions[self._bucket] = min(version, versions.get(self._bucket, version))
+        versions, bucket = space.catalog_versions, self._prefix[1:]
+        versions[bucket] = min(version, versions.get(bucket, version))
 
     def _kept(self) -> list[tuple[IndexEntries, bool]]:
         """The indexes to keep, and whether each is complete. Raises for a missing function."""
@@ -181,8 +184,7 @@ class IndexUpkeep:
             )
             error.cause = Cause.INDEXED
             raise error
-        is_unfenced = catalog.version == refused_version or not catalog.stored
-        self._remember(catalog, 0 if refused_version and is_unfenced else catalog.version)
+        self._remember(catalog, 0 if catalog.version == refused_version else catalog.version)
         if self._refusals > 2:
             yield PAUSE_SECONDS * 2 ** (self._refusals - 3)
 
@@ -220,10 +222,11 @@ class IndexUpkeep:
             raise errors.Unavailable(*error.args) from None  # of a write: nothing was written
 
     def _remember(self, catalog: IndexCatalog, version: int) -> None:
-        self.known = KnownCatalog(catalog, self._scope, version)
-        self._scope.catalogs[self._prefix] = self.known
+        if len(catalogs := self._scope.catalogs) > BUCKETS_MAX:
+            catalogs.clear()
+        self.known = catalogs[self._prefix] = KnownCatalog(catalog, self._scope, version)
         if self.is_plain:
-            self._scope.catalogs.pop(self._prefix, None)
+            catalogs.pop(self._prefix, None)
 
 
 _UNFIT: Final = (*HEAD_KINDS, evictable.VALUE)

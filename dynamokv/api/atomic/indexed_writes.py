@@ -100,7 +100,7 @@ class IndexedWrite:
         scope, item = self._scope, request.names[0]
         has_id = request.action != Action.TOUCH and date_of(request.token) is None
         if has_id and scope.indexes:
-            yield from require_stored_indexes(scope.indexes.session, scope)
+            yield from require_stored_indexes(scope.catalogs.session(), scope)
 
         def step(space: Workspace) -> tuple[AtomicDone, Workspace]:
             done, after = space.decide(request._replace(again=False) if request.again else request)
@@ -121,9 +121,9 @@ class IndexedWrite:
             return (first, space), None
 
         # A catalog is known only after a fence has refused a write, which needs that level.
-        is_upgraded = bool(self._upkeep.known.version) or has_release_0_8(scope.indexes.session)
+        is_upgraded = bool(self._upkeep.known.version) or has_release_0_8(scope.catalogs.session())
         if not is_upgraded:
-            yield from require_entries(scope.indexes.session, scope)
+            yield from require_entries(scope.catalogs.session(), scope)
         attempt = attempt_with_id if has_id else attempt_of(step)
         done: AtomicDone
         done, space = yield from run_transaction(

@@ -26,6 +26,23 @@ def test_the_golden_bytes_are_written_and_read():
     assert catalog_in(USERS, golden["content"]) == GOLDEN
 
 
+def test_the_golden_bytes_of_a_dropped_name_and_of_items_that_are_left_out():
+    lines = (ROOT / "tests" / "golden" / "index-catalog-marks-v1.txt").read_text().splitlines()
+    catalog = GOLDEN.with_dropped(GOLDEN.named("tag")).with_ready(GOLDEN.named("email"), True)
+    assert lines == ["content " + calls.encode(USERS, catalog.as_value()).hex()]
+    assert catalog_in(USERS, bytes.fromhex(lines[0].split()[1])).stored == [*catalog.indexes[:2]]
+
+
+def test_a_dropped_name_gives_way_when_its_place_is_needed():
+    catalog = THREE
+    for number in range(30):
+        catalog = catalog.with_dropping(str(number)).with_dropping("")
+    assert [it.name for it in catalog.with_index(Index("new", field="a")).indexes] == [
+        *("city", "email", "tag", *map(str, range(14, 30)), "new")
+    ]
+    assert IndexCatalog().with_dropping("declared") == IndexCatalog()
+
+
 def test_each_step_may_be_repeated_and_spares_a_later_index_of_the_name():
     catalog = IndexCatalog().with_index(CITY)
     [first] = catalog.indexes

@@ -77,14 +77,13 @@ class TopologyGossip:
         needed = min(needed_level(topology)[0], level) if level >= Feature.RING_LEVELS else 0
         n = topology.n if needed >= Feature.CHANGE_OF_N else topology.widest
         voters = topology.voters[: None if needed >= Feature.MORE_VOTERS else USUAL_VOTERS]
-        fences = topology.fences if level >= Feature.RELEASE_0_9 else ()
         shown = replace(
             topology,
             n=n,
             voters=voters,
             context_key=b"",
             clears=(),
-            fences=fences,
+            fences=topology.fences if level >= Feature.RELEASE_0_9 else (),
             level=int(needed),
         )
         return encode(shown)
