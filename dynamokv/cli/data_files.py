@@ -102,7 +102,9 @@ def _abandon(engine: LSMEngine) -> list[str]:
             lines.append(f"partition {partition} was left as it is: other members bring it back")
             continue
         # A saved Merkle tree includes the lost rows, and only the quarantine keeps it out of use.
-        engine.apply([(row_keys.tree_row(partition), None)], sync=True)
+        # With the second row, the member sends the ring's stored indexes back to building.
+        rows = [(row_keys.tree_row(partition), None), (row_keys.ABANDONED_ROW, b"1")]
+        engine.apply(rows, sync=True)
         engine.heal(lost)
         told = ", ".join(f"{a!r} to {b!r}" for a, b in lost)
         lines.append(f"partition {partition}: given up from {told}")

@@ -12,12 +12,13 @@ import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
 import dynamokv
 from dynamokv.api.internals import Internals
+from dynamokv.api.replies import shown
 from dynamokv.api.reports import ask_status
 from dynamokv.cli import connection
 from dynamokv.cli.check import check, health_with, verdict, with_reports
@@ -110,15 +111,29 @@ def show_status(arguments: argparse.Namespace) -> int:
             status, metrics, silent = _ask_members(ring, status, arguments.timeout)
             rates = {} if arguments.json else _request_rates(ring, status, metrics)
         rows = _member_rows(status, metrics, client.ring()["owned"], rates)
+        unready = [*_unready_indexes(client)]
     lines = _heading(status, silent) if arguments.all else verdict(status, silent)
     lines += ["", *_members_table(status, rows), "", *summary(status, metrics)]
     if arguments.all:
         lines += _details(metrics)
-    if notices := _unanswered(ring, status, metrics) + _notices(status, metrics):
+    if notices := _unanswered(ring, status, metrics) + _notices(status, metrics) + unready:
         lines += ["", *notices]
     text = connection.with_ring("\n".join(lines), arguments, arguments.addresses)
     show(arguments, text, {"status": status, "metrics": metrics, "unanswered": silent})
     return 0
+
+
+def _unready_indexes(client: connection.Store) -> Iterator[str]:
+    """The buckets with stored indexes that are not ready, as after a loss of rows."""
+    with suppress(dynamokv.DynamoKVError):  # the other lines say what is wrong with the ring
+        for bucket in Internals(client).scope.catalogs.ring().fences:
+            states = {it.name: it.state for it in client.atomic(bucket).indexes(timeout=1)}
+            if {*states.values()} != {"ready"}:
+                yield (
+                    f"the indexes of the bucket {shown(bucket)!r} are {states or 'lost'}: unless "
+                    "one is running, call create_index() or drop_index() for each that is not "
+                    "ready, or run `python -m dynamokv index`"
+                )
 
 
 def _cure(status: Status, node_id: str) -> str:

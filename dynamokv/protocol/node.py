@@ -135,7 +135,7 @@ class MemberNode:
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)
         self.health_log, self.fault_reports = HealthLog(life), FaultReports(life)
         self.ring_level = RingLevel(state, life.changes, self._on_peer_down, self._on_peer_up)
-        self.fences = Fences(state, life.changes)
+        self.fences = Fences(life)
         self.builder = TreeBuilder(state)
         self.older_clients = OlderClients(state)
         self.scans = Scans(state, self.older_clients)

@@ -192,6 +192,30 @@ def test_a_new_member_gets_its_copy_when_a_damaged_row_is_given_up(
         assert all(newcomer.get(f"{number}") == "v" * 1000 for number in kept)
 
 
+@pytest.mark.slow
+def test_stored_indexes_are_building_after_it_and_status_says_so(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    index = dynamokv.Index[object]("city", field="city")
+    with dynamokv.join("127.0.0.1:0", data_dir=tmp_path) as member:
+        address = member.address
+        member.atomic("users").create_index(index)
+        for number in range(200):
+            member.put(f"{number}", "v" * 1000)
+    dynamokv.join(address, data_dir=tmp_path).close()
+    tables = tmp_path.glob(f"{FileType.TABLE.value}-*")
+    flip(max(tables, key=lambda path: path.stat().st_size), 50_000 * 8)
+    with dynamokv.join(address, data_dir=tmp_path) as member, pytest.raises(dynamokv.DynamoKVError):
+        [*member.items()]
+    assert main(["abandon", str(tmp_path)]) == 0
+    with dynamokv.join(address, data_dir=tmp_path) as member:
+        assert "ready" not in [it.state for it in member.atomic("users").indexes()]
+        for is_named in True, False:
+            assert main(["status", address]) == 0
+            assert ("indexes of the bucket 'users'" in capsys.readouterr().out) == is_named
+            member.atomic("users").create_index(index)
+
+
 @pytest.fixture
 def store(tmp_path: Path) -> Path:
     engine = LSMEngine(tmp_path / "store", background=False)

@@ -219,6 +219,8 @@ class Lifecycle(Mechanism):
             and must not be used.
         move: has its entry corrected after a restart with another address.
         own_rows: repairs the rows that belong to no partition.
+        abandoned: its topology at the start, if the command ``abandon`` has given up rows.
+            ``Fences`` resets that once the stored indexes show as outdated.
         successors: addresses of the history to which it has given way; empty if it has not.
         has_handed_over: it has left, and the ring is known to have all of its store.
     """
@@ -248,6 +250,7 @@ class Lifecycle(Mechanism):
         self.losses = LossLog(state.clock)
         self.profile = Profile(state, stored_topology)
         self.remembered = RememberedAddresses(state)
+        self.abandoned = stored_topology if words_in(state.reader, row_keys.ABANDONED_ROW) else None
         self.gossip = TopologyGossip(state, greet, self.remembered.for_strangers)
         self.check = RecordCheck(reach, self.remembered)
         self.meetings = Meetings(
@@ -429,7 +432,7 @@ class Lifecycle(Mechanism):
         has_place = self.identity.is_durable and self.state.ring.topology is not None
         is_in_question = self.phase is Phase.CHECKING or self.state.health.refusal
         # ``holds_back``: its entry in the record, such as its address, has yet to be corrected.
-        return has_place and not is_in_question and not self.move.holds_back
+        return has_place and not (is_in_question or self.move.holds_back or self.abandoned)
 
     @property
     def rejoins(self) -> bool:

@@ -76,6 +76,7 @@ FORMER_SEEDS_ROW: Final = b"\xff\xff\x00former seeds"
 LAST_ADDRESS_ROW: Final = b"\xff\xff\x00last address"
 HANDED_OVER_ROW: Final = b"\xff\xff\x00handed over"
 HAS_OWNED_ROW: Final = b"\xff\xff\x00has owned"
+ABANDONED_ROW: Final = b"\xff\xff\x00abandoned"
 RELEASES_ROW: Final = b"\xff\xff\x00releases"
 
 END_OF_DATA: Final = b"\x80\x00\x00"

@@ -15,45 +15,63 @@ Rules:
       record refuses a proposer that has not heard of it.
     - A wish counts only for the record that follows its epoch, so that a delayed one does not bring
       back a fence that was lifted.
+    - The command ``abandon`` gives up rows while their member is stopped, and leaves a note. The
+      member then wishes for a new era of each fence, as any other loss brings (``lost_owners``),
+      and serves only once the record has that.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from dynamokv import limits
-from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.base.effects import Effect, Origin, Send, Write, answer
 from dynamokv.protocol.base.mechanism import Mechanism
-from dynamokv.protocol.membership.agreeing.changes import Changes
-from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import RingRecord
+from dynamokv.protocol.membership.lifecycle import Lifecycle
+from dynamokv.ring.record import RingRecord, next_era
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.messages.features import UNFINISHED, Feature
 from dynamokv.wire.messages.fences import FenceReply, FenceRequest, WantFence
+from dynamokv.wire.stored.keys import ABANDONED_ROW
 
 
 class Fences(Mechanism):
     """One member's part in changing fences."""
 
-    def __init__(self, state: NodeState, changes: Changes) -> None:
-        self._state = state
-        self._wake: Callable[[], None] = changes.wake
+    def __init__(self, life: Lifecycle) -> None:
+        self._state, self._life = life.state, life
         self._wishes: set[WantFence] = set()
         self.handlers = {WantFence: self._on_want}
         self.gated = {FenceRequest: lambda _, peer, it: self.on_request(Origin(peer, it.id), it)}
-        changes.when_idle.append(self._next_record)
+        life.changes.when_idle.append(self._next_record)
 
     def on_request(self, origin: Origin, request: FenceRequest) -> list[Effect]:
         """Say whether the record has the change. If not, pass the wish on to the leader."""
-        state, ring = self._state, self._state.ring
+        ring = self._state.ring
         want = WantFence(ring.epoch, request.bucket, request.catalog_version, request.lifts)
         if (fences := _granted(ring.fences, want)) == ring.fences:
             return [answer(origin, FenceReply(origin.id, is_done=True))]
         if obstacle := _obstacle(ring.record, fences):
             return [answer(origin, Failed.because(origin.id, *obstacle))]
+        return [*self._pass_on(want), answer(origin, FenceReply(origin.id, is_done=False))]
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """After ``abandon``, repeat the wishes until the record has them. Then delete the note."""
+        if not (abandoned := self._life.abandoned):
+            return []
+        ring = self._state.ring
+        wants = [
+            WantFence(ring.epoch, bucket, next_era(fence), lifts=False)
+            for bucket, fence in abandoned.fences
+            if 0 < ring.fences.get(bucket, 0) < next_era(fence)
+        ]
+        if wants:
+            return [effect for want in wants for effect in self._pass_on(want)]
+        self._life.abandoned = None
+        return [Write(self._state.reader.stage([(ABANDONED_ROW, None)]))]
+
+    def _pass_on(self, want: WantFence) -> list[Effect]:
+        state = self._state
         leader = state.leader() or state.node_id
-        effects = self._on_want(leader, want) if leader == state.node_id else [Send(leader, want)]
-        return [*effects, answer(origin, FenceReply(origin.id, is_done=False))]
+        return self._on_want(leader, want) if leader == state.node_id else [Send(leader, want)]
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         self._wishes.clear()
@@ -61,7 +79,7 @@ class Fences(Mechanism):
     def _on_want(self, _: bytes, want: WantFence) -> list[Effect]:
         if want.epoch == self._state.ring.epoch:
             self._wishes.add(want)
-            self._wake()
+            self._life.changes.wake()
         return []
 
     def _next_record(self, record: RingRecord) -> RingRecord | None:
@@ -74,8 +92,7 @@ class Fences(Mechanism):
 
 def _granted(fences: dict[bytes, int], want: WantFence) -> dict[bytes, int]:
     """The fences, by bucket, once this wish is granted."""
-    is_above = fences.get(want.bucket, 0) > want.catalog_version
-    if is_above:
+    if fences.get(want.bucket, 0) > want.catalog_version:
         return fences
     others = {bucket: version for bucket, version in fences.items() if bucket != want.bucket}
     stays = want.catalog_version and not want.lifts

@@ -1,15 +1,21 @@
 """No request changes a key of a fenced bucket, unless it names a version that the fence allows."""
 
+from dataclasses import replace
+
 import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.extensions.paxos.decision import decide
 from dynamokv.protocol.extensions.paxos.holding import Fenced
+from dynamokv.protocol.membership.leaving.lost_owners import with_what_is_left
+from dynamokv.ring.record import ERA
+from dynamokv.ring.record_codec import decode
 from dynamokv.wire.messages import AtomicBatch, Cause, FailedCode
 from dynamokv.wire.messages.atomic import ALONE, encode_call
 from dynamokv.wire.messages.fences import FenceRequest, WantFence
 from dynamokv.wire.stored import evictable
 from dynamokv.wire.stored.intents import Release, intent_in
+from dynamokv.wire.stored.keys import ABANDONED_ROW
 from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.clearing.cache_ring import ASK, CacheRing
 from tests.protocol.extensions.paxos.requests import (
@@ -98,6 +104,33 @@ def test_a_fence_never_falls_and_is_lifted_only_by_who_knows_it(monkeypatch):
         fence(ring, 3, lifts=True)
     leader.core.fences._on_want(b"", WantFence(before, b"", 3, False))
     assert b"" not in fences(ring)
+
+
+@pytest.mark.slow
+def test_a_loss_begins_an_era_in_all_partitions_and_only_later_clients_are_told():
+    ring = CacheRing()
+    fence(ring, 3)
+    assert fences(ring)
+    record = replace(ring.coordinator.state.ring.record, fences=((b"a", 3), (b"b", ERA)))
+    assert with_what_is_left(record, []).fences == record.fences
+    after = record.batched(lambda it: with_what_is_left(it, [0]))
+    assert (dict(after.fences), {*after.versions}) == ({b"a": ERA, b"b": 2 * ERA}, {after.epoch})
+    told = ring.coordinator.core.life.gossip.topology_for
+    assert [decode(told(b"client", level)).fences for level in (18, 19)] == [(), ((b"", 3),)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("which", range(3))
+def test_a_member_that_has_abandoned_rows_begins_one_era(which):
+    ring = CacheRing()
+    fence(ring, 3)
+    assert fences(ring)
+    member = ring.owners[which]
+    member.engine.apply([(ABANDONED_ROW, b"1")], sync=True)
+    for _ in range(2):
+        member = ring.cluster.start(ring.cluster.kill(member))
+        ring.cluster.run(10)
+        assert (member.state.ring.fences, member.engine.get(ABANDONED_ROW)) == ({b"": ERA}, None)
 
 
 @pytest.mark.slow

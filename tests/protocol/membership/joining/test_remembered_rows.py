@@ -19,6 +19,7 @@ def test_golden_rows():
         keys.LAST_ADDRESS_ROW: ["d:1"],
         keys.HANDED_OVER_ROW: ["1"],
         keys.HAS_OWNED_ROW: ["1"],
+        keys.ABANDONED_ROW: ["1"],
     }
 
 
