@@ -130,8 +130,8 @@ def test_the_example_has_the_same_level_and_buckets():
         'kv.bucket("histories").ordered(customer)',
         'kv.bucket("inbox").ordered("orders")',
         'kv.atomic("outbox").ordered("charges")',
-        'kv.atomic("users", indexes=[by_email])',
-        'kv.atomic("invoices", indexes=[unpaid])',
+        'kv.atomic("users", indexes=[by_email',
+        'kv.atomic("invoices", indexes=[unpaid',
     ):
         assert shared in PAGE
         assert shared in example

@@ -21,7 +21,7 @@ _CONDITION: Final = (
     "a write with a condition needs atomic keys: use kv.atomic(name), or for sorted keys "
     "kv.atomic(name).ordered(partition_key)"
 )
-NO_INDEXES: Final = "a secondary index needs atomic keys: use kv.atomic(name, indexes=[...])"
+NO_INDEXES: Final = "a secondary index needs atomic keys: use kv.atomic(name).create_index(...)"
 _TRANSACT: Final = "kv.transact(function) changes several keys of atomic buckets, all or nothing"
 
 _ADVICE: Final = {
