@@ -27,6 +27,7 @@ HERE, THERE = "127.0.0.1:1", "127.0.0.1:2"
 @pytest.fixture(autouse=True)
 def _no_pause_between_readings(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dynamokv.cli.status.LOAD_SECONDS", 0.001)
+    monkeypatch.setattr("dynamokv.cli.status._unready_indexes", lambda _: ())  # stubs have no ring
 
 
 @pytest.fixture(scope="module")
