@@ -19,7 +19,7 @@ INDEXES = (
             "intent.catalog_version < fence if fence",
             "not intent.catalog_version if fence",
         ),
-        "indexes",
+        "protocol/extensions/paxos/test_fences.py::test_a_change_is_refused",
     ),
     Mutant(
         "a change of the expiry passes a fence",
@@ -63,9 +63,23 @@ INDEXES = (
         "a drop deletes entries whatever the catalog says",
         Edit(
             _API + "index_lifecycle:_IndexChange._delete",
-            "(found.state if found else None) in states",
-            "states",
+            'found and found.state == "dropping"',
+            "True",
         ),
         _SCHEDULE + "frozen_drop_deletes_no_entry_of_a_later_index_of_the_same_name",
+    ),
+    Mutant(
+        "an index stays ready after a loss",
+        Edit(
+            _API + "index_catalog:IndexCatalog.renewed",
+            '"building", version',
+            "it.state, version",
+        ),
+        "catalogs",
+    ),
+    Mutant(
+        "a loss leaves the fences as they are",
+        Edit("dynamokv.ring.record:next_era", "fence - fence % ERA + ERA", "fence"),
+        "catalogs",
     ),
 )
