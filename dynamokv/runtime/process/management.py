@@ -57,7 +57,8 @@ RETRY_SECONDS: Final = 0.5
 """Pause before a client retries a call."""
 
 RECORD_SECONDS: Final = 0.05
-"""Time in which the voters usually agree on a record, and all members learn of it."""
+"""Time in which the voters usually agree on a record, and all members learn of it. ``change_n``
+ends with this wait: at a member without the record, the next call would count as overtaken."""
 
 REQUESTS_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.01
@@ -226,7 +227,6 @@ def change(
             if departs and caller.state.node_id.hex() in wanted:  # it has left, and will close
                 yield from _finish_requests(caller)
             if action is m.Management.CHANGE_N:
-                # At a member that lacks the record yet, the next call would count as overtaken.
                 yield TicketWait(RECORD_SECONDS)
             return result
         if reply is None:  # the time is up

@@ -20,7 +20,7 @@ from dynamokv.errors import (
     JoinRefused,
     JoinTimeout,
 )
-from dynamokv.ports import Bound, Bounded
+from dynamokv.ports import Bound, Bounded, StorageEngine
 from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.overload.memory import memory_full
@@ -163,14 +163,7 @@ async def _member(
 ) -> MemberRuntime:
     loop, clock, rng = asyncio.get_running_loop(), MemberClock(), SystemRng()
     keys, budget = await open_keys(config), memory_budget(config)
-    # If this call is cancelled, the store closes as soon as it is open. Wait for that a moment,
-    # because the application may want to open the directory again.
-    engine = await in_thread(
-        "dynamokv-open",
-        lambda: open_engine(config, in_memory=in_memory),
-        lambda it: it.close(),
-        cleanup_seconds=limits.CLOSE_SECONDS_MAX / 2,
-    )
+    engine = await _open_store(config, in_memory=in_memory)
     copies, cold_reads = MemberCopyTable(), ColdReadSetup(engine, budget.read_threads)
     try:
         known = await in_thread("dynamokv-open", partial(cold_reads.load, rng))
@@ -191,9 +184,6 @@ async def _member(
         copies.close()
         engine.close()
         raise
-    bounded, volume = engine if isinstance(engine, Bounded) else None, None
-    if bounded is None and config.data_dir is not None and has_files(config):
-        volume = VolumeRoom(engine, config.data_dir.resolve())
     core = boot.member(
         known,
         _settings(config, known, own, bound, budget.core, timeout, in_memory=in_memory),
@@ -203,8 +193,8 @@ async def _member(
         clock_drift_max_ms=round(config.max_clock_drift * 1000),
         forgot=engine.forgot,
         table=copies.table,
-        bounded=bounded,
-        volume=volume,
+        bounded=engine if isinstance(engine, Bounded) else None,
+        volume=_volume_of(engine, config),
     )
     clock.serve(core.state)
     runtime = MemberRuntime(
@@ -227,6 +217,24 @@ async def _member(
     apply_limits(runtime, config)
     warn_of_others(config)
     return runtime
+
+
+async def _open_store(config: NodeConfig, *, in_memory: bool) -> StorageEngine:
+    """If this call is cancelled, the store closes as soon as it is open. It waits for that a
+    moment, because the application may want to open the directory again."""
+    return await in_thread(
+        "dynamokv-open",
+        lambda: open_engine(config, in_memory=in_memory),
+        lambda it: it.close(),
+        cleanup_seconds=limits.CLOSE_SECONDS_MAX / 2,
+    )
+
+
+def _volume_of(engine: StorageEngine, config: NodeConfig) -> VolumeRoom | None:
+    """The room of an engine that has a directory, and no bound of its own."""
+    if isinstance(engine, Bounded) or config.data_dir is None or not has_files(config):
+        return None
+    return VolumeRoom(engine, config.data_dir.resolve())
 
 
 def _settings(

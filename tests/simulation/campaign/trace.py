@@ -77,6 +77,10 @@ def _told(plan: Plan, until_ns: float = inf) -> tuple[list[str], list[Finding]]:
     return list(lines), findings
 
 
+_ASKED_STATES = {it.value: it.name.lower() for it in MemberState}
+_ASKED_STATES |= {m.STAYING: "staying", m.LEAVING_SINCE: "leaving"}
+
+
 class Trace:
     """A ``Cluster`` watcher that writes lines.
 
@@ -366,10 +370,8 @@ class Trace:
                 pairs = zip(message.partitions, message.marks, strict=True)
                 yield " ".join(f"{partition}:{mark}" for partition, mark in pairs)
             case m.ChangeRequest():
-                names = {it.value: it.name.lower() for it in MemberState}
                 state = min(message.state, m.LEAVING_SINCE)
-                names |= {m.STAYING: "staying", m.LEAVING_SINCE: "leaving"}
-                yield f"{self.name(message.node_id)} {names.get(state, state)}"
+                yield f"{self.name(message.node_id)} {_ASKED_STATES.get(state, state)}"
             case m.ManageRequest():
                 yield f"{m.Management(message.action).name} {' '.join(message.members)}"
         if isinstance(message, (m.PutDone, m.GetDone)):
