@@ -125,6 +125,10 @@ class NodeState(ProcessState):
         self.custody = self.trees.custody = Custody(reader, ring, self.hints)
         self.topology_listeners.append(self.custody.on_topology_changed)
 
+    def note_ownership(self) -> None:
+        """Its store says that it has owned a partition in an earlier run."""
+        self.has_owned = True
+
     def adopt(self, topology: RingRecord) -> None:
         """Use a new topology, and tell all parts that depend on it."""
         changed = self.set_topology(topology)

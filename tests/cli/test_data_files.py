@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import shutil
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -214,6 +215,30 @@ def test_stored_indexes_are_building_after_it_and_status_says_so(
             assert main(["status", address]) == 0
             assert ("indexes of the bucket 'users'" in capsys.readouterr().out) == is_named
             member.atomic("users").create_index(index)
+
+
+@pytest.mark.slow
+def test_stored_indexes_are_building_after_the_only_log_was_damaged(tmp_path: Path) -> None:
+    """No other owner brings those writes back, and each may have been an entry."""
+    index, original, copy = (
+        dynamokv.Index[object]("city", field="city"),
+        tmp_path / "a",
+        tmp_path / "b",
+    )
+    with dynamokv.join("127.0.0.1:0", data_dir=original, partitions=4) as member:
+        address = member.address
+        member.atomic("users").create_index(index)
+    with dynamokv.join(address, data_dir=original, partitions=4) as member:
+        for number in range(50):
+            member.atomic("users").put(f"{number}", {"city": "Rome"})
+        shutil.copytree(original, copy)  # as after a crash
+    log = max(copy.glob(f"{FileType.WAL.value}-*"))
+    flip(log, 8 * len(log.read_bytes().rstrip(b"\0")) // 2)
+    with dynamokv.join(address, data_dir=copy, partitions=4) as member:
+        users = member.atomic("users")
+        assert [it.state for it in users.indexes()] == ["building"]
+        users.create_index(index)
+        assert 0 < len([*users.query("city", "Rome")]) == len([*users.keys()])
 
 
 @pytest.fixture

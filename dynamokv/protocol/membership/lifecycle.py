@@ -219,8 +219,8 @@ class Lifecycle(Mechanism):
             and must not be used.
         move: has its entry corrected after a restart with another address.
         own_rows: repairs the rows that belong to no partition.
-        abandoned: its topology at the start, if the command ``abandon`` has given up rows.
-            ``Fences`` resets that once the stored indexes show as outdated.
+        abandoned: its topology at the start, if the command ``abandon`` has given up rows, or an
+            only copy is damaged. ``Fences`` resets that once the stored indexes show as outdated.
         successors: addresses of the history to which it has given way; empty if it has not.
         has_handed_over: it has left, and the ring is known to have all of its store.
     """
@@ -310,7 +310,8 @@ class Lifecycle(Mechanism):
         effects: list[Effect] = [self.identity.write()]
         stored = self.stored_topology
         self.transfers.leftovers.load()
-        self.state.has_owned = bool(words_in(self.state.reader, row_keys.HAS_OWNED_ROW))
+        if words_in(self.state.reader, row_keys.HAS_OWNED_ROW):
+            self.state.note_ownership()
         self.ballots.forgot = _is_lost(self.state.reader, row_keys.VOTES_ROW)
         successors = words_in(self.state.reader, row_keys.SUCCESSOR_ROW)
         self.remembered.load(stored, successors)
@@ -332,6 +333,9 @@ class Lifecycle(Mechanism):
             self.has_handed_over = bool(words_in(self.state.reader, row_keys.HANDED_OVER_ROW))
             return effects + self._lost_place(stored)
         self.state.ring.stored_epoch = stored.epoch
+        is_only_copy = (self.state.node_id,) in stored.owners
+        if stored.fences and is_only_copy and self.state.health.store_damaged:
+            self.abandoned = stored
         self.manager.stay_after_exit()
         return effects + self._enter(stored) + self._meet(self.state.clock.monotonic())
 
