@@ -484,7 +484,11 @@ def _refuse(events):
 
 
 def _decoded(content):
-    return cbor2.loads(content[1:])
+    """A catalog, without the names that it only remembers as dropped."""
+    catalog = cbor2.loads(content[1:])
+    is_dropped = ("dropping", True)
+    stored = [it for it in catalog["indexes"] if (it["state"], it["was_declared"]) != is_dropped]
+    return catalog | {"indexes": stored}
 
 
 def _definition_of(stored):
