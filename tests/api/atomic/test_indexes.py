@@ -194,12 +194,12 @@ def test_a_check_foresees_the_duplicates_of_a_new_unique_index(simulated, key, c
 
 @pytest.mark.parametrize("method", ["query", "check_index"])
 def test_an_ordinary_bucket_says_where_indexes_are(node, method):
-    with pytest.raises(AttributeError, match=r"kv\.atomic\(name, indexes="):
+    with pytest.raises(AttributeError, match=r"kv\.atomic\(name\)\.create_index"):
         getattr(node.bucket("b"), method)
 
 
 def test_an_ordinary_bucket_refuses_indexes_with_the_cure(node):
-    with pytest.raises(UsageError, match=r"kv\.atomic\(name, indexes="):
+    with pytest.raises(UsageError, match=r"kv\.atomic\(name\)\.create_index"):
         node.bucket("b", indexes=INDEXES)
 
 
