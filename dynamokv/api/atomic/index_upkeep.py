@@ -26,7 +26,7 @@ from math import inf
 from typing import Final
 
 from dynamokv import errors
-from dynamokv.api.atomic.index_catalog import IndexCatalog, load
+from dynamokv.api.atomic.index_catalog import IndexCatalog, catalog_in, catalog_name, load
 from dynamokv.api.atomic.index_definitions import Index, warn_if_mistyped
 from dynamokv.api.atomic.indexes import IndexEntries, check_serializer, index_in, warn_if_overruled
 from dynamokv.api.atomic.workspace import KeyCopy, Workspace
@@ -130,6 +130,7 @@ class IndexUpkeep:
         if (topology := catalogs.ring().topology) is not catalogs.topology:
             catalogs.clear()
             catalogs.topology = topology
+        self._topology = topology
         self.known: KnownCatalog = catalogs.get(self._prefix, _UNKNOWN)
 
     @property
@@ -139,6 +140,11 @@ class IndexUpkeep:
 
     def write(self, space: Workspace, item: bytes, after: KeyCopy) -> None:
         """A step that changes an item and its entries. If it raises, it has written nothing."""
+        if (scope := self._scope).indexes and scope.catalogs.ring().topology is not self._topology:
+            # An idle client hears of a topology only now, and may have missed a whole index.
+            catalog = catalog_in(scope, space[catalog_name(scope)].content)
+            self.recall()
+            self.note(catalog)
         changes, version = {item: after}, self.known.version
         if kept := self._kept():
             if after.content.startswith(_UNFIT) and after.version != space[item].version:

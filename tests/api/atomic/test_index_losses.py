@@ -145,3 +145,13 @@ def test_a_drop_deletes_the_entries_of_a_name_that_the_last_release_has_forgotte
     users["a"] = {"email": "a@x"}
     assert (operator.entries("email"), users.drop_index("email")) == (1, False)
     assert operator.entries("email") == 0
+
+
+def test_a_client_that_was_idle_for_the_whole_life_of_an_index_writes_no_entry(ring):
+    """Its first write after the drop left an entry, which outlived the item."""
+    idle, users = (ring.client().atomic("users", indexes=[LOWER]) for _ in range(2))
+    idle["ada"] = {"email": "ada@x"}
+    users.create_index(LOWER)
+    users.drop_index("email")
+    idle["bob"] = {"email": "bob@x"}
+    assert not [*ring[0].atomic("dynamokv.indexes").partition_keys()]
