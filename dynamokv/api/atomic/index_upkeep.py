@@ -127,7 +127,8 @@ class IndexUpkeep:
     def recall(self) -> None:
         """Go by what the handle remembers now."""
         catalogs = self._scope.catalogs
-        if (topology := catalogs.ring().topology) is not catalogs.topology:
+        self._ring = catalogs.ring()
+        if (topology := self._ring.topology) is not catalogs.topology:
             catalogs.clear()
             catalogs.topology = topology
         self._topology = topology
@@ -140,7 +141,7 @@ class IndexUpkeep:
 
     def write(self, space: Workspace, item: bytes, after: KeyCopy) -> None:
         """A step that changes an item and its entries. If it raises, it has written nothing."""
-        if (scope := self._scope).indexes and scope.catalogs.ring().topology is not self._topology:
+        if (scope := self._scope).indexes and self._ring.topology is not self._topology:
             # An idle client hears of a topology only now, and may have missed a whole index.
             catalog = catalog_in(scope, space[catalog_name(scope)].content)
             self.recall()
