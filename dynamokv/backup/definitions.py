@@ -40,19 +40,19 @@ def living(catalog: IndexCatalog) -> list[StoredIndex]:
     return [it for it in catalog.indexes if it.state != "dropping"]
 
 
-def definitions_in(name: bytes, record: bytes) -> tuple[Key, list[StoredIndex]]:
-    """The bucket of a catalog's row, and its indexes. Raises ``UsageError``."""
+def definitions_in(name: bytes, record: bytes) -> tuple[Key, IndexCatalog]:
+    """The bucket of a catalog's row, and the catalog. Raises ``UsageError``."""
     catalog = catalog_from(atomic_calls.decode(_SCOPE, records.decode(record).versions[0].value))
     match sort_key_parts(name.removeprefix(CATALOGS)):
         case [str() | bytes() as bucket] if not str(bucket).startswith("dynamokv."):
-            return bucket, living(catalog)
+            return bucket, catalog
     raise UsageError("the key of a catalog of indexes must name a bucket that is not reserved")
 
 
 def is_empty_catalog(name: bytes, record: bytes) -> bool:
     """Whether a row is a catalog without definitions. One that cannot be read is not."""
     with suppress(UsageError):
-        return name.startswith(CATALOGS) and not definitions_in(name, record)[1]
+        return name.startswith(CATALOGS) and not living(definitions_in(name, record)[1])
     return False
 
 

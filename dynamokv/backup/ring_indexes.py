@@ -93,11 +93,11 @@ class RingIndexes:
     def note_catalog(self, name: bytes, record: bytes) -> None:
         """Take the row of a catalog, for ``finish``."""
         try:
-            bucket, indexes = definitions_in(name, record)
+            bucket, catalog = definitions_in(name, record)
         except UsageError as error:
             self._leave_out(f"{described(name)} is left out: {error}")
         else:
-            self._wanted[bucket] = {it.name: it for it in indexes}
+            self._wanted[bucket] = {it.name: it for it in catalog.indexes}
 
     def note_items(self, names: Iterable[bytes]) -> None:
         """Take the storage names of atomic rows, also of those that the ring has."""
@@ -166,12 +166,15 @@ class RingIndexes:
 
     def _store_definitions(self, bucket: Key) -> list[StoredIndex]:
         """Store those of the file, unless the bucket has a catalog. Returns its indexes."""
-        scope, wanted = self._scope_of(bucket), self._wanted[bucket].values()
+        scope, known = self._scope_of(bucket), self._wanted[bucket]
+        wanted = [it for it in known.values() if it.state != "dropping"]
 
         def step(catalog: IndexCatalog) -> IndexCatalog:
             if not catalog.version:
                 for it in wanted:
                     catalog = catalog.with_index(it, new_version(scope))
+            for name in known:  # its entries were not copied, so no declaration may answer
+                catalog = catalog if catalog.named(name) else catalog.with_dropping(name)
             return catalog
 
         stored = living(self._pace.run(partial(change, scope, step)))

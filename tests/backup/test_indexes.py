@@ -383,3 +383,23 @@ def test_the_commands_for_the_indexes_of_a_model_work(tmp_path, caplog):
         found = kv.atomic("my orders").query("-by-state", "OPEN", start=7)
         assert [it.key for it in found] == ["a"]
     assert all(f"{it!r} needs a function" in caplog.text for it in ("dotted", "minus"))
+
+
+@slow
+def test_a_declaration_of_an_index_that_was_left_out_answers_no_query(kv, other, save):
+    fill(kv, BY_FUNCTION, ada="a")
+    other.atomic("users").create_index(Index("city", field="city"))
+    save(kv)(other)
+    with pytest.raises(dynamokv.IndexNotReady, match="create_index"):
+        list(other.atomic("users", indexes=[BY_FUNCTION]).query("email", "a"))
+
+
+@slow
+def test_a_dropped_name_stays_dropped_in_a_new_ring(kv, other, tmp_path):
+    users = fill(kv, BY_FUNCTION, ada="a")
+    users.create_index(Index("city", field="city"))
+    users.drop_index("email")
+    backup.create(kv, tmp_path, share=1)
+    backup.restore(other, tmp_path)
+    with pytest.raises(dynamokv.IndexNotReady, match="dropped"):
+        list(other.atomic("users", indexes=[BY_FUNCTION]).query("email", "a"))

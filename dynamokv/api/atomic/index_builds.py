@@ -129,7 +129,7 @@ class IndexBuild(IndexCheck):
             if not ((yield from self._remove_stale()) and (yield from self._fill())):
                 return
             if self._tally.duplicates:
-                raise self._violation()
+                raise self.violation()
         except Exception:  # also of ``progress``
             with suppress(errors.DynamoKVError):  # so that the next caller need not wait
                 yield from self._shared.save(self._done, goes_on=False)
@@ -296,8 +296,9 @@ class IndexBuild(IndexCheck):
             start = page.following
         return [row[ROW_PREFIX_BYTES:] for row, head in heads.items() if now.get(row) != head]
 
-    def _violation(self) -> errors.UniqueViolation:
-        found, name = [*self._tally.duplicates.items()], self._entries.index.name
+    def violation(self) -> errors.UniqueViolation:
+        """The error for the duplicates that it has met."""
+        found, name = [*self._tally.duplicates.items()][:DUPLICATES_MAX], self._entries.index.name
         error = errors.UniqueViolation(name, *whole_key(found[0][1]))
         error.duplicates = [keys_of(item) for item, _ in found]
         pairs = [" and ".join(map(describe_key, it)) for it in found[:DUPLICATES_SHOWN]]

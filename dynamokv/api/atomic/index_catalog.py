@@ -134,11 +134,12 @@ class IndexCatalog(NamedTuple):
     def with_dropping(self, name: str) -> IndexCatalog:
         """With the index of this name as dropping. An unknown name counts as dropped, if the bucket
         has ever had an index: release 0.8.0 forgot the names, but not all their entries."""
-        if (found := self.named(name)) and found.state != "dropping":
-            return self._with(StoredIndex(*found[:5], "dropping", found.created), self.version + 1)
+        found, version = self.named(name), self.version + 1
+        if found and found.state != "dropping":
+            return self._with(StoredIndex(*found[:5], "dropping", found.created), version)
         if found or not (name and self.version):
             return self
-        return self._with(StoredIndex(name, None, None, (), False, "dropping", 1, True))
+        return self._with(StoredIndex(name, None, None, (), False, "dropping", 1, True), version)
 
     def with_dropped(self, index: StoredIndex) -> IndexCatalog:
         """With only the memory of this very index, if it is dropping."""

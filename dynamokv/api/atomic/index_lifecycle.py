@@ -129,7 +129,7 @@ class _IndexChange:
             raise errors.UsageError(
                 f"names that begin with {_RESERVED!r} are reserved: use another"
             )
-        catalog = yield from self._change(self._renewed_if_unkept)
+        catalog = yield from self._mended()
         while (stored := catalog.named(self._name)) is None or stored.state == "dropping":
             if stored is not None:
                 catalog = yield from self._finish_drop(catalog, stored, None)
@@ -141,6 +141,15 @@ class _IndexChange:
         catalog.with_index(index)  # refuses another definition
         yield from self._raise_fence(catalog, stored)
         return stored
+
+    def _mended(self) -> Call[IndexCatalog]:
+        """The catalog. A worker's fences may lag, so it fetches them before it renews that."""
+        seen = yield from self._change(lambda it: it)
+        if self._renewed_if_unkept(seen) == seen:
+            return seen
+        yield from self._persist(partial(raise_fence, self._session, self._scope, 0))
+        mend = self._renewed_if_unkept
+        return (yield from self._change(lambda it: mend(it) if it == seen else it))
 
     def _renewed_if_unkept(self, catalog: IndexCatalog) -> IndexCatalog:
         """Mends a catalog that is lost, or one whose ready indexes lack their fence. Only in a ring
@@ -167,22 +176,25 @@ class _IndexChange:
                 yield from self._delete(build.last_entries, None)
                 yield from self._lift_unused((yield from catalogs.load(self._scope)))
             raise
+        if report.duplicates:  # among the items that were left out
+            raise build.violation()
         if report.left_out:
             get_logger("dynamokv.indexes").warning(
                 "%s leaves out %d items, which the report of create_index() or check_index() names",
                 *(self._subject, report.left_out_count),
             )
-        elif is_ready and not report.duplicates:
+        elif is_ready:
             yield from self._change(lambda it: it.with_ready(stored))
         return report
 
     def drop(self, progress: Callable[[int], object] | None) -> Call[bool]:
         """Return once the index is gone: whether there was one."""
-        catalog = yield from self._change(
-            lambda it: self._renewed_if_unkept(it).with_dropping(self._name)
-        )
+        before = yield from self._mended()
+        catalog = yield from self._change(lambda it: it.with_dropping(self._name))
         if (stored := catalog.named(self._name)) is not None:
-            catalog = yield from self._finish_drop(catalog, stored, progress)
+            # Writers that declare an unknown name learn of its drop only by the fence.
+            index = stored if before.named(self._name) else stored._replace(was_declared=False)
+            catalog = yield from self._finish_drop(catalog, index, progress)
         yield from self._persist(partial(self._lift_unused, catalog))
         return bool(stored and not stored.is_dropped)
 

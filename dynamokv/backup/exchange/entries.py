@@ -111,9 +111,9 @@ def entries_of(
     have expired, and for an empty set."""
     if name.startswith(definitions.CATALOGS):
         with suppress(UsageError):  # a catalog that cannot be read is exported as it is
-            bucket, indexes = definitions.definitions_in(name, record)
+            bucket, catalog = definitions.definitions_in(name, record)
             place = {"bucket": plain(bucket, types)} if bucket else {}
-            value = [*map(definitions.exported, indexes)]
+            value = [*map(definitions.exported, definitions.living(catalog))]
             return [place | {"value": value, "indexes": True}] if value else []
     wall_ms, place = scope.clock.wall_ms(), _place_of(name, types)
     if kind_of(name) is KeyKind.COUNTER:

@@ -34,6 +34,7 @@ from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import chunks
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, level_named_by
+from dynamokv.wire.messages.fences import FenceReply
 from dynamokv.wire.messages.inspection import ReadSample, SlowCall
 from dynamokv.wire.schema import Trait, having
 from dynamokv.wire.stored.record import fitting
@@ -221,6 +222,8 @@ class Workers(Watched):
             # The core takes this for a call of its own process, and has not cut it to fit a frame.
             first = fitting(reply.records)
             reply = reply._replace(records=first, seals=reply.seals[: len(first)])
+        elif type(reply) is FenceReply:
+            self.announce_topology()  # so the worker has the fence before the answer
         send(reply)
         self._runtime.latencies.add(request, monotonic() - began)
 

@@ -155,3 +155,23 @@ def test_a_client_that_was_idle_for_the_whole_life_of_an_index_writes_no_entry(r
     users.drop_index("email")
     idle["bob"] = {"email": "bob@x"}
     assert not [*ring[0].atomic("dynamokv.indexes").partition_keys()]
+
+
+def test_duplicates_among_the_items_that_were_left_out_are_raised(ring):
+    ring[0].atomic("users").batch_put({"a": {"email": "A@x"}, "b": {"email": "a@x"}})
+    ring[0].atomic("users").create_index(Index("email", lambda user: user["mail"], unique=True))
+    users = ring[0].atomic("users", indexes=[LOWER])
+    with pytest.raises(UniqueViolation) as raised:
+        users.create_index(LOWER)
+    [(_, surplus)] = raised.value.duplicates
+    del users[surplus]
+    assert not users.create_index(LOWER).duplicates
+
+
+def test_a_running_writer_learns_of_the_drop_of_a_declared_index(ring):
+    users = ring.client().atomic("users", indexes=[LOWER])
+    users.create_index(Index("city", field="city"))
+    users["a"] = {"email": "a@x"}
+    ring[0].atomic("users").drop_index("email")
+    users["b"] = {"email": "b@x"}
+    assert Operator(ring, "users").entries("email") == 0
