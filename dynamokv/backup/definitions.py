@@ -50,9 +50,10 @@ def definitions_in(name: bytes, record: bytes) -> tuple[Key, IndexCatalog]:
 
 
 def is_empty_catalog(name: bytes, record: bytes) -> bool:
-    """Whether a row is a catalog without definitions. One that cannot be read is not."""
+    """Whether a row is a catalog with neither definitions nor an unfinished drop, whose entries a
+    restore has to leave out. One that cannot be read is not."""
     with suppress(UsageError):
-        return name.startswith(CATALOGS) and not living(definitions_in(name, record)[1])
+        return name.startswith(CATALOGS) and not definitions_in(name, record)[1].stored
     return False
 
 

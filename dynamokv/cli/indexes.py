@@ -181,7 +181,7 @@ def _drop(client: connection.Store, arguments: argparse.Namespace) -> int:
     bucket = _bucket(client, arguments)
     with _progress(bucket, "entries deleted") as show:
         was_stored = bucket.drop_index(arguments.name, timeout=arguments.timeout, progress=show)
-    text = "is dropped" if was_stored else "is not stored: nothing was dropped"
+    text = "is dropped" if was_stored else "is not stored"
     _print(arguments, [f"{_subject(arguments)} {text}"], {"dropped": was_stored})
     return 0
 

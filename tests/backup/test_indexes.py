@@ -403,3 +403,13 @@ def test_a_dropped_name_stays_dropped_in_a_new_ring(kv, other, tmp_path):
     backup.restore(other, tmp_path)
     with pytest.raises(dynamokv.IndexNotReady, match="dropped"):
         list(other.atomic("users", indexes=[BY_FUNCTION]).query("email", "a"))
+
+
+def test_the_entries_of_an_interrupted_drop_are_not_restored(kv, other, tmp_path):
+    users = fill(kv, EMAIL, **{f"u{at}": f"{at}@x" for at in range(140)})
+    with pytest.raises(ZeroDivisionError):
+        users.drop_index("email", progress=lambda _: 1 / 0)
+    assert entries(kv)
+    backup.create(kv, tmp_path, share=1)
+    backup.restore(other, tmp_path)
+    assert (entries(other), states(other)) == ([], {})

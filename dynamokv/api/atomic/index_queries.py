@@ -40,6 +40,7 @@ from dynamokv.api.replies import shown
 from dynamokv.api.ring_level import has_transactions
 from dynamokv.api.sessions.access import Access
 from dynamokv.errors import IndexNotReady, SerializationError, UsageError, repr_of
+from dynamokv.ring.record import ERA
 from dynamokv.util.durations import Duration
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages.ranges import ListRange
@@ -158,8 +159,11 @@ class QueryPages(AtomicRangePages):
         while True:
             self._catalog = yield from load(bucket)
             state = self._stored.state if self._stored else None
+            is_declared = any(it.name == name for it in bucket.indexes)
             if not self._catalog.version and fence_of(bucket):  # its catalog is lost
                 state = "building"
+            elif is_declared and not state and fence_of(bucket) >= ERA:
+                state = "building"  # a loss has taken entries, and perhaps its definition
             if state == "dropping" or (begun and not self._catalog.state_of(begun)):
                 raise IndexNotReady(
                     f"the index {name!r} of the bucket {bucket.bucket!r} has been dropped, or "

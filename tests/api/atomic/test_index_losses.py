@@ -78,6 +78,17 @@ def test_both_cures_of_a_lost_catalog_cure(users, is_wanted):
     assert not is_wanted or holders(users, "new@x") == ["new"]
 
 
+def test_a_declared_index_answers_nothing_when_a_lost_catalog_is_begun_again(users):
+    ring, users = users
+    lose(ring, catalog=True)
+    users.create_index(Index("city", field="city"))
+    declaring = ring.client().atomic("users", indexes=[LOWER])
+    with pytest.raises(IndexNotReady, match="create_index"):
+        holders(declaring, "1@x")
+    declaring.create_index(LOWER)
+    assert all(holders(declaring, user["email"]) == [key] for key, user in users.items())
+
+
 def test_two_rings_use_different_versions():
     versions = set()
     for seconds in 1, 100:
