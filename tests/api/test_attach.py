@@ -82,9 +82,11 @@ def test_a_batch_may_be_larger_than_a_frame(tmp_path, monkeypatch, resolver):
 @pytest.mark.parametrize("by_member", [False, True])
 def test_its_create_index_leaves_the_other_indexes_ready(tmp_path, by_member):
     """It had not heard of their fence yet, and so sent them back to building for good."""
-    with dynamokv.join(shared=True, data_dir=tmp_path) as service:
-        with dynamokv.join(shared="attach", data_dir=tmp_path) as shell:
-            for name in "abc":
-                first = service if by_member and name != "c" else shell
-                first.atomic("users").create_index(dynamokv.Index(name, field=name))
-            assert [it.state for it in shell.atomic("users").indexes()] == ["ready"] * 3
+    with (
+        dynamokv.join(shared=True, data_dir=tmp_path) as service,
+        dynamokv.join(shared="attach", data_dir=tmp_path) as shell,
+    ):
+        for name in "abc":
+            first = service if by_member and name != "c" else shell
+            first.atomic("users").create_index(dynamokv.Index(name, field=name))
+        assert [it.state for it in shell.atomic("users").indexes()] == ["ready"] * 3
