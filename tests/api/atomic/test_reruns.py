@@ -260,7 +260,7 @@ def test_a_file_that_cannot_tell_its_position_is_replayed(shop, lines):
     ("content", "take"),
     [
         (b'"jam"', json.load),
-        (gzip.compress(b"jam"), lambda it: gzip.decompress(it.read()).decode()),
+        (gzip.compress(b"jam", mtime=0), lambda it: gzip.decompress(it.read()).decode()),
         (b"jam", lambda it: isinstance(it, io.BytesIO) and b"".join(File(it).chunks()).decode()),
     ],
 )
