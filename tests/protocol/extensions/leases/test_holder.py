@@ -126,6 +126,14 @@ def test_leases_end_with_their_topology():
     assert lone.has_copy()
 
 
+def test_a_newcomer_that_loses_its_place_gives_up_its_leases():
+    lone = holding()
+    lone.read()
+    assert lone.has_copy()
+    lone.state.leave_ring()
+    assert not lone.has_copy()
+
+
 def test_a_partition_that_moves_has_no_leases():
     lone = Leasing(count=4)
     lone.learn(joint_with(owned_by(lone.topology, *ids(0, 1, 2)), *ids(0, 1, 3)))

@@ -439,7 +439,10 @@ class LeaseHolder:
                     self._shares.setdefault(others, []).append(partition)
         self._runs = {peer: run for peer, run in self._runs.items() if state.ring.is_member(peer)}
         ring, self._outdated, before = state.ring, self._number, self._basis
-        self._basis = ring.record.cluster_id, ring.record.recoveries, ring.member_ids, ring.clears
+        record = ring.topology  # A newcomer that has lost its place has none.
+        self._basis = record and (
+            record.cluster_id, record.recoveries, ring.member_ids, ring.clears
+        )  # fmt: skip
         if self._basis == before:
             state.leases.copies.withdraw(changed)
             # No grant will come for the partitions that have no other owner.
