@@ -61,6 +61,14 @@ def test_a_client_is_answered_from_the_copy():
     assert sent(m.Fetch, lone.receive(CLIENT, get_request(OTHER_NAME, id=10)))
 
 
+def test_no_copy_answers_a_client_whose_batch_has_keys_of_different_owners(monkeypatch):
+    """Its topology is old. The reply would name the owners of the first key for all."""
+    lone = holding()
+    monkeypatch.setattr(type(lone.state.ring), "locate_all", lambda *_: ([lone.row] * 2, None))
+    assert lone.node.read_leases.local.read(e.Origin(CLIENT, 9), get_request(NAME, NAME)) is None
+    assert lone.node.read_leases.local.read(e.Origin(e.LOCAL, 9), get_request(NAME))
+
+
 def test_an_absent_key_has_a_copy_too():
     lone = holding()
     assert lone.read(OTHER_NAME) == b""

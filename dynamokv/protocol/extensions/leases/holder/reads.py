@@ -75,7 +75,8 @@ class LocalReads:
         """Answer a request from the copies; ``None`` if that is not possible."""
         state, names = self._state, request.names
         assert self._holder is not None
-        if self._sources:
+        # A reply names one set of owners. A sender with an old topology may mix keys of several.
+        if self._sources and (origin.peer == LOCAL or state.ring.locate_all(names)[1]):
             reply = reply_from(self._copies, state, origin.id, request)
             if reply is not None:
                 if origin.peer == LOCAL:
