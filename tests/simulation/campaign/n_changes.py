@@ -96,9 +96,7 @@ class NChanges(RegionChanges):
             region: copies_among(
                 [it for it in staying.values() if self.region_of[it.node_id] == region], record
             )
-            for region, size in Counter(map(self.region_of.__getitem__, staying)).items()
-            # A new region owns nothing until ``n`` of its members are there.
-            if size >= record.n or region in record.regions or not record.regions
+            for region in map(self.region_of.__getitem__, staying)
         }
 
         def is_finished(owners: tuple[NodeId, ...]) -> bool:

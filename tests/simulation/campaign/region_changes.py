@@ -56,12 +56,22 @@ class RegionChanges(RingChanges):
     def tend(self) -> None:
         """Also drop regions, and close their processes when the ring has let them go."""
         record = self.record()
+        if record and record.regions and not self.chaos:
+            self._complete_new_regions(record)
         for region in self.dropped if record else ():
             if record.epoch <= self._drop_epoch or self._has_members(region, record):
                 self._ask_to_drop(region)
             else:
                 self._close(region)
         super().tend()
+
+    def _complete_new_regions(self, record: RingRecord) -> None:
+        """A new region owns nothing until ``n`` of its members are there, and ``n`` may have risen
+        since its hosts were ordered."""
+        for region in self.regions:
+            is_new = region not in record.regions and region not in self.dropped
+            if is_new and 0 < len(self.machines_in(region)) < record.n:
+                self.add_host(region)
 
     def _ask_to_drop(self, region: str) -> None:
         user = self.pick(self.random)

@@ -375,6 +375,9 @@ class RingChanges(ProcessManager):
         self.staying.discard(machine)
         process = self.process_on(machine)
         if process is not None:
+            if process.state.ring.topology is None:
+                # It has restarted as a newcomer, and its last request may still get it a place.
+                self.lost[machine] = Going(process.state.node_id, epoch=0)
             self.stop(process)
         if machine in self.machines:
             self.machines.remove(machine)
