@@ -8,6 +8,8 @@ A held key has an *intent*. That of the first key, the *primary*, decides the ou
 
 Rules:
     - The primary is held first. Otherwise another call would undo an intent that can still commit.
+    - A ``ttl`` begins at its key's hold. So index entries with one are held last. Otherwise an item
+      whose hold is slow would outlive its entries, and queries and unique indexes would miss it.
     - Keys that were only read are checked after all holds, and any intent fails that check. This
       prevents write skew. A missing key is held instead, because it could come and go unnoticed.
     - If the outcome of the commit is unknown, nothing is undone, or half would remain. Earlier
@@ -40,7 +42,7 @@ from dynamokv.util import gil
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 from dynamokv.wire.messages.causes import Cause
 from dynamokv.wire.stored.intents import Release, WriteIntent
-from dynamokv.wire.stored.keys import CATALOG_BUCKET, atomic_name, split_name
+from dynamokv.wire.stored.keys import CATALOG_BUCKET, INDEX_BUCKET, atomic_name, split_name
 
 T = TypeVar("T")
 
@@ -169,9 +171,10 @@ class Commit:
             self._intent_bytes_max = limits.INTENT_BYTES_MAX
             if len(held) == 1 and not checked and not self._space.decisive:
                 return (yield from self._commit_alone(held.pop()))
-        first, *others = self._in_order(held)
+        last = {it for it in writes if writes[it].ttl_ms and split_name(it)[0] == INDEX_BUCKET}
+        first, *others = self._in_order(held, last)
         primary = WriteIntent(gil.urandom(16), first, others, self._patience_ms)
-        if (yield from self._prepare(primary, checked)):
+        if (yield from self._prepare(primary, last, checked)):
             self._allow_cleanup()
             version, (_, token) = self._space.versions[first], self._space.decisive or (b"", b"")
             options = primary.id, version, 0, False, token
@@ -197,11 +200,12 @@ class Commit:
             self.lost_at = name
         return done.applied
 
-    def _in_order(self, held: set[bytes]) -> list[bytes]:
+    def _in_order(self, held: set[bytes], last: set[bytes]) -> list[bytes]:
         """The keys to hold. The first is the primary, which needs room for the names of all."""
         reads, writes = self._space.reads, self._space.writes
         # Rivals then meet at their first hold, at a key that can have a conflict.
         names = [*sorted(held & reads.keys()), *sorted(held - reads.keys())]
+        names.sort(key=last.__contains__)
         if self._space.decisive:
             return sorted(names, key=self._space.decisive[0].__ne__)
         room = self._intent_bytes_max - sum(map(len, names)) - _NAME_OVERHEAD * len(names)
@@ -211,14 +215,19 @@ class Commit:
                 return [names.pop(at), *names]
         return names
 
-    def _prepare(self, primary: WriteIntent, checked: list[bytes]) -> Call[bool]:
+    def _prepare(self, primary: WriteIntent, last: set[bytes], checked: list[bytes]) -> Call[bool]:
         """The first phase: whether all keys are held or unchanged."""
         first = self._hold(primary.primary, *self._hold_options(primary.primary, primary))
-        others = [self._hold(it, *self._hold_options(it, primary)) for it in primary.others]
+        others: list[Call[bool]] = []
+        entries: list[Call[bool]] = []
+        for name in primary.others:
+            hold = self._hold(name, *self._hold_options(name, primary))
+            (entries if name in last else others).append(hold)
         try:
             return (
                 (yield from first)
                 and all((yield from together(others)))
+                and (not entries or all((yield from together(entries))))
                 and (yield from self._are_unchanged(checked))
             )
         except errors.DynamoKVError as error:
