@@ -21,7 +21,8 @@ Read on with ``help(dynamokv.join)``, or another of these names:
     DynamoKVError           the base class of the errors
 
 ``dynamokv.testing`` simulates a ring for your tests, and ``dynamokv.backup`` makes backups.
-``python -m dynamokv --help`` lists the commands.
+``python -m dynamokv --help`` lists the commands. ``docs/promises.md`` says what you can rely on:
+durability, order, freshness, atomicity, expiry, eviction, and the failures that a ring survives.
 """
 
 import os as _os

@@ -37,7 +37,8 @@ class Consistency(IntEnum):
     ``SLOPPY_QUORUM`` and ``ANY`` are ``LOCAL_QUORUM`` and ``ONE`` while a key's owners can answer.
     If they cannot, other members stand in for them, so a read may miss earlier writes.
 
-    Calls also accept a level's name, or a number of replicas."""
+    Calls also accept a level's name, or a number of replicas. ``docs/promises.md`` says which
+    reads see which writes."""
 
     # These numbers are sent on the wire: never change them.
     QUORUM = 0
@@ -144,7 +145,7 @@ def replicas_needed(level: int, replicas: int) -> int:
 
 class Durability(Enum):
     """The policy for syncing writes to disk. It decides which writes a power failure can lose; a
-    crash of the process alone never loses an acknowledged write.
+    crash of the process alone never loses an acknowledged write. See ``docs/promises.md``.
 
     Attributes:
         FSYNC: sync before each acknowledgement. Concurrent writes share one fsync (group commit).

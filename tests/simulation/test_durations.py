@@ -328,7 +328,7 @@ def a_hand_over_without_an_heir():
 # --- locks, watches and channels ------------------------------------------------------------------
 
 
-@documented("locks: of its `ttl`, which is [30 seconds] by default", shares=(0.95, 1.01), slow=True)
+@documented("locks: The `ttl` is [30 seconds] by default", shares=(0.95, 1.01), slow=True)
 def the_lock_of_a_dead_holder():
     with Ring(3) as ring:
         ring[0].lock("job").acquire()

@@ -48,7 +48,8 @@ P = TypeVar("P", bound=Paged)
 class AsyncAtomicBucket(BaseStore, Generic[V]):
     """A namespace of linearizable keys, as returned by ``kv.atomic(name)``: every call sees all
     writes that were acknowledged before it. Each call needs a majority of the key's owners.
-    ``ttl`` and ``timeout`` arguments are in seconds; None uses the bucket's default."""
+    ``ttl`` and ``timeout`` arguments are in seconds; None uses the bucket's default.
+    ``docs/promises.md`` has the guarantees, and their conditions."""
 
     def __init__(self, run: AsyncRun, scope: Scope, session: Access) -> None:
         self._run: AsyncRun = gated_run(run, scope, session)
@@ -309,8 +310,8 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         Args:
             ttl: seconds until the value expires.
             request: an idempotency key. If you retry the call with the same ``request``, it is
-                applied only once. Each key remembers its last 64 writes, for one minute;
-                32 if they change index entries.
+                applied only once. Each key remembers its last 64 writes, for one minute, but
+                some count as two: see A2 in ``docs/promises.md``.
             context: raises ``UsageError``, because an atomic key has no siblings.
 
         Raises:

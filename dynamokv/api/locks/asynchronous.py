@@ -108,6 +108,7 @@ class AsyncLock(AsyncHolder):
 
     Tasks that share this object wait for each other. A holder that is paused or disconnected for
     about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``.
+    ``docs/promises.md`` has the guarantees, and the rules for clocks.
     """
 
     async def acquire(

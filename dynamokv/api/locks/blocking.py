@@ -56,6 +56,7 @@ class Lock(BlockingHolder):
 
     Threads that share this object wait for each other. A holder that is paused or disconnected for
     about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``.
+    ``docs/promises.md`` has the guarantees, and the rules for clocks.
     """
 
     def acquire(

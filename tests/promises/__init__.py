@@ -1,0 +1,1 @@
+"""The checkers that ``docs/promises.md`` names, as far as no other folder has them."""
