@@ -101,9 +101,12 @@ class Oversize:
         scanner, wall_ms = RowScanner(self._ring, self._reader, self._budget), self._clock.wall_ms()
         rows = read = staying = removable = 0
         self._staying, sample, is_late = set(), bytearray(), False
+        ends_at, position = self._surveyed_at + READ_SECONDS_MAX, None
         while not scanner.turns and rows < SURVEY_ROWS and read < SURVEY_BYTES:
-            if is_late := self._clock.monotonic() > self._surveyed_at + READ_SECONDS_MAX:
+            # The scanner stands still at a cold row, which cannot arrive within this step.
+            if is_late := scanner.position == position or self._clock.monotonic() > ends_at:
                 break
+            position = scanner.position
             for key, record in scanner.page():
                 rows, read = rows + 1, read + len(key) + len(record)
                 it = candidate_of(key, record)

@@ -53,6 +53,20 @@ def test_what_is_expired_or_deleted_leaves_room():
     cache.put("large", BYTES_MAX // 2)
 
 
+def test_a_survey_does_not_spin_at_a_cold_row(monkeypatch):
+    cache, pages = with_pages(), []
+
+    def cold_page(_):
+        pages.append([])
+        assert len(pages) == 1
+        return []
+
+    monkeypatch.setattr(oversize.RowScanner, "page", cold_page)
+    assert cache.first.core.eviction._near[1]._oversize.refused_bytes(
+        cache.writing("large", 2 * BYTES_MAX)
+    )
+
+
 def test_a_large_store_is_judged_by_its_first_rows(monkeypatch):
     monkeypatch.setattr(oversize, "SURVEY_ROWS", 4)
     cache = with_pages()
