@@ -16,8 +16,8 @@ Two kinds of waiting cut across the paths:
 - A replica's acknowledgement of a write may have to wait for borrowers, or for holders of read
   leases that the coordinator does not know. A *guarded* handler sees to that. The general path is
   always guarded. The fast path saves that call while this member has no such borrower or holder.
-- Requests for large records queue for memory (``in_turn``). What is then reserved for one is its
-  *turn*, which has nothing to do with an operation's timer of that name.
+- A request that lacks memory, or room in the store, is *deferred*: the runtime routes it again
+  later, and keeps the order of each key's writes meanwhile.
 
 After most events, the node *reviews* its whole state: it stores changed metadata, resumes waiting
 requests, and calls ``choose_paths``. That would add half to the cost of a request, so the events of
@@ -46,7 +46,7 @@ from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
 from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.touch import TouchOp
-from dynamokv.protocol.coordinator.waiting import in_turn, refuse_barrier
+from dynamokv.protocol.coordinator.waiting import refuse_barrier, start_in_turn
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.extensions.clearing.dispatch import Clearing
 from dynamokv.protocol.extensions.eviction.dispatch import Eviction
@@ -183,8 +183,8 @@ class RequestRouter:
             **dict.fromkeys(_KEY_REQUESTS, gated(self._coordinate_for)),
             # ``Submit`` wraps an atomic write for the fast path. Here it is an ordinary request.
             Submit: lambda peer, submit: self._dispatch(peer, request_of(submit)),
-            # A *barrier*, which flushes earlier writes, is refused while some of those wait for
-            # memory. Any other write is served. ``write`` is the state, the peer and the message.
+            # A *barrier*, which flushes earlier writes, is refused while one of those is half
+            # merged. Any other write is served. ``write`` is the state, the peer and the message.
             m.Replicate: gated(lambda *write: refuse_barrier(*write) or serve_replicate(*write)),
             m.Fetch: gated(serve_fetch),
             m.FetchRange: gated(serve_range),
@@ -224,7 +224,7 @@ class RequestRouter:
             return held
         is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
         if is_read and (effects := self._read_leased(origin, message)):
-            return self._end_turn(origin, effects) if state.load.large_records.turns else effects
+            return effects
         if not is_read and kind in _WRITES_OF_KEYS:
             state.leases.own_writes += len(message.names)
         fast = self.uses_fast_path and self._fast_requests.get(kind)
@@ -247,8 +247,7 @@ class RequestRouter:
             return held
         is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
         if is_read and (effects := self._read_leased(Origin(peer, message.id), message)):
-            has_turns = state.load.large_records.turns
-            return self._end_turn(Origin(peer, message.id), effects) if has_turns else effects
+            return effects
         fast = self.uses_fast_path and self._fast.get(kind)
         if fast and (effects := fast(peer, message)) is not None:
             has_to_store = state.dots.has_new_actor or state.hybrid.needs_ceiling
@@ -264,12 +263,6 @@ class RequestRouter:
             return self._on_indirect_write(peer, message)
         effects = self._dispatch(peer, message)
         return self.after_feed(effects) if kind in _OF_FEEDS else node.review(effects)
-
-    def _end_turn(self, origin: Origin, effects: list[Effect]) -> list[Effect]:
-        """A leased copy has answered a read. If the read had waited for memory for large records,
-        free what was reserved for it (its *turn*)."""
-        self._state.load.large_records.release(origin, self._state.clock.monotonic())
-        return effects
 
     def after_request(self, effects: list[Effect]) -> list[Effect]:
         """Finish an event of a request. Only in case of trouble does the node review its state."""
@@ -374,7 +367,7 @@ class RequestRouter:
         self._node.stale_disk.distrust_actor()
         state, now = self._state, self._state.clock.monotonic()
         put, is_busy = kind(state.new_id(), origin, request, now), state.load.large_records.is_busy
-        return self._pending.start(in_turn(state, put) if is_busy else put, now)
+        return start_in_turn(self._pending, put) if is_busy else self._pending.start(put, now)
 
     def stand_in(self, origin: Origin, request: m.GetRequest | m.PutRequest) -> list[Effect]:
         """Coordinate a request at a sloppy level that this member has forwarded in vain."""

@@ -7,6 +7,7 @@ import pytest
 from dynamokv.protocol.extensions.eviction.backpressure import WaitingWrites
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.extensions.feeds.watch.replicas import WatchedReplicas
+from dynamokv.runtime.waiting import needs
 from dynamokv.testing.simulation.bound import SimulatedBound
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play, replay
@@ -50,6 +51,13 @@ def test_a_store_that_passes_its_bound_is_found(monkeypatch):
 def test_a_watcher_that_misses_an_eviction_is_found(monkeypatch):
     monkeypatch.setattr(WatchedReplicas, "on_changed", lambda *_: [])
     assert "a watcher of an evicted key shows [True]" in found_in(CALM)
+
+
+def test_a_write_that_overtakes_one_of_its_key_is_found(monkeypatch):
+    plan = replace(CALM, seconds=3.0, applications={"cache": 3, "write order": 6})
+    assert not found_in(plan)
+    monkeypatch.setattr(needs, "names_written", lambda _: ())
+    assert "(order)" in found_in(plan)
 
 
 def test_the_expiry_sweep_is_no_finding_without_bounds():

@@ -574,6 +574,27 @@ class Requeue(NamedTuple):
     event: Received | Request | StandIn
 
 
+class WaitCondition:
+    """What a deferred message waits for."""
+
+    def may_go(self) -> bool:
+        """Asked again and again, while no earlier message holds this one up. If it is true, the
+        message is routed anew at once."""
+        raise NotImplementedError
+
+    def end(self) -> None:
+        """The message waits no more: it was served, refused or cancelled."""
+
+
+class Defer(NamedTuple):
+    """Let a message wait, for which nothing has been done yet. The runtime keeps the later writes
+    of its keys behind it, and sees to its timeout and its cancellation."""
+
+    origin: Origin
+    message: Message
+    wait: WaitCondition
+
+
 Effect: TypeAlias = (
     Send
     | Write
@@ -597,6 +618,7 @@ Effect: TypeAlias = (
     | InstallTable
     | DiscardTable
     | Requeue
+    | Defer
 )
 """``step`` returns a list of these."""
 

@@ -26,9 +26,8 @@ pass it its events, and ``_account`` follows each step. An operation that is ``d
   only waits to repair is *trailing*. ``can_give_way`` says that dropping such reads could make room
   for a refused request.
 - ``large_records`` bounds the memory of the stored records that requests hold. While it
-  ``is_busy``, writes avoid the fast path, and may have to queue (``waiting.py``). One that leaves
-  the queue has a reservation, and ``is_paced``. ``start`` releases that reservation, and then holds
-  the bytes that the operation really keeps, its ``stored_bytes``, until it ends.
+  ``is_busy``, writes avoid the fast path, and may have to wait (``waiting.py``). ``start`` holds
+  the bytes that an operation keeps, its ``stored_bytes``, until it ends.
 - ``credit.short`` has the peers that may have no credit left. The fast path cannot leave an owner
   out, so it is closed while there are any.
 - ``queue_delay.is_behind`` says that all incoming messages have waited long, for some time now.
@@ -146,9 +145,6 @@ class PendingRequests(Generic[State]):
             origin = operation.origin
             return [answer(origin, m.Failed.because(origin.id, *state.overloaded(refusal)))]
         effects = operation.start(state)
-        if operation.is_paced:
-            # Only now, because a start that meets a cold row is repeated, and keeps its turn.
-            state.load.large_records.release(operation.origin, now)
         if operation.done:
             # ``intercept`` withholds a failure from the application if the call will be retried.
             return self.retries.intercept(operation, effects) if operation.has_failed else effects
@@ -480,7 +476,7 @@ class PendingRequests(Generic[State]):
             self._drop_timers()
         else:
             self.timers[:] = [_NEVER]
-        if id in load.large_records.held and (first := load.large_records.leave(id)):
-            self._set_timer(now, first)  # The first request that waits for memory may have room.
+        if id in load.large_records.held:
+            load.large_records.leave(id)
         if (began := load.admission.leave(id)) is not None:
             load.background_rate.answered(now - began)

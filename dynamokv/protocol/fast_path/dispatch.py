@@ -93,8 +93,8 @@ def _if_current(
 ) -> FastHandler:
     """Serve only messages that name this member's topology, and have not timed out in the queue."""
     ring, is_over = state.ring, state.load.queue_delay.is_over
-    # While ``large.is_busy``, some writes wait for memory. A *barrier*, a write whose answer says
-    # that all earlier ones are durable, must not overtake them. The general path sees to that.
+    # While ``large.is_busy``, a large merge may have paused. A *barrier*, a write whose answer says
+    # that all earlier ones are durable, must not overtake it. The general path sees to that.
     large = state.load.large_records
 
     def handle(peer: bytes, message: Any) -> list[Effect] | None:

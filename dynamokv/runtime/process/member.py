@@ -27,6 +27,7 @@ from dynamokv.runtime.commits.snapshots import Snapshots
 from dynamokv.runtime.process.key_files import ProcessKeys
 from dynamokv.runtime.process.loop import BeforeClose, Hooks, Runtime, log
 from dynamokv.runtime.read_table.files import MemberCopyTable
+from dynamokv.runtime.waiting.line import WaitingLine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.util import real_time
 from dynamokv.util.interrupts import raise_interrupt
@@ -96,6 +97,7 @@ class MemberRuntime(Runtime):
         # After it has left the ring, the core returns this process's calls as ``Forward`` effects.
         core.forwards = True
         self.executor.handle(e.Forward, self._forward)
+        self.line = WaitingLine(core.state, self.executor, self._later)
         self.snapshots = Snapshots(core.state, committer, self.executor.answer, self._later)
         self.before_close = self._stop = make_stop(self)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 
 from dynamokv.ports import Rng, StorageEngine
 from dynamokv.runtime.cold_reads.gate import ColdReadGate
@@ -41,16 +40,6 @@ class ColdReadSetup:
             runtime.snapshots.sweep()
         if self.working_set is None:
             return
-
-        def run(action: Callable[[], None]) -> None:
-            action()
-            runtime.flush()
-
         self.pool.end_round = runtime.flush
-        gate = ColdReadGate(
-            runtime.core.state,
-            runtime.executor,
-            self.working_set,
-            lambda seconds, action: runtime.loop.call_later(seconds, run, action),
-        )
+        gate = ColdReadGate(runtime.core.state, runtime.executor, runtime.line, self.working_set)
         runtime.calls.batch_apart(runtime.executor.held, gate.is_cold)

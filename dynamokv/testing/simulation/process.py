@@ -42,6 +42,7 @@ from dynamokv.runtime.commits.images import has_images
 from dynamokv.runtime.commits.snapshots import Snapshots
 from dynamokv.runtime.executor import Core, Executor
 from dynamokv.runtime.inspection import stored
+from dynamokv.runtime.waiting.line import WaitingLine
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.simulation.cold_disk import ColdDisk, refuse_to_wait
@@ -177,13 +178,14 @@ class Process:
         self.latencies = self.executor.latencies
         self.executor.handle(e.Observe, self._inspect)
         if self.committer is not None:
+            self.line = WaitingLine(self.member_state, self.executor, self._after_seconds)
             parts = self.member_state, self.committer, self.executor.answer, self._after_seconds
             self.snapshots = Snapshots(*parts)
             if has_images(self.committer.engine):
                 self.snapshots.sweep()
         self.calls = SimulatedCalls(self, listener.answer)
         if self.committer and isinstance(rows := self.committer.working_set, DiskWorkingSet):
-            gate = ColdReadGate(self.member_state, self.executor, rows, self._after_seconds)
+            gate = ColdReadGate(self.member_state, self.executor, self.line, rows)
             self.calls.batch_apart(self.executor.held, gate.is_cold)
             rows.on_wait = refuse_to_wait
         self.do(lambda: self.executor.perform(self.executor.core.start()))

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.runtime.cold_reads import gate, needs
+from dynamokv.runtime.cold_reads import gate
+from dynamokv.runtime.waiting import line, needs
 from dynamokv.testing.simulation.cluster import Cluster
-from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic, marks
@@ -39,11 +39,8 @@ class Lone:
         self.served, self.messages, self.count = [], [], 0
         self.cached, self.asked, self.fetches = {*map(self.row, (B, BARRIER))}, [], {}
         self.store, executor = ColdStore(self.is_cold), self.process.executor
-        gate.ColdReadGate(self.process.state, executor, self.store.working_set, self.later)
+        gate.ColdReadGate(self.process.state, executor, self.process.line, self.store.working_set)
         self.real_step, executor.core = executor.core.step, SimpleNamespace(step=self.step)
-
-    def later(self, seconds, action):
-        self.process.later(nanoseconds(seconds), action)
 
     def row(self, name):
         return self.process.state.ring.locate(name)[0]
@@ -91,7 +88,7 @@ def test_cold_rows_are_fetched_together_and_cached_ones_pass(lone):
 
 def test_a_batch_of_gets_is_repeated_only_when_all_its_fetches_have_ended(lone):
     for name in (A, C):
-        assert lone.process.executor.cold_reads.is_cold(name, writes=False)
+        assert lone.process.line.disk.is_cold(name, writes=False)
         lone.fetches[name], lone.store.jobs = lone.store.jobs, []
     lone.send(get(A, C))
     steps = []
@@ -152,7 +149,7 @@ def test_a_shutdown_refuses_what_waits(lone):
 
 
 def test_beyond_the_bound_only_cached_rows_are_served(lone, monkeypatch):
-    monkeypatch.setattr(gate, "WAITING_BYTES_MAX", 1)
+    monkeypatch.setattr(line, "FOR_DISK_BYTES_MAX", 1)
     lone.send(get(A), get(C), get(B))
     assert (lone.served, lone.process.replies[2].code) == ([3], m.FailedCode.OVERLOADED)
     lone.finish(lone.row(A))

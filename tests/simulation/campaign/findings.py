@@ -19,6 +19,8 @@ class Rule(Enum):
     """What was deleted, or overwritten, stays so."""
     REPLACED = "replaced"
     """A write without a context replaces all that was acknowledged before it was asked for."""
+    ORDER = "order"
+    """Of the writes of a key that one process begins at once, the last one counts."""
     LINEARIZABLE = "f"
     """The calls of an atomic key have one order that explains all answers."""
     TRANSACTIONS = "transactions"

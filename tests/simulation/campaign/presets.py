@@ -21,6 +21,7 @@ from tests.simulation.campaign.applications import (
     sloppy_levels,
     stored_indexes,
     transactions,
+    write_order,
 )
 from tests.simulation.campaign.checkers import copies, regions, survival
 from tests.simulation.campaign.earlier_releases import EARLIER
@@ -282,9 +283,11 @@ BOUNDED: Final = Preset(
     strengths=(1.0, 3.0, 3.0),
     applications={
         "cache": [3],
+        "write order": one_in(3, 0, 3),
         **dict.fromkeys(("atomic keys", "local copies", "sets"), one_in(5, 1, 0)),
         **dict.fromkeys(("locks", "watches", "touches", "local reads"), one_in(4, 2, 0)),
     },
+    rare_states=write_order.RARE_STATES,
 )
 
 DISKS: Final = Preset(

@@ -288,6 +288,8 @@ class Trace:
                 return f"no link to {self.name(peer)}"
             case e.JoinFailed(_, text) | e.Report(_, _, text):
                 return f"{'give up' if type(effect) is e.JoinFailed else 'report'}: {text}"
+            case e.Defer(_, _, wait):
+                return f"wait {type(wait).__name__.removeprefix('_For').lower()}"
             case e.Requeue(event):
                 return f"again: {self._event(event)}"
             case _:

@@ -29,6 +29,11 @@ _EDITS = {
 HOT_KEYS = (
     *(Mutant(name, edit, "hot-keys") for name, edit in _EDITS.items()),
     Mutant(
+        "a write overtakes one of its key that waits for room",
+        Edit("dynamokv.runtime.waiting.needs:names_written", "if is_call", "if False"),
+        "bounded",
+    ),
+    Mutant(
         "a put overtakes a batch that has taken its key to another owner",
         Edit(f"{_COORDINATOR}.forward:ForwardOp.start", " or len(request.names) > 1", ""),
         "protocol/coordinator/test_put_order.py",

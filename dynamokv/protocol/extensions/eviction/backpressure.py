@@ -5,8 +5,8 @@ has written it as a cache entry. Only those may be evicted before they expire. T
 removes them in the background. Its ``has_hope`` is false once it has searched in vain, and waiting
 would then be useless.
 
-Near the bound, the router passes each write to ``hold`` first. Ticks call ``release``, which has
-the waiting writes routed again.
+Near the bound, the router passes each write to ``hold`` first, which may defer it. It comes there
+again once its ``_ForRoom`` lets it go.
 
 The messages that write are the requests of callers (``PutRequest``, ``AtomicRequest``,
 ``AtomicBatch``), and those by which a coordinator sends its records to a replica. A write *grows*
@@ -15,9 +15,8 @@ tells it the size of the values for which room is needed.
 
 Rules:
     - A write waits before any work is done for it, as if the network were slow. So waiting breaks
-      no rule of the protocol. Only a *barrier*, a dummy delete by which a worker waits for earlier
-      writes, relies on their order. So a barrier waits behind the writes before it.
-    - Whatever adds no data never waits. An eviction is such a write.
+      no rule of the protocol.
+    - Whatever adds no data never waits for room. An eviction is such a write.
     - The last part of the room is for unmarked data. If nothing can be evicted, a coordinator
       refuses marked values early, so that a cache does not take the room of sessions.
     - Writes count while they are queued for the disk, and from their admission until the store has
@@ -33,8 +32,9 @@ from typing import Any, Final
 
 from dynamokv.ports import Bound, Bounded
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
+from dynamokv.protocol.base.effects import Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.extensions.eviction.budget import EvictionBudget
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.extensions.eviction.oversize import LARGE_BYTES_MIN, Oversize
 from dynamokv.protocol.extensions.state import ExtendedState
@@ -42,19 +42,16 @@ from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.protocol.replica.requests import grows
 from dynamokv.ring.cures import with_cure
-from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored.keys import is_barrier_row, row_key
 from dynamokv.wire.stored.part_names import parts_beside
 
 MARKED_MAX: Final = 0.95
 """The share of the room up to which a coordinator takes marked values."""
 
 WAIT_SECONDS_MAX: Final = 2.0
-CHECK_SECONDS: Final = 0.005
 
 ADMITTED_SECONDS: Final = 0.05
 """How long an admitted write counts if the store does not change. Its condition may have failed."""
@@ -68,47 +65,54 @@ WRITES: Final = frozenset({m.PutRequest, atomic.AtomicRequest, atomic.AtomicBatc
 """The messages that may have to wait."""
 
 
-class _Waiting(NamedTuple):
-    """A write that may have to wait. A barrier has no size."""
+class _ForRoom(e.WaitCondition):
+    """A write that may have to wait.
 
-    origin: Origin
-    message: Any
-    size_bytes: int
-    is_marked: bool
-    since: float
+    Attributes:
+        share_max: the share of the bound up to which it fits.
+        until: when it stops waiting, in monotonic seconds.
+    """
 
-    @property
-    def share_max(self) -> float:
-        """The share of the bound up to which this write fits."""
-        return MARKED_MAX if self.is_marked else 1.0
+    def __init__(
+        self, room: WaitingWrites, origin: Origin, message: Any, size_bytes: int, now: float
+    ) -> None:
+        self._room, self.origin, self.message, self.size_bytes = room, origin, message, size_bytes
+        self.share_max = MARKED_MAX if _is_marked(message) else 1.0
+        self.until = now + min(message.budget_ms / 2000, WAIT_SECONDS_MAX)
 
-    @property
-    def until(self) -> float:
-        """When it stops waiting, in monotonic seconds."""
-        budget_seconds: float = self.message.budget_ms / 1000
-        return self.since + min(budget_seconds / 2, WAIT_SECONDS_MAX)
+    def may_go(self) -> bool:
+        if self._room.has_to_wait(self):
+            return False
+        self.end()
+        self._room.released.add(self.origin)
+        return True
+
+    def end(self) -> None:
+        self._room.writes.pop(self, None)
+        self._room.released.discard(self.origin)
 
 
 class WaitingWrites:
-    """The writes that wait for room at one member, oldest first.
+    """The room of one member's store.
 
     Attributes:
-        due: when to call ``release`` at the latest, in the clock's monotonic seconds.
+        writes: those that wait for it, oldest first.
+        released: the origins of those that have waited, and do not wait again.
     """
 
     def __init__(
         self,
         state: ExtendedState,
         store: Bounded,
+        budget: EvictionBudget,
         evictor: Evictor,
         pending: PendingRequests[ExtendedState],
     ) -> None:
-        self.writes: list[_Waiting] = []
-        self.due = inf
-        self._state, self._store, self._evictor, self._pending = state, store, evictor, pending
+        self.writes: dict[_ForRoom, None] = {}
+        self.released: set[Origin] = set()
+        self._state, self._store, self._budget = state, store, budget
+        self._evictor, self._pending = evictor, pending
         self._oversize = Oversize(state.ring, state.reader, state.read_budget, state.clock, store)
-        # The writes that have waited, and pass when they come to ``hold`` again.
-        self._released: set[Origin] = set()
         # The store's used share when it was last read, the bytes admitted since, which it does not
         # show yet, and until when these count.
         self._share, self._admitted_bytes, self._counts_until = 0.0, 0, -inf
@@ -121,10 +125,9 @@ class WaitingWrites:
 
     def hold(self, origin: Origin, message: Any) -> list[Effect] | None:
         """Let a message of ``WRITES`` wait, or refuse it. ``None`` if it may go on."""
-        if origin in self._released:
-            self._released.remove(origin)
-            return None
         state, evictor, size_bytes = self._state, self._evictor, message_bytes(message)
+        if origin in self.released:
+            return self._admit(origin, message, size_bytes)
         if size_bytes >= LARGE_BYTES_MIN:
             refusal = self._refuse_oversized(origin, message)
             if refusal is not None:
@@ -136,48 +139,22 @@ class WaitingWrites:
             evictor.has_hope = True
             return None
         is_growing = grows(state, message)  # first, because it may raise ``WouldBlock``
-        evictor.wake(now)
+        self._wake(now)
         if not is_growing:
-            if not (self.writes and _is_barrier(message)):
-                return None
-            size_bytes = 0
+            return None
         keys = message.keys if isinstance(message, _OF_REPLICAS) else message.names
         evictor.expect(size_bytes / len(keys))
-        write = _Waiting(origin, message, size_bytes, _is_marked(message), now)
-        if not self._has_to_wait(write, now):
-            return self._admit(write)
+        if not self.has_to_wait(write := _ForRoom(self, origin, message, size_bytes, now)):
+            return self._admit(origin, message, size_bytes)
         state.counters["waited_for_room"] += 1
-        self._keep(write, now)
-        return []
+        self.writes[write] = None
+        return [e.Defer(origin, message, write)]
 
-    def release(self, now: float) -> list[Effect]:
-        """Let those writes go on that fit now, or that would wait in vain."""
-        effects: list[Effect] = []
-        writes, self.writes, self.due = self.writes, [], inf
-        for write in writes:
-            if self._has_to_wait(write, now):
-                self._keep(write, now)
-                continue
-            (peer, id), message = write.origin, write.message
-            waited_ms = round((now - write.since) * 1000)
-            message = message._replace(budget_ms=max(1, message.budget_ms - waited_ms))
-            if (refusal := self._admit(write._replace(message=message))) is not None:
-                effects += refusal
-            else:
-                self._released.add(write.origin)
-                event = e.Request(id, message) if peer == LOCAL else e.Received(peer, message)
-                effects.append(e.Requeue(event))
-        return effects
-
-    def forget(self, origin: Origin) -> None:
-        """Drop a write whose caller has gone."""
-        self.writes = [it for it in self.writes if it.origin != origin]
-
-    def _keep(self, write: _Waiting, now: float) -> None:
-        self.writes.append(write)
-        self.due = min(self.due, now + CHECK_SECONDS)
-        if self._evictor.has_hope:
-            self._evictor.wake(now, is_urgent=True)
+    def _wake(self, now: float, *, is_urgent: bool = False) -> None:
+        due = self._evictor.due
+        self._evictor.wake(now, is_urgent=is_urgent)
+        if self._evictor.due != due:
+            self._state.deadlines.report(self._evictor.due)
 
     def _share_with(self, size_bytes: int, now: float) -> float:
         """The used share of the store, counting the writes on their way and this many bytes. A new
@@ -190,28 +167,31 @@ class WaitingWrites:
         self._admitted_bytes = max(self._admitted_bytes, queued_bytes)
         return share + (self._admitted_bytes + size_bytes) / self._store.limit_bytes
 
-    def _has_to_wait(self, write: _Waiting, now: float) -> bool:
+    def has_to_wait(self, write: _ForRoom) -> bool:
+        """Whether a write does not fit yet, and there is hope. If so, the evictor hurries."""
+        evictor, now = self._evictor, self._state.clock.monotonic()
         if self._state.health.closing:
             return False
-        # A barrier waits as long as any write before it does.
-        if not write.size_bytes:
-            return bool(self.writes)
         if self._share_with(write.size_bytes, now) < write.share_max:
-            self._evictor.has_hope = True
+            evictor.has_hope = True
             return False
+        # A member that abstains makes no room.
+        evictor.has_hope = evictor.has_hope and not self._budget.abstains
         # The write would fit without the admitted ones, and those may yet fail or replace values.
         is_uncertain = self._admitted_bytes > 0 and self._share < write.share_max
-        return now < write.until and (self._evictor.has_hope or is_uncertain)
+        if evictor.has_hope and now < write.until:
+            self._wake(now, is_urgent=True)
+        return now < write.until and (evictor.has_hope or is_uncertain)
 
-    def _admit(self, write: _Waiting) -> list[Effect] | None:
+    def _admit(self, origin: Origin, message: Any, size_bytes: int) -> list[Effect] | None:
         """Count a write as admitted and return ``None``, or turn a marked one away for lack of
         room. ``pass_on`` refuses a peer's write, and forwards the application's to the other
         owners."""
-        state, origin = self._state, write.origin
-        if not write.is_marked or self._store.used_share < MARKED_MAX or state.health.closing:
-            self._admitted_bytes += write.size_bytes
+        is_closing = self._state.health.closing
+        if self._store.used_share < MARKED_MAX or not _is_marked(message) or is_closing:
+            self._admitted_bytes += size_bytes
             return None
-        return self._pending.pass_on(origin, write.message, self._full(self._store.bound))
+        return self._pending.pass_on(origin, message, self._full(self._store.bound))
 
     def _full(self, bound: Bound) -> Refusal:
         state = self._state
@@ -246,9 +226,3 @@ def _is_marked(message: Any) -> bool:
         return any(value.startswith(evictable.HEADER) for value in message.values)
     writes = [call for call in atomic.calls_of(message) if call.action == atomic.Action.WRITE]
     return any(call.content.startswith(evictable.KINDS) for call in writes)
-
-
-def _is_barrier(message: Any) -> bool:
-    if type(message) is m.PutRequest:
-        return is_barrier_row(row_key(0, message.names[0]))
-    return type(message) is m.Replicate and any(map(is_barrier_row, message.keys))

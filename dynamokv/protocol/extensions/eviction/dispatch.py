@@ -24,10 +24,10 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv.limits import MiB
-from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send
+from dynamokv.protocol.base.effects import Effect, Origin, Send
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.extensions.eviction.backpressure import CHECK_SECONDS, WRITES, WaitingWrites
+from dynamokv.protocol.extensions.eviction.backpressure import WRITES, WaitingWrites
 from dynamokv.protocol.extensions.eviction.budget import EvictionBudget
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.extensions.eviction.expiry_sweep import ExpirySweep
@@ -95,8 +95,7 @@ class Eviction(Mechanism):
         """When ``tick`` has something to do, in the clock's monotonic seconds."""
         if self._near is None:
             return min(self._sweep.due, self._shedding.due)
-        evictor, waiting = self._near
-        return min(self._sweep.due, self._shedding.due, evictor.due, waiting.due)
+        return min(self._sweep.due, self._shedding.due, self._near[0].due)
 
     def check_bound(self) -> None:
         """Make the evictor, if the store has come near its bound."""
@@ -108,7 +107,7 @@ class Eviction(Mechanism):
             or store.limit_bytes * (1 - store.used_share) < NEAR_BYTES
         ):
             evictor = Evictor(state, budget, self._uses(store.limit_bytes), self._remover())
-            self._near = evictor, WaitingWrites(state, store, evictor, self._pending)
+            self._near = evictor, WaitingWrites(state, store, budget, evictor, self._pending)
 
     def upkeep(self, now: float) -> list[Effect]:
         """Notice what no write has shown: growth by repair, a volume that fills, an absence."""
@@ -130,7 +129,7 @@ class Eviction(Mechanism):
     @property
     def waiting_writes(self) -> Sequence[Any]:
         """The writes that wait for room, each with its ``origin`` and ``message``."""
-        return () if self._near is None else self._near[1].writes
+        return () if self._near is None else [*self._near[1].writes]
 
     def status(self) -> StatusOfEviction:
         limit_bytes = inf if self._budget is None else self._budget.limit_bytes
@@ -139,31 +138,10 @@ class Eviction(Mechanism):
 
     def tick(self, now: float) -> list[Effect]:
         effects = self._sweep.tick(now) + self._shedding.tick(now)
-        if self._near is not None and self._budget is not None:
-            evictor, waiting = self._near
-            was_due = evictor.due <= now
-            effects += evictor.tick(now, waiting.size_bytes)
-            is_done = was_due and evictor.due == inf  # it has just finished
-            if waiting.writes and self._budget.abstains:
-                evictor.has_hope = False  # no room will be made, so the writes stop waiting
-            effects += waiting.release(now)
-            if is_done:
-                # The evictor is at its target, but writes may still wait for the store to free the
-                # space. Without this pause, they would wake it again at once, without end.
-                evictor.due = max(evictor.due, now + CHECK_SECONDS)
-        return effects
-
-    def close(self) -> list[Effect]:
-        """Let all waiting writes go on, once the member is closing."""
-        if self._near is None:
-            return []
-        return self._near[1].release(self._state.clock.monotonic())
-
-    def forget(self, ticket: int) -> list[Effect]:
-        """The application no longer waits for this request."""
         if self._near is not None:
-            self._near[1].forget(Origin(LOCAL, ticket))
-        return []
+            evictor, waiting = self._near
+            effects += evictor.tick(now, waiting.size_bytes)
+        return effects
 
     def on_peer_down(self, peer: bytes) -> None:
         self._greeted.discard(peer)
@@ -191,14 +169,8 @@ class Eviction(Mechanism):
         """The effects of a write that waits or is refused; ``None`` if it may go on."""
         if self._near is None or self._budget is None:
             return None
-        evictor, waiting = self._near
-        if self._budget.abstains and not waiting.writes:
-            return None
-        due, effects = evictor.due, waiting.hold(origin, write)
-        # Tell the node that the next tick may be due sooner than it has planned.
-        if effects is not None or due != evictor.due:
-            self._state.deadlines.report(self.due)
-        return effects
+        waiting = self._near[1]
+        return None if self._budget.abstains and not waiting.writes else waiting.hold(origin, write)
 
     def _on_ask(self, peer: bytes, question: AskUses) -> list[Effect]:
         """Another owner is near its bound, and asks for this member's reads of some keys. A

@@ -20,7 +20,7 @@ from typing import Any, Final
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.coordinator.waiting import in_turn
+from dynamokv.protocol.coordinator.waiting import start_in_turn
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.extensions.leases.replies import only_reads
 from dynamokv.protocol.extensions.paxos import acceptor_requests as acceptor
@@ -106,15 +106,13 @@ class AtomicCoordinator:
         # requests is late. A batch over large values may cause the latter by itself. So the request
         # waits for its turn, and is not refused as overload.
         is_busy = state.load.large_records.is_busy or state.load.queue_delay.late_since is not None
-        return pending.start(self._in_turn(operation) if is_busy else operation, now)
+        return self._in_turn(operation) if is_busy else pending.start(operation, now)
 
-    def _in_turn(
-        self, operation: PendingOperation[ExtendedState]
-    ) -> PendingOperation[ExtendedState]:
-        """Queue an operation until there is memory for its records. At its turn, the request is
+    def _in_turn(self, operation: PendingOperation[ExtendedState]) -> list[Effect]:
+        """Start an operation once there is memory for its records. At its turn, the request is
         routed again, and must not count as a duplicate then."""
         request = *operation.origin, operation.request.version
-        return in_turn(self._state, operation, partial(self._forget, request))
+        return start_in_turn(self._pending, operation, partial(self._forget, request))
 
     def _forget(self, request: tuple[bytes, int, int]) -> None:
         for seen in self._seen:
@@ -127,7 +125,7 @@ class AtomicCoordinator:
             now = state.clock.monotonic()
             reads = AtomicReadsOp(state.new_id(), origin, request, now, self.updater)
             is_busy = state.load.large_records.is_busy
-            return pending.start(self._in_turn(reads) if is_busy else reads, now)
+            return self._in_turn(reads) if is_busy else pending.start(reads, now)
         submitted = submit(origin, request) if submit else None
         return submitted or pending.forward(origin, request)
 

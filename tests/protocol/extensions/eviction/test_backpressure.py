@@ -88,6 +88,18 @@ def test_a_write_waits_for_a_part_of_its_time_only():
     assert type(cache.first.replies[ticket]) is m.PutDone
 
 
+@pytest.mark.parametrize("via", [0, 1], ids=["own", "of a client"])
+def test_no_write_overtakes_one_of_its_key_that_waits_but_reads_do(via):
+    cache = stuck(bounds=(BYTES_MAX,), n=1)
+    caller = [cache.first, cache.cluster.client("client", cache.first.address)][via]
+    cache.run(0.1)
+    writes = cache.writing("page", BYTES_MAX // 4), cache.writing("page", 10)
+    tickets = [*map(caller.request, writes)]
+    assert cache.get("page", caller) is None
+    cache.cluster.run_until(lambda: all(it in caller.replies for it in tickets))
+    assert cache.get("page") == cache.value("page", 10)
+
+
 def test_a_write_that_was_given_up_is_not_applied_later():
     cache = stuck(bounds=(BYTES_MAX,), n=1)
     cache.first.forget(cache.first.request(cache.writing("large", BYTES_MAX // 4)))
@@ -122,11 +134,6 @@ def test_a_write_of_a_key_of_other_members_does_not_wait():
     cache = stuck(bounds=(BYTES_MAX, None), n=1)
     key = next(n for n in range(100) if not cache.first.state.ring.owns(cache.name(n)))
     assert cache.first.core.step(Request(1, cache.writing(key, BYTES_MAX // 4)))
-
-
-def test_a_member_without_a_bound_has_no_writes_to_forget_or_to_let_go():
-    cache = Cache(is_atomic=False, bounds=(None,), n=1)
-    assert cache.first.core.eviction.forget(1) == cache.first.core.eviction.close() == []
 
 
 def test_of_a_burst_for_which_no_room_can_be_made_one_write_passes_the_bound():

@@ -105,9 +105,11 @@ def test_a_write_stops_waiting_when_its_member_is_passed_over():
     cache = filled()
     eviction, now = cache.first.core.eviction, cache.first.clock.monotonic()
     leave_room(cache.first, int(cache.first.bounded.data_bytes))
-    assert cache.first.core.request(1 << 40, cache.writing("waits")) == []
+    [deferred] = cache.first.core.request(1 << 40, cache.writing("waits"))
+    assert not deferred.wait.may_go()
     leave_room(cache.first, LITTLE)
-    assert eviction.tick(now)
+    eviction.tick(now)
+    assert deferred.wait.may_go()
     assert eviction.due > now
 
 

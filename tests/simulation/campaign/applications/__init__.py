@@ -27,6 +27,7 @@ from tests.simulation.campaign.applications import (
     touches,
     transfers,
     watches,
+    write_order,
     write_skew,
 )
 
@@ -53,6 +54,7 @@ _ALL: Final[tuple[type[Application], ...]] = (
     backups.Backups,
     cache.CacheUsers,
     crowds.Crowds,
+    write_order.WriteOrder,
     atomic_keys.AtomicUsers,
     locks.LockUsers,
 )

@@ -8,8 +8,9 @@ from typing import Any, Final
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import blocks, marks, read_leases, regions, rounds
+from dynamokv.wire.messages.submissions import Submit
 from dynamokv.wire.schema import Trait, having, is_write
-from dynamokv.wire.stored.keys import hint_row
+from dynamokv.wire.stored.keys import hint_row, is_barrier_row
 
 _BY_NAMES: Final = having(Trait.BY_NAMES) - {m.Publish}
 _BY_KEYS: Final = having(Trait.BY_KEYS)
@@ -40,6 +41,23 @@ def writes(message: Any) -> bool:
     if (kind := type(message)) in (m.AtomicRequest, m.AtomicBatch):
         return is_write(message)
     return kind is m.Fetched or (kind in ORDERED and kind not in _READS)
+
+
+def names_written(message: Any) -> Sequence[bytes]:
+    """The keys that a caller's write changes; none for any other message."""
+    is_call = type(message) is Submit or (type(message) in _BY_NAMES and is_write(message))
+    return message.names if is_call else ()
+
+
+def is_barrier(write: Any, keys: Sequence[bytes]) -> bool:
+    """Whether a write of these rows also has to stay behind writes of other keys."""
+    return type(write) in ABOUT_WRITES or any(map(is_barrier_row, keys))
+
+
+def core_reads(state: NodeState) -> bool:
+    """Whether the core would use its store. If not, it refuses or forwards at once."""
+    health = state.health
+    return not (health.closing or health.refusal or health.stalled)
 
 
 def keys_of(state: NodeState, message: Any, *, owned: bool = False) -> Sequence[bytes]:

@@ -1,0 +1,441 @@
+"""The line in which a member's messages wait: for the disk, for memory, or for room in the store.
+
+Each of those is a ``WaitCondition``, which only says whether a message may go. The line owns order,
+timeouts and cancellation. To the core, a message has only spent longer in the network. This module
+does no I/O, so the simulator runs it too.
+
+Rules:
+    - The callers' writes of one key reach the core in their order of arrival. A write keeps its
+      place until the core has taken it, whatever it waits for meanwhile.
+    - A message that waits for the disk also holds up all others for its rows, except that a read of
+      cached rows overtakes other reads. So do the messages that it holds up.
+    - A barrier (``protocol/coordinator/lost_write.py``) stays behind all earlier writes. Lease
+      grants, tombstone rounds and high-water marks stay behind those of their sender that wait for
+      the disk.
+    - Waiting counts towards a request's timeout, and is bounded in bytes. A request that is refused
+      or cancelled here has had no effect.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from heapq import heappop, heappush
+from itertools import count, takewhile
+from math import inf
+from typing import Any, Final, Protocol
+
+from dynamokv.limits import MiB
+from dynamokv.ports import WouldBlock
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.membership.request_gate import catch_up_soon
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.runtime.executor import Executor
+from dynamokv.runtime.waiting import needs
+from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.schema import Trait, code_if_applied, having, is_repeated_write
+
+FOR_DISK_BYTES_MAX: Final = 16 * MiB
+OTHER_BYTES_MAX: Final = 128 * MiB
+ENTRY_BYTES: Final = 512
+"""Memory of the messages that wait for the disk, of the others, and what each message and key adds
+to its size."""
+
+WAITING_SHARE: Final = 0.8
+"""The share of its timeout for which a message may wait. A write that began later might time out,
+and its outcome be unknown."""
+
+POLL_SECONDS: Final = 0.005
+SWEEP_SECONDS: Final = 0.05
+"""How often the core's waits are asked, and how often timeouts are looked for."""
+
+_FOR_DISK: Final = Refusal(
+    "overloaded_waiting", "too many requests have waited too long for this member's disk"
+)
+_FOR_MEMORY: Final = Refusal(
+    "overloaded_bytes",
+    "the request has waited too long behind others for large values, or for earlier writes of its "
+    "key: pass a longer timeout",
+)
+_ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
+_CALLS: Final = having(Trait.CALL)
+
+Again = Callable[[Any], e.Event]
+"""Makes the event that repeats a message."""
+
+
+@dataclass(slots=True, eq=False)
+class WaitingMessage:
+    """A message in the line.
+
+    Attributes:
+        number: of its arrival.
+        event: ``None`` if the rate limits have yet to see it.
+        keys: its rows. ``names``: its keys, if it is a caller's write.
+        waits: all that it has met. The last one is open.
+        missed: the cold rows at which its attempts have ended.
+        is_cold: it waits for the disk, or behind a message that does.
+    """
+
+    number: int
+    peer: bytes
+    ticket: int
+    message: Any
+    event: Again | None
+    keys: Sequence[bytes]
+    names: Sequence[bytes]
+    writes: bool
+    size_bytes: int
+    since: float
+    budget_ms: float
+    waits: list[e.WaitCondition] = field(default_factory=list)
+    missed: list[bytes] = field(default_factory=list)
+    is_cold: bool = False
+
+
+class ColdRows(Protocol):
+    """What the line needs of ``cold_reads.gate``."""
+
+    def require(self, message: Any) -> None:
+        """Raise ``WouldBlock`` unless the rows of a message are in memory."""
+
+    def fetch(self, waiter: WaitingMessage, miss: WouldBlock) -> e.WaitCondition:
+        """The wait for a cold row."""
+
+    def on_tick(self) -> None: ...
+
+
+class _Queues(dict[bytes, OrderedDict[int, None]]):
+    """For each key, the numbers of those who wait for it."""
+
+    def join(self, number: int, keys: Sequence[bytes]) -> None:
+        for key in keys:
+            self.setdefault(key, OrderedDict())[number] = None
+
+    def is_first(self, number: int, keys: Sequence[bytes]) -> bool:
+        return all(next(iter(self[key])) == number for key in keys)
+
+    def leave(self, number: int, keys: Sequence[bytes]) -> list[int]:
+        """Returns those who are first now."""
+        for key in keys:
+            del self[key][number]
+            if not self[key]:
+                del self[key]
+        return [next(iter(self[key])) for key in keys if key in self]
+
+
+class WaitingLine:
+    """The line of one member. It attaches itself to the executor.
+
+    Args:
+        later: runs an action after this many seconds, and then ends the executor's round.
+
+    Attributes:
+        waiters: by their numbers, in ascending order.
+        disk: set if reads may miss.
+    """
+
+    disk: ColdRows
+
+    def __init__(
+        self,
+        state: NodeState,
+        executor: Executor,
+        later: Callable[[float, Callable[[], None]], object],
+    ) -> None:
+        self._state, self._executor, self._later = state, executor, later
+        self.waiters: dict[int, WaitingMessage] = {}
+        self._numbers = count()
+        self._by_ticket: dict[int, WaitingMessage] = {}
+        self._calls = _Queues()  # callers' writes, by name
+        self._cold, self._cold_writes = _Queues(), _Queues()  # by row
+        self._bytes: Counter[bool] = Counter()  # by ``is_cold``
+        self._barriers: set[int] = set()
+        self._polled: set[int] = set()  # those that the core has deferred
+        self._candidates: list[int] = []  # a heap of those whose turn may have come
+        self._timers: set[Callable[[], None]] = set()
+        executor.line, executor.held = self, self.waiters
+        executor.watched = {e.Request, e.Received, e.StandIn, e.Forget, e.Stop}
+        executor.handle(e.Defer, self._on_defer)
+
+    # --- arrival ----------------------------------------------------------------------------------
+
+    def holds(self, peer: bytes, ticket: int, message: Any, event: Again | None = None) -> bool:
+        """Whether the core must not get this message now. If so, it is delivered or refused from
+        here. ``ticket`` counts only for a request of this process."""
+        if self.waiters and type(message) in needs.ORDERED:
+            if self._calls and not self._calls.keys().isdisjoint(needs.names_written(message)):
+                self._add(peer, ticket, message, event, is_cold=False)
+                return True
+            if self._is_behind(peer, message):
+                self._add(peer, ticket, message, event, is_cold=True)
+                return True
+        if type(message) in self._executor.checked:
+            try:
+                self.disk.require(message)
+            except WouldBlock as miss:
+                self._on_miss(peer, ticket, message, event, miss)
+                return True
+        return False
+
+    def on_miss(self, peer: bytes, ticket: int, message: Any, miss: WouldBlock) -> None:
+        """Hold a message whose step has met a cold row."""
+        self._on_miss(peer, ticket, message, _again(peer, ticket), miss)
+
+    def step(self, event: Any) -> list[e.Effect]:
+        """``Core.step`` for the events that concern the line."""
+        kind: Any = type(event)
+        core = self._executor.core
+        if kind in (e.Forget, e.Stop, e.Tick):
+            self._before(event)
+            return core.step(event)
+        sender, message = event
+        peer, ticket = {e.Request: (e.LOCAL, sender), e.Received: (sender, 0)}.get(kind, sender)
+        if self.holds(peer, ticket, message, again := partial(kind, sender)):
+            return []
+        try:
+            return self._attempt(message, core.step, event)
+        except WouldBlock as miss:
+            self._on_miss(peer, ticket, message, again, miss)
+            return []
+
+    def _before(self, event: e.Event) -> None:
+        """Drop a request that this event cancels. At a shutdown, refuse all."""
+        if type(event) is e.Forget and (waiter := self._by_ticket.get(event.ticket)):
+            self._remove(waiter)
+            self._later(0, self._deliver_due)
+        elif type(event) is e.Stop:
+            while self.waiters:
+                self._remove(waiter := next(reversed(self.waiters.values())))
+                self._refuse(waiter, None)
+        elif type(event) is e.Tick:
+            self.disk.on_tick()
+
+    def _attempt(self, message: Any, step: Callable[..., Any], *arguments: Any) -> list[e.Effect]:
+        rows = self._executor.rows
+        try:
+            rows.may_retry = type(message) in self._executor.retried
+            effects: list[e.Effect] = step(*arguments)
+        finally:
+            rows.may_retry = False
+        return effects
+
+    def _is_behind(self, peer: bytes, message: Any) -> bool:
+        """Whether it is held up by a message that waits for the disk, or as a barrier."""
+        if not (writes := needs.writes(message)) and not self._cold_writes:
+            return False
+        keys = needs.keys_of(self._state, message)
+        if not (self._cold if writes else self._cold_writes).keys().isdisjoint(keys):
+            return True
+        is_barrier = writes and needs.is_barrier(message, keys)
+        return is_barrier and self._follows_write(inf, peer, message)
+
+    def _follows_write(self, number: float, peer: bytes, barrier: Any) -> bool:
+        """Whether an earlier write waits, which this barrier may not overtake."""
+        of_anyone = type(barrier) not in needs.ABOUT_WRITES
+        earlier = takewhile(lambda it: it.number < number, self.waiters.values())
+        return any(it.writes and (of_anyone or (it.is_cold and it.peer == peer)) for it in earlier)
+
+    def _on_miss(
+        self, peer: bytes, ticket: int, message: Any, event: Again | None, miss: WouldBlock
+    ) -> None:
+        if waiter := self._add(peer, ticket, message, event, is_cold=True):
+            waiter.waits.append(self.disk.fetch(waiter, miss))
+
+    def _on_defer(self, defer: e.Defer) -> None:
+        (peer, ticket), message, _ = defer
+        if waiter := self._add(peer, ticket, message, None, is_cold=False):
+            self._await(waiter, defer)
+        else:
+            defer.wait.end()
+
+    def _await(self, waiter: WaitingMessage, defer: e.Defer) -> None:
+        """The core may have unwrapped the message, which another member has passed on."""
+        (waiter.peer, waiter.ticket), waiter.message, wait = defer
+        waiter.event = _again(*defer.origin)
+        waiter.waits.append(wait)
+        self._set_cold(waiter, is_cold=False)
+        self._polled.add(waiter.number)
+        self._soon(0, self._poll)
+
+    def _add(
+        self, peer: bytes, ticket: int, message: Any, event: Again | None, *, is_cold: bool
+    ) -> WaitingMessage | None:
+        """Put a message at the end of the line, or refuse it if that is full."""
+        keys = [*dict.fromkeys(needs.keys_of(self._state, message))]
+        waiter = WaitingMessage(
+            next(self._numbers),
+            peer,
+            ticket,
+            message,
+            event,
+            keys,
+            names=[*dict.fromkeys(needs.names_written(message))],
+            writes=needs.writes(message),
+            size_bytes=message_bytes(message) + (1 + len(keys)) * ENTRY_BYTES,
+            since=self._state.clock.monotonic(),
+            budget_ms=getattr(message, "budget_ms", 0) or inf,
+        )
+        if self._bytes[is_cold] >= (FOR_DISK_BYTES_MAX if is_cold else OTHER_BYTES_MAX):
+            self._refuse(waiter, _FOR_DISK if is_cold else _FOR_MEMORY)
+            return None
+        self.waiters[waiter.number] = waiter
+        self._bytes[False] += waiter.size_bytes
+        self._calls.join(waiter.number, waiter.names)
+        self._set_cold(waiter, is_cold=is_cold)
+        if peer == e.LOCAL:
+            self._by_ticket[ticket] = waiter
+        if waiter.writes and needs.is_barrier(message, keys):
+            self._barriers.add(waiter.number)
+        self._soon(SWEEP_SECONDS, self._sweep)
+        return waiter
+
+    def _set_cold(self, waiter: WaitingMessage, *, is_cold: bool) -> None:
+        """Let it join or leave the queues of its rows."""
+        if is_cold == waiter.is_cold:
+            return
+        waiter.is_cold = is_cold
+        self._bytes[is_cold] += waiter.size_bytes
+        self._bytes[not is_cold] -= waiter.size_bytes
+        for queues in (self._cold, self._cold_writes) if waiter.writes else (self._cold,):
+            if is_cold:
+                queues.join(waiter.number, waiter.keys)
+            else:
+                self._consider(*queues.leave(waiter.number, waiter.keys))
+
+    # --- departure --------------------------------------------------------------------------------
+
+    def wake(self, waiter: WaitingMessage) -> None:
+        """Its wait may be over."""
+        self._consider(waiter.number)
+        self._deliver_due()
+
+    def _consider(self, *numbers: int) -> None:
+        for number in numbers:
+            heappush(self._candidates, number)
+
+    def _deliver_due(self) -> None:
+        while self._candidates:
+            waiter = self.waiters.get(heappop(self._candidates))
+            if waiter is not None and self._has_turn(waiter):
+                self._finish(waiter)
+
+    def _has_turn(self, waiter: WaitingMessage) -> bool:
+        number = waiter.number
+        if number in self._barriers and self._follows_write(number, waiter.peer, waiter.message):
+            return False
+        return (
+            self._calls.is_first(number, waiter.names)
+            and (not waiter.is_cold or self._cold.is_first(number, waiter.keys))
+            and (not waiter.waits or waiter.waits[-1].may_go())
+        )
+
+    def _finish(self, waiter: WaitingMessage) -> None:
+        """Deliver a message with the time that it has left, or refuse it if that is too little."""
+        self._polled.discard(waiter.number)
+        try:
+            effects = None if self._is_late(waiter) else self._deliver(waiter)
+        except WouldBlock as miss:
+            self._set_cold(waiter, is_cold=True)
+            # A member that has withdrawn soon forwards its own calls. Peers ask another one.
+            if needs.core_reads(self._state) or waiter.peer == e.LOCAL:
+                waiter.waits.append(self.disk.fetch(waiter, miss))
+                return
+            effects = None
+        except Exception as error:  # an internal error costs this message, not the node
+            self._remove(waiter)
+            self._executor.on_error(error, waiter.peer, waiter.ticket, waiter.message)
+            return
+        if effects is None:
+            why = _FOR_DISK if waiter.is_cold else _FOR_MEMORY
+            self._remove(waiter)
+            self._refuse(waiter, why)
+            return
+        if defer := next((it for it in effects if type(it) is e.Defer), None):
+            effects.remove(defer)
+            self._await(waiter, defer)
+        else:
+            self._remove(waiter)
+        self._executor.perform(effects)
+
+    def _deliver(self, waiter: WaitingMessage) -> list[e.Effect]:
+        core, message, event = self._executor.core, waiter.message, waiter.event
+        if (left_ms := waiter.budget_ms - self._waited_ms(waiter)) < waiter.budget_ms:
+            message = message._replace(budget_ms=left_ms)
+        if type(message) in self._executor.checked:
+            self.disk.require(message)
+        if event is not None:
+            return self._attempt(message, core.step, event(message))
+        waiter.event = _again(waiter.peer, waiter.ticket)
+        if waiter.peer == e.LOCAL:
+            return self._attempt(message, core.request, waiter.ticket, message)
+        return self._attempt(message, core.receive, waiter.peer, message)
+
+    def _waited_ms(self, waiter: WaitingMessage) -> int:
+        return int((self._state.clock.monotonic() - waiter.since) * 1000)
+
+    def _is_late(self, waiter: WaitingMessage) -> bool:
+        return self._waited_ms(waiter) >= WAITING_SHARE * waiter.budget_ms
+
+    def _remove(self, waiter: WaitingMessage) -> None:
+        del self.waiters[number := waiter.number]
+        self._set_cold(waiter, is_cold=False)
+        self._bytes[False] -= waiter.size_bytes
+        self._barriers.discard(number)
+        self._polled.discard(number)
+        if waiter.peer == e.LOCAL:
+            self._by_ticket.pop(waiter.ticket, None)
+        self._consider(*self._calls.leave(number, waiter.names))
+        if waiter.writes:
+            self._consider(*self._barriers)
+        for wait in waiter.waits:
+            wait.end()
+
+    def _refuse(self, waiter: WaitingMessage, why: Refusal | None) -> None:
+        """Tell the sender, if it expects an answer. Any other message counts as lost. Without
+        ``why``, the member is closing."""
+        message = waiter.message
+        code, text = self._state.overloaded(why) if why else (m.FailedCode.UNAVAILABLE, m.CLOSING)
+        catch_up_soon(self._state, message)
+        if waiter.peer == e.LOCAL:
+            code = code_if_applied(message, code) if is_repeated_write(message) else code
+            failed = m.Failed.because(waiter.ticket, code, text)
+            self._executor.perform([e.Reply(waiter.ticket, failed)])
+        elif why is _FOR_MEMORY and type(message) in _CALLS:
+            # This member works, so its sender has no reason to prefer another one.
+            self._executor.perform([e.Send(waiter.peer, m.Failed.because(message.id, code, text))])
+        elif type(message) in _ANSWERED:
+            reason, cause = m.RefusedReason.NOT_READY, m.NO_CAUSE if why else m.Cause.CLOSING
+            self._executor.perform(e.refuse(waiter.peer, message.id, reason, text, cause))
+
+    # --- timers -----------------------------------------------------------------------------------
+
+    def _soon(self, seconds: float, action: Callable[[], None]) -> None:
+        if action not in self._timers:
+            self._timers.add(action)
+            self._later(seconds, action)
+
+    def _poll(self) -> None:
+        self._timers.remove(self._poll)
+        self._consider(*self._polled)
+        self._deliver_due()
+        if self._polled:
+            self._soon(POLL_SECONDS, self._poll)
+
+    def _sweep(self) -> None:
+        self._timers.remove(self._sweep)
+        for waiter in [*self.waiters.values()]:
+            if waiter.number in self.waiters and self._is_late(waiter):
+                self._finish(waiter)
+        self._candidates = [*self.waiters]
+        self._deliver_due()
+        if self.waiters:
+            self._soon(SWEEP_SECONDS, self._sweep)
+
+
+def _again(peer: bytes, ticket: int) -> Again:
+    return partial(e.Request, ticket) if peer == e.LOCAL else partial(e.Received, peer)
