@@ -187,7 +187,8 @@ class SloppyPut(PutOp):
             if state.node_id in state.ring.departing:
                 self.cause = m.NO_CAUSE
                 return self._end(code, f"{DEPARTING}: call another member")
-            return self._end(code, f"{HINTS_FULL}: bring the owners back, or raise hint_bytes")
+            cure = "bring the owners back, or raise hint_bytes and hint_bytes_per_target"
+            return self._end(code, f"{HINTS_FULL}: {cure}")
         self.stage = REPLICATE
         self.turn = self.impatient_at = silent_at(state, self.deadline, quorum.owners)
         write = self._message(state, self.writes.keys, self.writes.records)
