@@ -250,7 +250,7 @@ class BackupReader:
         if count != self._manifest.keys:
             raise BackupDamaged(
                 f"the backup has {count:,} keys instead of {self._manifest.keys:,}: restore "
-                "another backup, and make a new backup"
+                "another backup, and make a new backup in another location"
             )
 
     def _record(self, entry: ListedKey) -> bytes:
