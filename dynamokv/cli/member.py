@@ -214,8 +214,8 @@ def run(arguments: argparse.Namespace) -> int:
     address = arguments.url or arguments.address or setting("address", arguments.config)
     if not (address or _finds_address(arguments)):
         raise dynamokv.ConfigError(
-            "no address to listen on: give the ADDRESS argument as host:port, or give seeds and a "
-            "secret, from which the member finds its address"
+            "no address to listen on: give the ADDRESS argument as host:port, or give a secret and "
+            "seeds on the network, from which the member finds its address"
         )
     return asyncio.run(_serve(arguments))
 
