@@ -102,14 +102,14 @@ PHRASES = {
     ),
 }
 
-_VERBS = (
+VERBS = (
     "add|back up|begin|call|change|choose|clear|copy|correct|delete|discard|drop|empty|erase|"
     "export|found|free|give|join|keep|kill|let|lower|make|mend|move|name|pass|point|put|raise|read|"
     "rebuild|recover|remove|rename|repeat|replace|reset|restart|restore|retry|run|save|send|set|"
     "start|stop|take|try|upgrade|use|wipe"
 )
 _ADVICE = re.compile(
-    rf"(?:^|[:;,.] )(?:(?:so|or|and|then|first|otherwise) )*(?:{_VERBS}) [^:;,.]*"
+    rf"(?:^|[:;,.] )(?:(?:so|or|and|then|first|otherwise) )*(?:{VERBS}) [^:;,.]*"
     r"|empty (?:data )?director\w+|safe to delete|accept.loss",
     re.IGNORECASE,
 )
