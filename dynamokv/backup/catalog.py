@@ -228,6 +228,7 @@ class Catalog:
 
     def prune(self, keep: int | None) -> list[str]:
         """Delete all but the last ``keep`` backups; None keeps all. Delete what no backup needs.
+        The last backup with a snapshot always stays.
 
         Returns:
             The names of the deleted backups.
@@ -236,8 +237,9 @@ class Catalog:
             BackupDamaged: the needs of a backup are unknown. Nothing was deleted.
             BackupError: a file cannot be deleted.
         """
-        kept = self.finished if keep is None else self.finished[-keep:]
-        gone = self.finished[: len(self.finished) - len(kept)]
+        with_snapshot = next(filter(self._has_snapshot, reversed(self.finished)), None)
+        gone = [it for it in self.finished[: -keep if keep else 0] if it != with_snapshot]
+        kept = [it for it in self.finished if it not in gone]
         needed = {f"{backup}/{MANIFEST}" for backup in kept}
         for backup in kept:
             needed.update(self.manifest(backup).sizes)
@@ -255,6 +257,12 @@ class Catalog:
             ) from error
         self.refresh()
         return [backup for backup in gone if backup not in self.finished]
+
+    def _has_snapshot(self, backup: str) -> bool:
+        try:
+            return bool(self.manifest(backup).consistent)
+        except BackupDamaged:
+            return False
 
     def _is_backup(self, folder: str, files: dict[str, int]) -> bool:
         """Whether a readable backup has written these files. One whose files are all damaged is

@@ -98,8 +98,8 @@ def create(
         store: a member or client of the ring.
         place: the backup target: a directory, or ``s3://BUCKET/PATH``. Values that earlier backups
             have stored there are not copied again.
-        keep: the number of backups to retain, including the new backup. Older backups are deleted.
-            None retains all.
+        keep: the number of backups to retain, including the new backup. Older backups are deleted,
+            except the last one that has a snapshot. None retains all.
         share: the fraction of time spent sending requests, above 0 and at most 1, while the ring's
             other requests are slowed down. The backup pauses for the rest. On an idle ring, it
             never pauses.

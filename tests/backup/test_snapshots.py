@@ -256,6 +256,18 @@ def test_after_eight_losses_a_backup_says_that_it_had_none(kv, bank, tmp_path, s
     assert (made.consistent, made.read) == (True, 0)
 
 
+def test_the_last_backup_with_a_snapshot_outlasts_those_without(kv, bank, tmp_path, steps):
+    _, whole = (backup.create(kv, tmp_path).name for _ in range(2))
+    bank.batch_put(dict.fromkeys(ACCOUNTS, 1))
+    steps.lose(SnapshotStep.RESUME)
+    _, last = (backup.create(kv, tmp_path, keep=1).name for _ in range(2))
+    kept = {it.name: it.consistent for it in backup.find(tmp_path)}
+    assert kept == {whole: True, last: False}
+    backup.verify(tmp_path, name=whole)
+    steps.lose(None)
+    assert backup.create(kv, tmp_path, keep=1).pruned == [whole, last]
+
+
 def test_a_source_that_has_lost_a_snapshot_is_passed_over(kv, bank, tmp_path, steps):
     """All eight attempts chose the same full member, though the other two had room."""
 
