@@ -189,11 +189,11 @@ class FreeOp(PutOp):
 
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
         """The hook by which ``PutOp`` gets the records that it stores and sends to the other
-        owners. A victim that has changed since it was judged is left out."""
+        owners. A victim is left out if it has changed since it was judged, or if only its head can
+        be read."""
         freed, made = [], []
         for victim in self.victims:
-            if is_unchanged(state.store, victim):
-                held = state.store.read_for_write(victim.key) or records.ABSENT
+            if is_unchanged(state.store, victim) and (held := state.store.peek(victim.key)):
                 versions, context = records.decode(held)
                 tombstones = tuple([_tombstone(it, is_marked=victim.is_marked) for it in versions])
                 # A new time of this member. ``ends`` is the lowest horizon at which the old record

@@ -4,6 +4,7 @@ from itertools import permutations
 
 import pytest
 
+from dynamokv.errors import CorruptionError
 from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.protocol.extensions.eviction.removal import POLL_SECONDS, Remover
 from dynamokv.protocol.membership.phase import Phase
@@ -253,3 +254,22 @@ def test_atomic_victims_go_in_one_batch_for_each_coordinator(monkeypatch):
     monkeypatch.setattr(Remover, "_origin", lambda *given: requests.append(1) or origin(*given))
     assert remove(cache, *(judged(cache, key) for key in keys)) == len(keys)
     assert len(requests) == len(cache.members)
+
+
+def test_a_value_of_which_only_the_head_can_be_read_stays(monkeypatch):
+    """The member decoded an absent record in its place, which raised a ValueError in its core."""
+
+    def damaged(key):
+        if key == victim.key:
+            raise CorruptionError("block 7 is damaged")
+        return newest(key)
+
+    cache = unbounded(is_atomic=False)
+    cache.put("key")
+    victim, before, reader = judged(cache), cache.record("key"), cache.first.state.reader
+    newest = reader.newest
+    monkeypatch.setattr(reader, "newest", damaged)
+    monkeypatch.setattr(reader, "newest_head", newest)
+    assert remove(cache, victim) == 0
+    assert {cache.record("key", member) for member in cache.members} == {before}
+    assert not cache.first.state.health.doubt.partitions
