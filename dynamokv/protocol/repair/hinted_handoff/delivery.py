@@ -56,9 +56,10 @@ from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 
+LOOK_FIRST_SECONDS: Final = 2.0
 LOOK_AGAIN_SECONDS: Final = 300.0
-"""If some hints could not be read, all are counted again after this time. The disk error may have
-been temporary, or the store may have dropped the unreadable rows since."""
+"""If some hints could not be read, all are counted again, with a backoff between these times. The
+disk error may have been temporary, or the store may have dropped the unreadable rows since."""
 
 NEXT_PAGE_SECONDS: Final = 2.0
 """The next page from another region arrives within this time, also at the lowest rate."""
@@ -263,7 +264,7 @@ class HintDelivery(Mechanism):
         # ``ignores=()``: even a ``Refresh``, which normally leaves a call open, ends it.
         self.calls = RpcCaller(state.calls, self._on_outcome, ignores=(), require=self._require)
         self.due = 0.0
-        self._look_again_at = math.inf
+        self._look_again_at, self._look_pause = math.inf, LOOK_FIRST_SECONDS
         self.gated = {m.Hint: serve_hint, m.Renewal: serve_hint, m.FetchHints: serve_fetch_hints}
         self.events = {HintsRefused: self.on_refused}
 
@@ -294,7 +295,9 @@ class HintDelivery(Mechanism):
                 )
                 return effects
             # ``doubtful`` has the partitions with unreadable hints.
-            self._look_again_at = now + LOOK_AGAIN_SECONDS if hints.doubtful else math.inf
+            self._look_again_at = now + self._look_pause if hints.doubtful else math.inf
+            longer = min(2 * self._look_pause, LOOK_AGAIN_SECONDS)
+            self._look_pause = longer if hints.doubtful else LOOK_FIRST_SECONDS
         for target in list(hints.by_target):
             effects += self.deliver(target)
         return effects

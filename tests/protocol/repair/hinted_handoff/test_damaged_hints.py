@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.protocol.repair.hinted_handoff.delivery import LOOK_AGAIN_SECONDS
+from dynamokv.protocol.repair.hinted_handoff.delivery import LOOK_AGAIN_SECONDS, LOOK_FIRST_SECONDS
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored.keys import name_of, partition_of, row_key
 from tests.protocol.repair.hinted_handoff.hint_holder import LATER, OLD, Holder
@@ -27,6 +27,8 @@ def holder_with(count: int, damaged: int) -> Holder:
     holder.store.disk.damaged.add(holder.kept()[damaged])
     holder.node.hint_delivery.recount()
     for _ in range(60):
+        holder.after(LATER)
+    while not holder.state.hints.counted:
         holder.after(LATER)
     return holder
 
@@ -65,8 +67,10 @@ def test_hints_are_delivered_however_long_one_stays_damaged() -> None:
     """The count that looks for it again takes several ticks. Each of them began it anew."""
     holder = holder_with(3, damaged=0)
     holder.after(LOOK_AGAIN_SECONDS)
+    assert not holder.state.hints.counted
     for _ in range(100):
-        holder.after(LATER)
+        if not holder.state.hints.counted:
+            holder.after(LATER)
     assert holder.state.hints.counted
     assert holder.delivered() == {holder.row_of(number) for number in (1, 2)}
 
@@ -150,3 +154,21 @@ def test_hints_around_an_unreadable_one_are_delivered() -> None:
     delivered = holder.delivered()
     assert delivered == {*mine[:2], holder.row_of(0), holder.row_of(1)}
     assert holder.state.hints.holds(partition_of(mine[0]))
+
+
+@pytest.mark.slow
+def test_hints_are_soon_counted_again_after_short_damage() -> None:
+    """Those that the damage had spared waited for five minutes, and so did their tombstones."""
+    holder = Holder()
+    holder.keep(3)
+    disk, hints = holder.store.disk, holder.state.hints
+    disk.damaged.update(holder.kept())
+    holder.node.hint_delivery.recount()
+    while not hints.counted:
+        holder.after(LATER)
+    assert (hints.total, hints.doubtful) == (0, {holder.partition})
+    disk.damaged.clear()
+    holder.after(LOOK_FIRST_SECONDS)
+    for _ in range(10):
+        holder.after(LATER)
+    assert (hints.total, hints.doubtful) == (3, set())
