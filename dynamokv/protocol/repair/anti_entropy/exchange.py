@@ -129,7 +129,7 @@ class ExchangeSession:
         due: when ``step`` has something to do, in the clock's monotonic seconds.
         over: the session has ended.
         failed: the session was given up.
-        refused: the peer has no tree of this partition now. It starts an exchange when it has one.
+        refused: the peer has no tree of this partition now.
         repaired: number of keys repaired on either side.
         skipped: number of keys that could not be fetched or pushed.
         unpushed: those of them that the peer refused to store.

@@ -12,6 +12,9 @@ A comparison of Merkle trees, with the repair of what differs, is an *exchange*.
     - once in each slow round, without any cause. Owners *abroad*, in other regions, are compared
       less often, by one *delegate* of each region.
 
+One that is due stays so until this node has seen it succeed, even if the peer has no tree yet, or
+compares by itself. Operators take it for caught up when nothing is ``waiting``.
+
 A pair of peer and partition moves from ``_later`` (waits for its time) to ``_scheduled`` (waits for
 room) to ``sessions`` (in progress). ``_start`` finds the room, within the *background rate*, the
 token bucket that keeps repair from delaying requests. If many pairs are due, ``_roots`` first
@@ -347,13 +350,15 @@ class AntiEntropyScheduler(Mechanism):
             return
         state, self._startable = self.state, True
         self._roots.on_topology_changed(changed)
+        pairs = chain(self.sessions, self._later)
+        due = {partition for _, partition in pairs}.union(*self._scheduled.values())
         for session in [each for each in self.sessions.values() if each.partition in changed]:
             self._drop(session)
         for scheduled in self._scheduled.values():
             for partition in scheduled.keys() & changed:
                 del scheduled[partition]
         # Former members leave nothing behind.
-        self._scheduled = {peer: due for peer, due in self._scheduled.items() if due}
+        self._scheduled = {peer: left for peer, left in self._scheduled.items() if left}
         self._under_way = +self._under_way  # drops the counts of zero
         self._later = {at: soon for at, soon in self._later.items() if at[1] not in changed}
         before, self._scheduled = self._scheduled, {}
@@ -361,8 +366,8 @@ class AntiEntropyScheduler(Mechanism):
             if partition in state.trees.unreadable:
                 # Forget which owners have sent their copies of this damaged partition.
                 state.trees.unreadable[partition].given.clear()
-            everywhere = len(changed) == len(state.ring.owners)
-            for peer in _sources(state.ring, partition, everywhere=everywhere):
+            is_due = partition in due or len(changed) == len(state.ring.owners)
+            for peer in _sources(state.ring, partition, is_due=is_due):
                 self._schedule(peer, partition)
         self.schedule_doubted()
         # The changed partitions come first. A move waits for these comparisons, and in its last
@@ -474,20 +479,27 @@ class AntiEntropyScheduler(Mechanism):
     # --- messages and events ----------------------------------------------------------------------
 
     def on_question(self, state: NodeState, peer: bytes, question: Question) -> list[Effect]:
-        """Answer another owner that compares a partition. Its exchange makes a scheduled one
-        superfluous, except in a move or in doubt, where this node has to prove its own copy."""
+        """Answer another owner that compares a partition. Its exchange postpones one that is due
+        here, or replaces it if the roots are equal. But in a move or in doubt, this node has to
+        prove its own copy."""
         ring = state.ring
         peer = NodeId(peer)
         if peer in ring.abroad:
             return self._on_question_from_abroad(peer, question)
-        superfluous = question.partition in state.trees.by_partition
-        superfluous &= question.partition not in state.health.doubt.partitions
-        if superfluous and type(question) is CompareRoot and not ring.is_moving(question.partition):
-            self._scheduled.get(peer, {}).pop(question.partition, None)
-            session = self.sessions.get((peer, question.partition))
+        partition = question.partition
+        may_wait = partition in state.trees.by_partition and not ring.is_moving(partition)
+        may_wait &= partition not in state.health.doubt.partitions
+        if may_wait and type(question) is CompareRoot:
+            was_due = partition in self._scheduled.get(peer, ())
+            self._scheduled.get(peer, {}).pop(partition, None)
+            session = self.sessions.get((peer, partition))
             # Both sides have started. One exchange repairs both: that of the lower id goes on.
             if session is not None and session.at_the_root and peer < state.node_id:
                 self._drop(session)
+                was_due = True
+            if was_due and question.root != state.trees.root(partition):
+                soon = state.clock.monotonic() + limits.EXCHANGE_AGAIN_SECONDS
+                self._compare_later(peer, partition, soon)
         return self.responder.on_question(peer, question)
 
     def _on_question_from_abroad(self, peer: NodeId, question: Question) -> list[Effect]:
@@ -577,24 +589,19 @@ class AntiEntropyScheduler(Mechanism):
         """Schedule the exchanges that are due because of how this one has ended."""
         peer, partition, failed = session.peer, session.partition, session.failed
         now = self.state.clock.monotonic()
-        # A peer that has ``refused`` has no tree yet, and starts an exchange when it has one.
-        # Usually this node can wait for that. But in a move only its own exchange proves its copy,
-        # and with a damaged partition it would refuse the peer's. Then it has to ask again itself.
         moves = self.state.ring.is_moving(partition)
-        must_ask_itself = session.damage or moves
         is_abroad = peer in self.state.ring.abroad
         if session.repaired and not (moves or is_abroad):
             # The other regions may lack what has just been repaired in this one.
             for delegate in self._abroad.delegates(partition):
                 self._compare_later(delegate, partition, now + limits.EXCHANGE_AGAIN_SECONDS)
-        # An owner in another region refuses while it is being repaired.
-        retries = must_ask_itself or is_abroad or not session.refused
-        # After a repair outside a move, compare until the roots are equal. Retry after a failure.
-        if (session.repaired and not moves) or (failed and retries):
+        # After a repair outside a move, compare until the roots are equal. Retry after a failure,
+        # also if the peer has ``refused`` because it has no tree yet.
+        if (session.repaired and not moves) or failed:
             waits = session.refused and moves and not session.damage
             pause = TREE_WAIT_SECONDS if waits else limits.EXCHANGE_AGAIN_SECONDS
             self._compare_later(peer, partition, now + pause)
-        elif session.skipped and must_ask_itself:
+        elif session.skipped and (session.damage or moves):
             # Retry the skipped keys as often as the tree builder retries a damaged partition. The
             # slow round would take a minute, and no owner drives one with a future owner.
             self._compare_later(peer, partition, now + limits.TREE_RETRY_SECONDS_MAX)
@@ -612,11 +619,11 @@ class AntiEntropyScheduler(Mechanism):
         self._startable = True
 
 
-def _sources(ring: RingMap, partition: int, *, everywhere: bool) -> list[NodeId]:
+def _sources(ring: RingMap, partition: int, *, is_due: bool) -> list[NodeId]:
     """The owners with which this node compares a partition because it has changed."""
     move = ring.topology.moves[partition] if ring.topology is not None else None
     # In a move, a future owner compares to prove its copy, so nothing is left to do at the end.
-    # Only a recovery of the ring changes all partitions at once (``everywhere``), without such
-    # proof.
-    compares = everywhere if move is None else is_proving(ring, partition)
+    # A comparison ``is_due`` all the same if it was before, as after a start with an old topology,
+    # or if all partitions have changed at once. Only a recovery does that, without such proof.
+    compares = is_due if move is None else is_proving(ring, partition)
     return ring.other_owners(partition) if compares else []

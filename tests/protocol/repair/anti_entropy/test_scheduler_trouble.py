@@ -160,8 +160,7 @@ def test_poison_and_stamps_of_the_future_are_left_out() -> None:
     assert asker.count("poison_records") == 1
     assert asker.count("clock_drift_refused") == 1
     assert asker.count("exchange_keys_skipped") == 2
-    pair.run(3.0)
-    assert not pair.equal, "there is no hurry: it may come again"
+    assert (peer.me, 3) not in asker.node.anti_entropy._later, "no hurry: it may come again"
     for _ in range(70):
         pair.round(limits.UPKEEP_SECONDS)
     pair.run(3.0)
