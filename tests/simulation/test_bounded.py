@@ -8,6 +8,8 @@ from dynamokv.protocol.extensions.eviction.backpressure import WaitingWrites
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.extensions.feeds.watch.replicas import WatchedReplicas
 from dynamokv.runtime.waiting import needs
+from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.lsm.options import Compression, LSMOptions
 from dynamokv.testing.simulation.bound import SimulatedBound
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play, replay
@@ -23,6 +25,13 @@ CALM = Plan(
     operations_per_second=0.0,
     seconds=1.0,
     aftermath=False,
+)
+
+
+FILES = replace(
+    CALM,
+    engine="lsm",
+    store=LSMOptions(memtable_bytes=16_000, table_bytes=32_000, compression=Compression.NONE),
 )
 
 
@@ -46,6 +55,31 @@ def test_a_store_that_passes_its_bound_is_found(monkeypatch):
     monkeypatch.setattr(WaitingWrites, "hold", lambda *_: None)
     monkeypatch.setattr(SimulatedBound, "measure", lambda _: None)
     assert "times its bound" in found_in(CALM)
+
+
+@pytest.mark.parametrize(
+    ("fault", "changes", "state"),
+    [
+        ("bit rot", {}, "evicted from damaged files"),
+        ("damaged log", {"small_space": True}, "evicted from a small space"),
+        ("join", {"newcomers": 1, "stream_block_bytes": 1024}, "streamed under a size limit"),
+    ],
+)
+def test_bounds_on_files_meet_damage_and_streams(fault, changes, state):
+    plan = replace(FILES, seconds=2.0, families=((fault, 3.0),), **changes)
+    for seed in range(10):
+        outcome = play(replace(plan, seed=seed))
+        assert outcome.findings == []
+        if outcome.happened[state] and outcome.struck[fault]:
+            return
+    pytest.fail(f"no run has reached {state!r}")
+
+
+@pytest.mark.parametrize("small_space", [False, True])
+def test_files_whose_garbage_is_not_purged_are_found(monkeypatch, small_space):
+    monkeypatch.setattr(LSMEngine, "reclaim", lambda _: None)
+    lazy = replace(FILES.store, merge_tables=30)
+    assert "(eviction)" in found_in(replace(FILES, store=lazy, small_space=small_space))
 
 
 def test_a_watcher_that_misses_an_eviction_is_found(monkeypatch):

@@ -7,6 +7,9 @@ from dataclasses import replace
 import pytest
 
 from dynamokv.protocol.coordinator.lost_write import LostPutLookup
+from dynamokv.protocol.worker import WorkerNode
+from dynamokv.wire import messages as m
+from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.presets import CAMPAIGN
 from tests.simulation.campaign.run import play
@@ -46,6 +49,33 @@ def test_a_put_that_is_applied_twice_is_found(monkeypatch):
     monkeypatch.setattr(LostPutLookup, "_may_be_applied", lambda *_: False)
     finding = next(it for outcome in outcomes() for it in outcome.findings)
     assert "has applied" in finding.text
+
+
+def spoiled(reply):
+    """A failed condition passes for met, and a page lacks its first key."""
+    if type(reply) is m.AtomicDone:
+        return reply._replace(applied=True)
+    if type(reply) in (m.Scanned, m.Page):
+        return reply._replace(keys=reply.keys[1:], records=reply.records[1:])
+    return reply
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "state", "rule"),
+    [
+        ("locks", "locks granted to workers", Rule.LOCKS),
+        ("listings", "pages listed by workers", Rule.QUORUM),
+    ],
+)
+def test_the_locks_and_listings_of_workers_are_judged(monkeypatch, name, state, rule):
+    plan = replace(TAKEOVERS, workers=3, direct_calls=False, applications={name: 5}, heals=False)
+    outcome = play(plan)
+    assert outcome.happened[state]
+    assert not outcome.findings
+    reply = WorkerNode._reply
+    monkeypatch.setattr(WorkerNode, "_reply", lambda *it: reply(*it[:-1], spoiled(it[-1])))
+    assert rule in {it.rule for it in play(plan).findings}
 
 
 def test_many_seeds_have_workers_and_direct_calls():

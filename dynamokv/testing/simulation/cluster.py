@@ -22,8 +22,9 @@ import itertools
 from collections.abc import Callable
 from contextlib import suppress
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, cast
 
+from dynamokv.ports import Bounded
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.base.process_state import ProcessState, Settings
@@ -146,13 +147,14 @@ class Cluster:
         machine.table = DictTable(machine.clock)
         process = Process(self, machine, next(self._numbers), engine)
         assert process.committer is not None
-        if machine.bytes_max is not None:
-            assert isinstance(engine, MemoryDisk), "only a disk of rows has a bound"
+        if machine.bytes_max is not None and isinstance(engine, MemoryDisk):
             process.bounded = (
                 SimulatedBound(engine, machine.bytes_max)
                 if machine.other_bytes is None
                 else SimulatedVolume(engine, machine.bytes_max, lambda: machine.other_bytes or 0)
             )
+        elif machine.bytes_max is not None:
+            process.bounded = cast("Bounded", engine)
         core = boot.member(
             known,
             Settings(**given),

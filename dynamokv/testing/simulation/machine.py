@@ -54,7 +54,8 @@ class Machine:
         write_hang, read_hang: hold back the jobs of the committer, and cold reads.
         loop_lag: by how much the rounds of its event loop are late; None if they are punctual.
         settings: the last settings of its processes (``process_state.Settings``).
-        bytes_max: the bound on the store of its next member, which needs a ``MemoryDisk``.
+        bytes_max: the bound on the store of its next member.
+        new_engine: opens a store on files. With ``bytes_max``, it has to give it that bound.
         other_bytes: if set, that bound is a volume's, of which other programs take this much.
         describe: returns the status document that its process sends to clients; by default its
             name.
@@ -96,6 +97,7 @@ class Machine:
         self.table = DictTable(clock)
         self.bytes_max: int | None = None
         self.other_bytes: int | None = None
+        self.new_engine: Callable[..., LSMEngine] = LSMEngine
 
     def open(self) -> tuple[StorageEngine, boot.Remembered]:
         """Open the store. Returns it with what it knows of the node.
@@ -126,7 +128,7 @@ class Machine:
     def _open_engine(self) -> StorageEngine:
         if isinstance(self.disk, MemoryDisk):
             return self.disk
-        return LSMEngine(
+        return self.new_engine(
             DIRECTORY,
             self.options,
             files=self.disk,

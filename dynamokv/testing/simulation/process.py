@@ -45,6 +45,7 @@ from dynamokv.runtime.inspection import stored
 from dynamokv.runtime.waiting.line import WaitingLine
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.testing.disk_faults import Crash
+from dynamokv.testing.simulation.bound import SimulatedBound
 from dynamokv.testing.simulation.cold_disk import ColdDisk, refuse_to_wait
 from dynamokv.testing.simulation.committer import SimulatedCommitter
 from dynamokv.testing.simulation.hang import Hang
@@ -334,7 +335,7 @@ class Process:
         )
 
     def _release(self, released: list[After]) -> None:
-        if self.bounded is not None:
+        if isinstance(self.bounded, SimulatedBound):  # an engine measures itself
             self.bounded.measure()
         self.executor.release(released)
 

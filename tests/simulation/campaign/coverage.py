@@ -26,7 +26,15 @@ from tests.simulation.campaign.inspection import NEW_PLACE, hints_of
 SEEDS_ENOUGH: Final = 1_000
 """A campaign of so many seeds has to reach every state."""
 
+SIZE_LIMIT_STATES: Final = {
+    "evicted from damaged files": "a member makes room in a store that has lost rows",
+    "evicted from a small space": "a member makes room in a store that enforces its bound",
+    "streamed under a size limit": "a stream brings rows to a store with a bound",
+}
+"""Those of ``STATES`` that need a bound on files."""
+
 STATES: Final[dict[str, str]] = {
+    **SIZE_LIMIT_STATES,
     "late_replies": "an answer comes when nobody waits for it any more",
     "hedged_reads": "a read asks one owner more, because an answer is late",
     "delegated get": "one owner answers a member's batch of others' keys",
@@ -105,6 +113,9 @@ STATES: Final[dict[str, str]] = {
     "lost writes left indeterminate": "a worker cannot tell whether a put was applied",
     "direct calls handed over": "the core goes on with a request that was sent past it",
     "lock lost": "a holder loses a lock or an election, and is told",
+    "locks granted to workers": "a process that shares a member gets a lock or an election",
+    "lock lost by a worker": "such a holder loses it, and is told",
+    "pages listed by workers": "a process that shares a member is given a page of a listing",
     "local reads": "a read is answered from the table of a holder of read leases",
     "lent copies": "a lender passes a copy on",
     "reads from a loan": "the copy of a client, or of a member that lacks the key, is judged",

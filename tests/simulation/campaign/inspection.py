@@ -32,7 +32,8 @@ class Noted:
     """``ports.Reader`` of a member that notes what the writes of one step build on.
 
     Attributes:
-        notes: what ``newest`` said last; ``None`` also where it is damaged.
+        notes: what ``newest`` said last; ``None`` also where it is damaged. A read that fails
+            after another one takes that back only if the member gives the record up.
         stagings: the rows of each write, and the records that they replace.
     """
 
@@ -40,7 +41,8 @@ class Noted:
         self.notes: dict[bytes, bytes | None] = {}
         self.stagings: list[tuple[Staged, dict[bytes, bytes | None]]] = []
         self._process = process
-        self._reader = process.state.reader
+        self._reader, store = process.state.reader, process.state.store
+        self._read_for_write, store.read_for_write = store.read_for_write, self._for_write
 
     def __getattr__(self, name: str):
         return getattr(self._reader, name)
@@ -54,8 +56,12 @@ class Noted:
         try:
             return read(key)
         except StorageError:
-            self.notes[key] = None
+            self.notes.setdefault(key, None)
             raise
+
+    def _for_write(self, key: bytes, *, head: bool = False) -> bytes | None:
+        self.notes.pop(key, None)
+        return self._read_for_write(key, head=head)
 
     def newest_head(self, key: bytes) -> bytes | None:
         head = self._read(self._reader.newest_head, key)

@@ -58,8 +58,8 @@ class Plan:
         upgrade: how they get the present release (``upgrades.py``).
         remove_after: the setting of all members, in seconds; with 0, operators remove them.
         leave_on_exit: the setting of all members.
-        bounds: on the stores, in bytes, which the machines take in turn; None is no bound. They
-            need the engine "memory".
+        bounds: on the stores, in bytes, which the machines take in turn; None is no bound.
+        small_space: a bound on files is that of a setting, not of a volume (``size_limits.py``).
         early_evictions: members also evict values that are in use, whatever room they have.
         rate_limit: unless 0, the calls a second that a member allows each bucket of transactions.
         both_paths: the chaos is played again, with and without the fast path of usual requests,
@@ -124,6 +124,7 @@ class Plan:
     remove_after: float = 0.0
     leave_on_exit: bool = False
     bounds: tuple[int | None, ...] = ()
+    small_space: bool = False
     early_evictions: bool = False
     rate_limit: float = 0.0
     values_bytes: int = 32

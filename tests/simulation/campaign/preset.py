@@ -131,6 +131,8 @@ class Preset:
         return tuple(kept.items())
 
     def _applications(self, plan: Plan, due: list[str]) -> dict[str, int]:
+        if plan.bounds and plan.has_files:
+            due = [*due, "cache"]  # nothing else fills them
         users = {
             name: max(counts) if name in due else Random(f"{plan.seed} has {name}").choice(counts)
             for name, counts in self.applications.items()

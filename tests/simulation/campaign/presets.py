@@ -104,6 +104,15 @@ BOUNDS: Final = [
 ]
 """Some fifteen pages fit (``applications/cache.py``)."""
 
+
+def bounded_files(random: Random) -> dict[str, Any]:
+    """The same bounds on files. Pages would compress to nothing, and a log must not fill one."""
+    sizes = {"memtable_bytes": random.choice((4, 16)) * KiB, "table_bytes": 32 * KiB}
+    store = replace(small_store(random), compression=Compression.NONE, **sizes)
+    files = {"engine": "lsm", "store": store, "small_space": random.random() < 0.4}
+    return random.choice(BOUNDS) | files
+
+
 SMALL: Final = {
     "newcomers": 1,
     "partitions": 4,
@@ -142,7 +151,7 @@ CAMPAIGN: Final = Preset(
         # With many, their roots are compared at once.
         "partitions": [1, 2, 2, 4, 4, 4, 4, 8, 8, 32],
         "store": small_store,
-        "bound": BOUNDS + [{}] * 60,
+        "bound": BOUNDS + [bounded_files] * 6 + [{}] * 54,
         "durability": [Durability.FSYNC] * 21 + [*Durability],
         "cold_share": one_in(6, 0.2, 0.0),
         "tree_journal_bytes": one_in(6, 4 * KiB, 0),
@@ -288,6 +297,18 @@ BOUNDED: Final = Preset(
         **dict.fromkeys(("locks", "watches", "touches", "local reads"), one_in(4, 2, 0)),
     },
     rare_states=write_order.RARE_STATES,
+)
+
+BOUNDED_FILES: Final = replace(
+    BOUNDED,
+    layout=BOUNDED.layout
+    | {"bound": bounded_files, "stream_block_bytes": [KiB, 16 * KiB]}
+    | {"tree_check_interval": [1.0, 30.0]},
+    faults=BOUNDED.faults
+    | dict.fromkeys(("full disk", "failing writes", "crash in apply", "damaged log"), 0.1),
+    scales=(0.0, 0.5),
+    featured=("bit rot", "damaged log", "damaged streams", "failing reads", "join", "leave"),
+    rare_states=coverage.SIZE_LIMIT_STATES,
 )
 
 DISKS: Final = Preset(
@@ -714,6 +735,7 @@ PRESETS: Final = {
     ),
     "copies": COPIES,
     "bounded": BOUNDED,
+    "bounded-files": BOUNDED_FILES,
     "disks": DISKS,
     "slow-disks": replace(
         DISKS,

@@ -28,6 +28,7 @@ from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import disk_of
 from tests.simulation.campaign.machines import Machines
 from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.size_limits import follow_space
 from tests.simulation.campaign.trees import wrong_trees
 from tests.simulation.campaign.upgrades import Upgrades
 from tests.simulation.campaign.workload import Workload
@@ -88,6 +89,8 @@ class ProcessManager(Machines):
         self.has_started(process)
         self.workload.meet(process)
         process.committer.may_hang = self.plan.has_stalls
+        if process.bounded and self.plan.has_files:
+            follow_space(process)
         if self.plan.tree_journal_bytes and process.alive:
             self._check_loaded_trees(process)
         if machine not in self.lent and self._is_somebody_else(machine, process):

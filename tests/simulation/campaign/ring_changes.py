@@ -31,6 +31,7 @@ from tests.simulation.campaign.checkers.wishes import Subject, Wish, Wishes
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.process_manager import ProcessManager
+from tests.simulation.campaign.size_limits import limit_files
 
 TEND_SECONDS: Final = 0.5
 
@@ -104,6 +105,8 @@ class RingChanges(ProcessManager):
         if plan.bounds:
             machine.bytes_max = plan.bounds[len(self.machines) % len(plan.bounds)]
             machine.other_bytes = 0 if "crowded disk" in dict(plan.families) else None
+            if machine.bytes_max and plan.has_files:
+                limit_files(machine, machine.bytes_max, is_small_space=plan.small_space)
         elif plan.measures_room:
             machine.bytes_max, machine.other_bytes = VOLUME_BYTES, 0
         machine.commit_latency.set(plan.disk_us * 1_000, plan.disk_us * 1_000)

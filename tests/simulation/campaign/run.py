@@ -52,6 +52,7 @@ from tests.simulation.campaign.outcome import Outcome
 from tests.simulation.campaign.pairs import CHANGES_OF_N
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS, Plan
 from tests.simulation.campaign.quiet_phase import AWAY_SECONDS, PACE_SECONDS, QuietPhase
+from tests.simulation.campaign.size_limits import rare_states_of
 from tests.simulation.campaign.tasks import VirtualForTurn
 from tests.simulation.campaign.trees import differing_owners, small_trees_saved, wrong_trees
 from tests.simulation.campaign.world import World
@@ -94,6 +95,7 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
         no_frame_rejected(),
         patch.object(limits, "RANGE_ROWS_MAX", plan.range_rows),
         patch("dynamokv.runtime.commits.gaps.COST_MIN", 1 / 8),  # one marker makes a gap
+        patch("dynamokv.storage.lsm.space.SAMPLED_BYTES_MIN", 1),  # below any bound of a run
         patch("dynamokv.util.gil.urandom", Random(f"{plan.seed} ids").randbytes),
         patch("dynamokv.api.turns.ForTurn", VirtualForTurn),
         patch("dynamokv.api.atomic.index_builds.STEP_ITEMS", plan.scan_page_items),
@@ -209,6 +211,7 @@ class _Run:
         happened = world.happened + world.workload.happened
         for life in world.process_manager:
             happened.update(life.state.counters)
+            happened.update(rare_states_of(life))
             happened["local reads"] += life.table.hits
         for process in (*world.clients, *world.workers):
             happened.update(process.direct.counters if process.direct else ())

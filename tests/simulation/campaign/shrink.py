@@ -77,7 +77,7 @@ def _fits(plan: Plan) -> bool:
         return False
     if plan.has_regions and plan.n > min(map(plan.sites.count, plan.sites)):
         return False
-    return all(it.fits(plan) for it in plan.kinds) and not (plan.bounds and plan.has_files)
+    return all(it.fits(plan) for it in plan.kinds)
 
 
 def _with(plan: Plan, **changes: Any) -> Plan:

@@ -1,8 +1,8 @@
 """Workers of shared members.
 
-Workers make a part of the calls of the workload, of sessions, gathers and touches, and of the users
-of sets and atomic keys. So all checkers see them. ``checkers/lost_writes.py`` judges what they
-repeat.
+Workers make a part of the calls of the workload, of sessions, gathers, touches and listings, and of
+the users of sets, locks and atomic keys. So all checkers see them. ``checkers/lost_writes.py``
+judges what they repeat.
 
 Rules:
     - A worker has the clocks of its member's machine, and survives all that happens to that member.

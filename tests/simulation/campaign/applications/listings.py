@@ -94,7 +94,7 @@ class Lister:
         self._ask()
 
     def _ask(self) -> None:
-        users = [one for one in self.world.users() if one.ready and not one.paused]
+        users = self.world.callers()
         # An answer is lost with the process that waits for it.
         self._later(2 * self.world.plan.budget_ms / 1_000, self._ask)
         if not users:
@@ -102,7 +102,7 @@ class Lister:
         until = min(
             partition_of(self._start) + self.random.choice(WIDTHS), self.world.plan.partitions
         )
-        turn = self._turn
+        turn, user = self._turn, self.random.choice(users)
         budget_ms = self.world.plan.budget_ms
         request: Message = m.Scan(0, 0, budget_ms, False, self._start, until, b"")
         if content := self.random.choice(CONTENTS):
@@ -110,9 +110,11 @@ class Lister:
 
         def done(reply: Message) -> None:
             if self._turn == turn:
+                is_page = isinstance(reply, m.Scanned | m.Page)
+                self.world.happened["pages listed by workers"] += is_page and user.host is not None
                 self._on_page(reply)
 
-        self.workload.ask(self.random.choice(users), request, done, self.random)
+        self.workload.ask(user, request, done, self.random)
 
     def _on_page(self, reply: Message) -> None:
         if not isinstance(reply, m.Scanned | m.Page):

@@ -98,6 +98,7 @@ class Visit:
     def _on_grant(self) -> None:
         lease, process, token = self.lease, self._scheduler.process, self.lease.token
         self._happened["locks granted"] += 1
+        self._happened["locks granted to workers"] += process.host is not None
         tenure = Tenure(
             process.name,
             token,
@@ -109,6 +110,7 @@ class Visit:
 
     def _on_lost(self, lease: Lease) -> None:
         self._happened["lock lost"] += 1
+        self._happened["lock lost by a worker"] += self._scheduler.process.host is not None
         self._end_tenure()
         lease.loss_handled()
 
@@ -123,7 +125,7 @@ class LockUsers(Application):
     name = "locks"
     users = 3
     evidence = "locks granted"
-    polls = True
+    runs_in_workers = polls = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -149,7 +151,7 @@ class LockUsers(Application):
         if not self._promised:
             return
         for name in NAMES:
-            visit = self._visit(self.random.choice(self.world.users()), name, _Lock)
+            visit = self._visit(self.random.choice(self.processes()), name, _Lock)
             visit.lease.acquire(FREE_SECONDS, visit.result)
             self.world.cluster.run_until(visit.result.done, 2 * FREE_SECONDS)
             if (result := visit.result.wait()) is not True:
@@ -174,7 +176,7 @@ class LockUsers(Application):
 
     def _ask(self) -> None:
         random = self.random
-        processes = [one for one in self.world.users() if one.ready and not one.paused]
+        processes = [one for one in self.processes() if one.ready and not one.paused]
         if not processes:
             self._rest()
             return

@@ -89,6 +89,7 @@ class CrowdedDisk(Family):
 
     name = "crowded disk"
     needs = ("bounds",)
+    shuns = ("has_files",)  # those meet a full disk
 
     def strike(self) -> bool:
         """Fill one."""

@@ -196,6 +196,7 @@ class DamagedStreams(Change):
 
     name = "damaged streams"
     needs = ("stream_block_bytes", "has_files")
+    shuns = ("small_space",)
     beside = ("join",)
 
     def begin(self) -> None:
