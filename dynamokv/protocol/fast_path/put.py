@@ -76,7 +76,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         return None
 
     put = FastPut(state, origin, request, keys, owners, size)
-    if request.level in SLOPPY:
+    if request.level in SLOPPY and request.sloppy:
         put.turn = silent_at(state, put.deadline, others)  # Then fallback members are asked.
     # Each key's stored record is read. Its version is the record that replaces it, with the
     # causal context for the caller.

@@ -212,6 +212,18 @@ def test_a_deadline_on_the_fast_path_ends_the_idle_time() -> None:
         assert lone.state.deadlines.idle_until == operation.turn
 
 
+@pytest.mark.parametrize("sloppy", [False, True])
+def test_only_a_put_that_takes_fallbacks_has_a_timer_for_them(sloppy: bool) -> None:
+    """A strict put at a sloppy level woke its member for nothing, unlike on the general path."""
+    lone = SingleNode(fast_path=True)
+    lone.state.peers.slow.clear()
+    lone.state.peers.returned.clear()
+    lone.put(level=Consistency.SLOPPY_QUORUM, sloppy=sloppy, budget_ms=5_000)
+    [put] = lone.node.pending.operations.values()
+    assert type(put) is FastPut
+    assert (put.turn < put.deadline) == sloppy
+
+
 def test_a_put_with_a_context_is_fast_unless_it_is_refused():
     lone = SingleNode()
     lone.state.peers.slow.clear()
