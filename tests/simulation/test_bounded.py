@@ -82,6 +82,10 @@ def test_files_whose_garbage_is_not_purged_are_found(monkeypatch, small_space):
     assert "(eviction)" in found_in(replace(FILES, store=lazy, small_space=small_space))
 
 
+def test_no_eviction_is_demanded_of_owners_without_a_bound():
+    assert found_in(replace(CALM, n=1, bounds=(None,))) == ""
+
+
 def test_a_watcher_that_misses_an_eviction_is_found(monkeypatch):
     monkeypatch.setattr(WatchedReplicas, "on_changed", lambda *_: [])
     assert "a watcher of an evicted key shows [True]" in found_in(CALM)

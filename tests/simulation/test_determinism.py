@@ -10,6 +10,8 @@ from functools import cache
 import pytest
 
 from tests.documents import ROOT
+from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.run import play
 
 pytestmark = pytest.mark.slow
 
@@ -38,6 +40,12 @@ def fingerprints(python: str, hash_seed: str, seeds: tuple[int, ...] = SEEDS) ->
 
 def test_a_run_depends_on_no_hash_seed_and_no_earlier_run() -> None:
     assert fingerprints(sys.executable, "1") == fingerprints(sys.executable, "2", SEEDS[::-1])
+
+
+def test_a_run_is_the_same_again_in_one_process() -> None:
+    """Only the first run sampled the keys beside an empty range, which a process does once."""
+    plan = Plan(seed=0, seconds=2.0, applications={"ordered buckets": 4}, heals=False)
+    assert play(plan).fingerprint == play(plan).fingerprint
 
 
 @pytest.mark.skipif(

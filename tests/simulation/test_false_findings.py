@@ -15,10 +15,12 @@ from dataclasses import replace
 
 import pytest
 
+from dynamokv.causality.vector_clock import FLOOR
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import replay
 from tests.simulation.campaign.world import World
+from tests.simulation.histories import ROW, A, B, Story, made_up, token_of_read
 
 SPLIT_WITH_WRONG_CLOCKS = Plan(
     seed=191487158,
@@ -256,3 +258,15 @@ def test_a_sloppy_write_may_fail_if_its_side_refuses_its_timestamp() -> None:
 def test_a_read_may_miss_a_sloppy_write_whose_timestamp_the_owners_refused() -> None:
     """A fallback member took it in their place, and they still had to know it."""
     replay(replace(SPLIT_WITH_WRONG_CLOCKS, read_lease=0.25, begins_with_leases=True))
+
+
+def test_a_write_that_only_a_client_knew_is_not_erased_by_an_earlier_floor():
+    """Its member was removed behind a cut, and the owners have raised a floor without it."""
+    story = Story(durable=False)
+    lost = story.put(A, 5, b"lost")
+    story.history.of(ROW).give(token := token_of_read(lost), story.history.of(ROW).seen(lost).known)
+    story.minted(b"first", first := made_up({FLOOR: 10, B: 11}, (B, 11, b"first")))
+    both = made_up({FLOOR: 10, B: 12}, (B, 11, b"first"), (B, 12, b"second"))
+    story.minted(b"second", both, first, token)
+    story.history.stored(ROW, None, first)
+    assert story.broken == []

@@ -16,7 +16,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from dynamokv.api.calls import Call, Scope
+from dynamokv.api.calls import Call, Lookups, Scope
 from dynamokv.api.scopes import keeping_indexes
 from dynamokv.api.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError
@@ -51,7 +51,7 @@ class Host:
         self.process = process
         self.scheduler = PausingScheduler(LockedCluster(world.cluster), process)
         self.scope = keeping_indexes(
-            Scope(budget_ms=world.plan.budget_ms, clock=process.clock, copies={})
+            Scope(budget_ms=world.plan.budget_ms, clock=process.clock, copies={}, lookups=Lookups())
         )
         self.awake_since_ns = world.now_ns
         self.on_tick: list[Callable[[], None]] = []

@@ -121,6 +121,7 @@ class KeyHistory:
         self.evicted_at: list[tuple[int, int]] = []
         self._lines: dict[Actor, _Line] = {}
         self.floors: dict[int, int] = {}
+        self._below_later = 0
         self._given: dict[bytes, int] = {}
         self._seen: dict[bytes, Seen] = {}
 
@@ -140,9 +141,14 @@ class KeyHistory:
                     bits |= line.known[at - 1]
         return bits
 
-    def raise_floor(self, floor: int, known: int) -> None:
-        """A write has this floor, and its makers knew these writes."""
+    def raise_floor(self, floor: int, known: int, told_only: int) -> None:
+        """A write has this floor, and its makers knew these writes.
+
+        A client may know one that was lost with a removed member, and so is news to an older floor.
+        Its write replaces that one, and the earlier records with that floor have not erased it.
+        """
         below = sum(it.bit for it in self.minted if it.version.dot.time <= floor)
+        self._below_later |= told_only & below & ~self.floors.get(floor, -1)
         self.floors[floor] = self.floors.get(floor, 0) | known & below
         self._seen.clear()
 
@@ -188,6 +194,7 @@ class KeyHistory:
         versions, context = records.decode(record)
         known, present, removed = self._below_floor(context), 0, 0
         replaced = reduce(or_, [it.saw for it in self.minted if it.bit & known], 0) if known else 0
+        replaced |= known & self._below_later
         for actor, time in context.items():
             line = self._lines.get(actor)
             if line is not None:

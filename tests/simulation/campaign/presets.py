@@ -151,7 +151,7 @@ CAMPAIGN: Final = Preset(
         # With many, their roots are compared at once.
         "partitions": [1, 2, 2, 4, 4, 4, 4, 8, 8, 32],
         "store": small_store,
-        "bound": BOUNDS + [bounded_files] * 6 + [{}] * 54,
+        "bound": BOUNDS + [bounded_files] * 4 + [{}] * 56,
         "durability": [Durability.FSYNC] * 21 + [*Durability],
         "cold_share": one_in(6, 0.2, 0.0),
         "tree_journal_bytes": one_in(6, 4 * KiB, 0),

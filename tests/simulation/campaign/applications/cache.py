@@ -218,6 +218,9 @@ class CacheUsers(Application):
     def _push_out(self) -> None:
         """Watch a page of each kind, and write others until both are evicted."""
         host, cluster = self._host(), self.world.cluster
+        owners = [self.world.owners_of(name(b"", WATCHED))[1] for name in (name_of, atomic_name)]
+        if not all(any(it.bounded for it in some) for some in owners):
+            return  # members without a bound evict nothing
         if not all(self._demand(WATCHED, is_atomic=it) for it in (False, True)):
             return
         watches = [_Watch(host, kind(self, WATCHED)) for kind in (Ordinary, Atomic)]
