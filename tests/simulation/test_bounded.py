@@ -8,7 +8,6 @@ from dynamokv.protocol.extensions.eviction.backpressure import WaitingWrites
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.extensions.feeds.watch.replicas import WatchedReplicas
 from dynamokv.runtime.waiting import needs
-from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import Compression, LSMOptions
 from dynamokv.testing.simulation.bound import SimulatedBound
 from tests.simulation.campaign.plan import Plan
@@ -76,10 +75,9 @@ def test_bounds_on_files_meet_damage_and_streams(fault, changes, state):
 
 
 @pytest.mark.parametrize("small_space", [False, True])
-def test_files_whose_garbage_is_not_purged_are_found(monkeypatch, small_space):
-    monkeypatch.setattr(LSMEngine, "reclaim", lambda _: None)
-    lazy = replace(FILES.store, merge_tables=30)
-    assert "(eviction)" in found_in(replace(FILES, store=lazy, small_space=small_space))
+def test_files_from_which_nothing_is_evicted_are_found(monkeypatch, small_space):
+    monkeypatch.setattr(Evictor, "wake", lambda *_, **__: None)
+    assert "a marked write fails" in found_in(replace(FILES, small_space=small_space))
 
 
 def test_no_eviction_is_demanded_of_owners_without_a_bound():
