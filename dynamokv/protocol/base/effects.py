@@ -575,7 +575,10 @@ class Requeue(NamedTuple):
 
 
 class WaitCondition:
-    """What a deferred message waits for."""
+    """What a deferred message waits for. Those with the same ``resource`` take turns, so only the
+    first is asked often."""
+
+    resource: object = None
 
     def may_go(self) -> bool:
         """Asked again and again, while no earlier message holds this one up. If it is true, the
@@ -587,7 +590,7 @@ class WaitCondition:
 
 
 class Defer(NamedTuple):
-    """Let a message wait, for which nothing has been done yet. The runtime keeps the later writes
+    """Let a message wait, for which nothing has been done yet. The runtime keeps the later puts
     of its keys behind it, and sees to its timeout and its cancellation."""
 
     origin: Origin

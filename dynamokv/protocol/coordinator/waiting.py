@@ -67,7 +67,8 @@ class _ForMemory(WaitCondition):
     def __init__(
         self, large: LargeRecords, origin: Origin, size_bytes: int, on_turn: Callable[[], object]
     ) -> None:
-        self._large, self._origin = large, origin
+        self.resource = self._large = large
+        self._origin = origin
         self._size_bytes, self._on_turn = size_bytes, on_turn
         large.add_waiting(1)
 

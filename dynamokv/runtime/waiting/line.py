@@ -5,10 +5,11 @@ timeouts and cancellation. To the core, a message has only spent longer in the n
 does no I/O, so the simulator runs it too.
 
 Rules:
-    - The callers' writes of one key reach the core in their order of arrival. A write keeps its
-      place until the core has taken it, whatever it waits for meanwhile.
+    - The puts and deletes of one key reach the core in their order of arrival. Each keeps its place
+      until the core has taken it, whatever it waits for meanwhile. Atomic writes need no place,
+      because their caller sends one at a time (``calls/write_order.py``).
     - A message that waits for the disk also holds up all others for its rows, except that a read of
-      cached rows overtakes other reads. So do the messages that it holds up.
+      cached rows overtakes other reads. So does one that it holds up, unless that is a later put.
     - A barrier (``protocol/coordinator/lost_write.py``) stays behind all earlier writes. Lease
       grants, tombstone rounds and high-water marks stay behind those of their sender that wait for
       the disk.
@@ -19,7 +20,7 @@ Rules:
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from heapq import heappop, heappush
@@ -40,10 +41,9 @@ from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import Trait, code_if_applied, having, is_repeated_write
 
 FOR_DISK_BYTES_MAX: Final = 16 * MiB
-OTHER_BYTES_MAX: Final = 128 * MiB
 ENTRY_BYTES: Final = 512
-"""Memory of the messages that wait for the disk, of the others, and what each message and key adds
-to its size."""
+"""Memory of the messages that wait for the disk, and what each message and key adds to its size.
+The other messages of peers may take ``in_flight_bytes_max``."""
 
 WAITING_SHARE: Final = 0.8
 """The share of its timeout for which a message may wait. A write that began later might time out,
@@ -75,8 +75,9 @@ class WaitingMessage:
     Attributes:
         number: of its arrival.
         event: ``None`` if the rate limits have yet to see it.
-        keys: its rows. ``names``: its keys, if it is a caller's write.
+        keys: its rows. ``names``: its keys, if it is a put or a delete.
         waits: all that it has met. The last one is open.
+        resources: that of its open wait, if the core has deferred it.
         missed: the cold rows at which its attempts have ended.
         is_cold: it waits for the disk, or behind a message that does.
     """
@@ -94,7 +95,13 @@ class WaitingMessage:
     budget_ms: float
     waits: list[e.WaitCondition] = field(default_factory=list)
     missed: list[bytes] = field(default_factory=list)
+    resources: Sequence[Hashable] = ()
     is_cold: bool = False
+
+    @property
+    def charged_bytes(self) -> int:
+        """A call of this process that waits in place of its caller takes no further memory."""
+        return self.size_bytes if self.is_cold or self.peer != e.LOCAL else 0
 
 
 class ColdRows(Protocol):
@@ -109,17 +116,17 @@ class ColdRows(Protocol):
     def on_tick(self) -> None: ...
 
 
-class _Queues(dict[bytes, OrderedDict[int, None]]):
+class _Queues(dict[Hashable, OrderedDict[int, None]]):
     """For each key, the numbers of those who wait for it."""
 
-    def join(self, number: int, keys: Sequence[bytes]) -> None:
+    def join(self, number: int, keys: Sequence[Hashable]) -> None:
         for key in keys:
             self.setdefault(key, OrderedDict())[number] = None
 
-    def is_first(self, number: int, keys: Sequence[bytes]) -> bool:
+    def is_first(self, number: int, keys: Sequence[Hashable]) -> bool:
         return all(next(iter(self[key])) == number for key in keys)
 
-    def leave(self, number: int, keys: Sequence[bytes]) -> list[int]:
+    def leave(self, number: int, keys: Sequence[Hashable]) -> list[int]:
         """Returns those who are first now."""
         for key in keys:
             del self[key][number]
@@ -151,11 +158,11 @@ class WaitingLine:
         self.waiters: dict[int, WaitingMessage] = {}
         self._numbers = count()
         self._by_ticket: dict[int, WaitingMessage] = {}
-        self._calls = _Queues()  # callers' writes, by name
+        self._calls = _Queues()  # puts and deletes, by name
         self._cold, self._cold_writes = _Queues(), _Queues()  # by row
         self._bytes: Counter[bool] = Counter()  # by ``is_cold``
         self._barriers: set[int] = set()
-        self._polled: set[int] = set()  # those that the core has deferred
+        self._deferred = _Queues()  # by resource
         self._candidates: list[int] = []  # a heap of those whose turn may have come
         self._timers: set[Callable[[], None]] = set()
         executor.line, executor.held = self, self.waiters
@@ -259,7 +266,8 @@ class WaitingLine:
         waiter.event = _again(*defer.origin)
         waiter.waits.append(wait)
         self._set_cold(waiter, is_cold=False)
-        self._polled.add(waiter.number)
+        waiter.resources = [wait.resource or wait]
+        self._deferred.join(waiter.number, waiter.resources)
         self._soon(0, self._poll)
 
     def _add(
@@ -280,11 +288,12 @@ class WaitingLine:
             since=self._state.clock.monotonic(),
             budget_ms=getattr(message, "budget_ms", 0) or inf,
         )
-        if self._bytes[is_cold] >= (FOR_DISK_BYTES_MAX if is_cold else OTHER_BYTES_MAX):
+        bytes_max = FOR_DISK_BYTES_MAX if is_cold else self._state.settings.in_flight_bytes_max
+        if self._bytes[is_cold] >= bytes_max and (is_cold or peer != e.LOCAL):
             self._refuse(waiter, _FOR_DISK if is_cold else _FOR_MEMORY)
             return None
         self.waiters[waiter.number] = waiter
-        self._bytes[False] += waiter.size_bytes
+        self._bytes[False] += waiter.charged_bytes
         self._calls.join(waiter.number, waiter.names)
         self._set_cold(waiter, is_cold=is_cold)
         if peer == e.LOCAL:
@@ -298,9 +307,9 @@ class WaitingLine:
         """Let it join or leave the queues of its rows."""
         if is_cold == waiter.is_cold:
             return
+        self._bytes[not is_cold] -= waiter.charged_bytes
         waiter.is_cold = is_cold
-        self._bytes[is_cold] += waiter.size_bytes
-        self._bytes[not is_cold] -= waiter.size_bytes
+        self._bytes[is_cold] += waiter.charged_bytes
         for queues in (self._cold, self._cold_writes) if waiter.writes else (self._cold,):
             if is_cold:
                 queues.join(waiter.number, waiter.keys)
@@ -336,7 +345,7 @@ class WaitingLine:
 
     def _finish(self, waiter: WaitingMessage) -> None:
         """Deliver a message with the time that it has left, or refuse it if that is too little."""
-        self._polled.discard(waiter.number)
+        self._end_deferral(waiter)
         try:
             effects = None if self._is_late(waiter) else self._deliver(waiter)
         except WouldBlock as miss:
@@ -381,12 +390,16 @@ class WaitingLine:
     def _is_late(self, waiter: WaitingMessage) -> bool:
         return self._waited_ms(waiter) >= WAITING_SHARE * waiter.budget_ms
 
+    def _end_deferral(self, waiter: WaitingMessage) -> None:
+        self._consider(*self._deferred.leave(waiter.number, waiter.resources))
+        waiter.resources = ()
+
     def _remove(self, waiter: WaitingMessage) -> None:
         del self.waiters[number := waiter.number]
         self._set_cold(waiter, is_cold=False)
-        self._bytes[False] -= waiter.size_bytes
+        self._bytes[False] -= waiter.charged_bytes
         self._barriers.discard(number)
-        self._polled.discard(number)
+        self._end_deferral(waiter)
         if waiter.peer == e.LOCAL:
             self._by_ticket.pop(waiter.ticket, None)
         self._consider(*self._calls.leave(number, waiter.names))
@@ -421,9 +434,9 @@ class WaitingLine:
 
     def _poll(self) -> None:
         self._timers.remove(self._poll)
-        self._consider(*self._polled)
+        self._consider(*[next(iter(it)) for it in self._deferred.values()])
         self._deliver_due()
-        if self._polled:
+        if self._deferred:
             self._soon(POLL_SECONDS, self._poll)
 
     def _sweep(self) -> None:

@@ -8,7 +8,6 @@ from typing import Any, Final
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import blocks, marks, read_leases, regions, rounds
-from dynamokv.wire.messages.submissions import Submit
 from dynamokv.wire.schema import Trait, having, is_write
 from dynamokv.wire.stored.keys import hint_row, is_barrier_row
 
@@ -44,9 +43,9 @@ def writes(message: Any) -> bool:
 
 
 def names_written(message: Any) -> Sequence[bytes]:
-    """The keys that a caller's write changes; none for any other message."""
-    is_call = type(message) is Submit or (type(message) in _BY_NAMES and is_write(message))
-    return message.names if is_call else ()
+    """The keys of a put or a delete; none for any other message. An eviction of an atomic key must
+    not wait behind a write for which it makes room."""
+    return message.names if type(message) is m.PutRequest else ()
 
 
 def is_barrier(write: Any, keys: Sequence[bytes]) -> bool:

@@ -12,7 +12,11 @@ from tests.runtime.cold_reads.test_gate import BARRIER, PEER, A, B, Lone, get, p
 class Door(e.WaitCondition):
     is_open = has_ended = False
 
+    def __init__(self, resource=None):
+        self.resource, self.asked = resource, 0
+
     def may_go(self):
+        self.asked += 1
         return self.is_open
 
     def end(self):
@@ -99,10 +103,24 @@ def test_a_wait_ends_with_its_request(lone, how):
     assert getattr(lone.process.replies.get(1), "code", None) == code
 
 
-def test_beyond_the_bound_a_write_is_refused_and_overtakes_none(lone, monkeypatch):
-    monkeypatch.setattr(line, "OTHER_BYTES_MAX", 1)
-    lone.defer(put(B))
+def test_beyond_the_bound_a_peers_write_is_refused_and_overtakes_none(lone):
+    size_bytes = lone.process.state.settings.in_flight_bytes_max
+    [door] = lone.defer(put(B)._replace(values=[bytes(size_bytes)]), peer=PEER)
+    lone.send(put(B), peer=PEER)
+    [refused] = lone.defer(put(A), peer=PEER)
     lone.send(put(B))
-    [refused] = lone.defer(put(A))
-    assert [lone.process.replies[it].code for it in (2, 3)] == [m.FailedCode.OVERLOADED] * 2
-    assert (lone.served, refused.has_ended) == ([], True)
+    assert (lone.process.state.counters["overloaded_bytes"], refused.has_ended) == (2, True)
+    lone.open(door)
+    assert lone.served == [1, 4]
+
+
+def test_of_those_that_take_turns_only_the_first_is_polled(lone):
+    lone.doors = {it: [Door("memory")] for it in range(1, 101)}
+    doors = [door for [door] in lone.doors.values()]
+    lone.send(*[get(B)] * len(doors))
+    lone.cluster.run(4 * line.POLL_SECONDS)
+    assert [bool(it.asked) for it in doors] == [True] + [False] * 99
+    for door in doors:
+        door.is_open = True
+    lone.cluster.run(line.POLL_SECONDS)
+    assert lone.served == [*range(1, 101)]

@@ -30,7 +30,7 @@ HOT_KEYS = (
     *(Mutant(name, edit, "hot-keys") for name, edit in _EDITS.items()),
     Mutant(
         "a write overtakes one of its key that waits for room",
-        Edit("dynamokv.runtime.waiting.needs:names_written", "if is_call", "if False"),
+        Edit("dynamokv.runtime.waiting.needs:names_written", "message.names if", "() if"),
         "bounded",
     ),
     Mutant(

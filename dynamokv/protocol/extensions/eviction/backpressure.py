@@ -97,7 +97,7 @@ class WaitingWrites:
 
     Attributes:
         writes: those that wait for it, oldest first.
-        released: the origins of those that have waited, and do not wait again.
+        released: the origins of those that have waited, and pass when they come again.
     """
 
     def __init__(
@@ -127,6 +127,7 @@ class WaitingWrites:
         """Let a message of ``WRITES`` wait, or refuse it. ``None`` if it may go on."""
         state, evictor, size_bytes = self._state, self._evictor, message_bytes(message)
         if origin in self.released:
+            self.released.remove(origin)
             return self._admit(origin, message, size_bytes)
         if size_bytes >= LARGE_BYTES_MIN:
             refusal = self._refuse_oversized(origin, message)

@@ -100,6 +100,15 @@ def test_no_write_overtakes_one_of_its_key_that_waits_but_reads_do(via):
     assert cache.get("page") == cache.value("page", 10)
 
 
+def test_an_eviction_of_another_member_overtakes_an_atomic_write_that_waits():
+    cache = stuck(bounds=(BYTES_MAX,), n=1)
+    cache.is_atomic = True
+    cache.put("page", 10)
+    waiting = cache.first.request(cache.writing("page", BYTES_MAX // 4))
+    assert cache.ask(cache.writing("page")._replace(content=b"")).applied
+    assert waiting not in cache.first.replies
+
+
 def test_a_write_that_was_given_up_is_not_applied_later():
     cache = stuck(bounds=(BYTES_MAX,), n=1)
     cache.first.forget(cache.first.request(cache.writing("large", BYTES_MAX // 4)))
