@@ -29,6 +29,9 @@ PASSES: Final = 5
 REPEATS_MAX: Final = 8
 """Further runs of a seed whose pairs have not met."""
 
+DAMAGE_FACTOR: Final = 6
+"""Damage is this much likelier beside a bound on files. Both are rare, and would seldom meet."""
+
 LAYOUTS_MAX: Final = 1_000
 """One of these has what the featured fault needs."""
 
@@ -116,10 +119,12 @@ class Preset:
     def _families(self, plan: Plan, featured: list[str]) -> tuple[tuple[str, float], ...]:
         """Of two faults that clash, the rarer one stays."""
         scale = Random(f"{plan.seed} scale").choice(self.scales)
+        more = DAMAGE_FACTOR if plan.bounds and plan.has_files else 1
+        scales = {name: scale * (more if FAMILIES[name].damages else 1) for name in self.faults}
         drawn = [
             name
             for name, share in sorted(self.faults.items(), key=lambda it: it[1])
-            if share == 1.0 or Random(f"{plan.seed} draws {name}").random() < share * scale
+            if share == 1.0 or Random(f"{plan.seed} draws {name}").random() < share * scales[name]
         ]
         kept: dict[str, float] = {}
         for name in (*featured, *drawn):
