@@ -159,7 +159,9 @@ class ChangeOfN:
             return []
         if self._verdict_epoch <= want.since < state.ring.epoch:
             want = want._replace(since=state.ring.epoch)
-        return self.on_request(leader, want) if leader == state.node_id else [Send(leader, want)]
+        if leader == state.node_id:
+            return self.on_request(leader, want)
+        return [Send(leader, want)] if state.features.supports(leader, Feature.CHANGE_OF_N) else []
 
     def on_request(self, peer: bytes, want: WantN) -> list[Effect]:
         """As the leader: have the voters agree on a verdict for this ``n``."""

@@ -94,6 +94,14 @@ def test_n_cannot_change_under_a_leader_that_would_not_understand_the_request():
     assert type(reply(call(lone, 3))) is m.StatusReply
 
 
+def test_a_leader_is_asked_only_once_its_release_is_known():
+    lone = member(record=EARLIER)
+    level = lone.state.features.levels.pop(LEADER)
+    assert not sent(m.WantN, call(lone, 3))
+    lone.state.features.levels[LEADER] = level
+    assert sent(m.WantN, lone.after(UPKEEP_SECONDS))
+
+
 def test_only_the_second_grant_of_a_leader_of_0_8_counts():
     lone = member(peer_level=18)
     asked_again = grant(lone, call(lone, 3), RING)
