@@ -260,6 +260,13 @@ def test_a_read_may_miss_a_sloppy_write_whose_timestamp_the_owners_refused() -> 
     replay(replace(SPLIT_WITH_WRONG_CLOCKS, read_lease=0.25, begins_with_leases=True))
 
 
+@pytest.mark.slow
+def test_a_second_region_needs_no_more_copies_than_the_first_has():
+    families = (("added region", 0.7), ("change of n", 2.0))
+    idle = {"clients": 0, "hot_keys": 1, "cold_keys": 0, "operations_per_second": 0.0}
+    replay(Plan(seed=472, members=5, n=2, sites="aaabb", seconds=0.5, families=families, **idle))
+
+
 def test_a_write_that_only_a_client_knew_is_not_erased_by_an_earlier_floor():
     """Its member was removed behind a cut, and the owners have raised a floor without it."""
     story = Story(durable=False)

@@ -98,6 +98,13 @@ class NChanges(RegionChanges):
             )
             for region in map(self.region_of.__getitem__, staying)
         }
+        # No region gets more extra copies than the first.
+        if first := record.regions and wanted.get(record.regions[0]):
+            least, most = max(SAFE_COPIES, first[0]), max(SAFE_COPIES, first[-1])
+            wanted = {
+                region: range(min(its[0], least), min(its[-1], most) + 1)
+                for region, its in wanted.items()
+            }
 
         def is_finished(owners: tuple[NodeId, ...]) -> bool:
             has = Counter(map(self.region_of.__getitem__, owners))

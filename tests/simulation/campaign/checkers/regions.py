@@ -99,9 +99,7 @@ class RegionChecks:
             self._read_at_all_levels()
 
     def _short_partitions(self) -> list[int]:
-        record = self._world.record()
-        wanted = {it: min(size, record.n) for it, size in self._by_region(record.region_of).items()}
-        return [at for at, owners in enumerate(record.owners) if self._by_region(owners) != wanted]
+        return self._world.unfinished(self._world.record())
 
     def _read_at_all_levels(self) -> None:
         world = self._world
