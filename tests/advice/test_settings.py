@@ -110,7 +110,7 @@ def test_the_settings_that_are_offered_for_a_guess_are_accepted(guess):
         assert NodeConfig.load(**{name: value}, **needed) != NodeConfig.load(**needed)
 
 
-@pytest.mark.parametrize("wrong", [7, "", "hunter2", dynamokv.public_key(SECRET)])
+@pytest.mark.parametrize("wrong", [7, "", "hunter2", dynamokv.public_key(SECRET)], ids=range(4))
 def test_what_the_named_command_prints_is_a_secret(wrong, printed):
     command = said(refusal(NodeConfig.load, secret=wrong), r"(?:dynamokv|that) (\w+)")
     assert NodeConfig.load(secret=printed([command])).has_keys

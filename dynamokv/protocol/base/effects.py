@@ -16,6 +16,7 @@ repaired. An *actor* id stands for a member in vector clocks.
 
 from __future__ import annotations
 
+import abc
 from collections.abc import Collection, Sequence
 from typing import Any, Final, TypeAlias
 
@@ -574,18 +575,18 @@ class Requeue(NamedTuple):
     event: Received | Request | StandIn
 
 
-class WaitCondition:
+class WaitCondition(abc.ABC):
     """What a deferred message waits for. Those with the same ``resource`` take turns, so only the
     first is asked often."""
 
     resource: object = None
 
+    @abc.abstractmethod
     def may_go(self) -> bool:
         """Asked again and again, while no earlier message holds this one up. If it is true, the
         message is routed anew at once."""
-        raise NotImplementedError
 
-    def end(self) -> None:
+    def end(self) -> None:  # noqa: B027
         """The message waits no more: it was served, refused or cancelled."""
 
 

@@ -88,6 +88,14 @@ def test_a_write_waits_for_a_part_of_its_time_only():
     assert type(cache.first.replies[ticket]) is m.PutDone
 
 
+def test_no_write_waits_for_room_in_a_member_that_closes():
+    cache = stuck(bounds=(BYTES_MAX,), n=1)
+    ticket = cache.first.request(cache.writing("large", BYTES_MAX // 4))
+    cache.first.state.health.closing = True
+    cache.run(WAIT_SECONDS_MAX / 2)
+    assert ticket in cache.first.replies
+
+
 @pytest.mark.parametrize("via", [0, 1], ids=["own", "of a client"])
 def test_no_write_overtakes_one_of_its_key_that_waits_but_reads_do(via):
     cache = stuck(bounds=(BYTES_MAX,), n=1)

@@ -389,6 +389,21 @@ def test_a_proposal_that_starts_again_is_recognised() -> None:
     assert one.held().content == atomic.integer(2)
 
 
+def test_a_large_record_is_charged_until_the_last_round_has_ended() -> None:
+    one = Coordinator()
+    one.put(write(bytes(70_000)))
+    large = one.state.load.large_records
+    proposal = sent(Accept, one.ask(write()))[one.peers[0]]
+    one.durable()
+    prepare = prepare_in(one.refresh(one.peers[0], proposal.id, renewed(one.topology)))
+    assert [*large.held] == [prepare.id] != [proposal.id]
+    one.durable()
+    again = sent(Accept, one.agree(prepare.id))[one.peers[0]]
+    one.durable()
+    assert done_in(one.accept(again.id)).applied
+    assert not large.held
+
+
 def test_while_a_key_moves_old_and_new_owners_decide() -> None:
     """Each group alone could decide something else: those that have not heard of the move, and
     those for which it has ended."""
