@@ -87,6 +87,8 @@ class Family:
             return False  # a voter that forgets may help to choose two records
         if plan.in_memory and not cls.spares_sites:
             return False  # such a member loses all with its process, or is soon removed
+        if cls.damages and plan.copies == 1:
+            return False  # the only copy waits for ``abandon``, which no operator of a run calls
         is_set = partial(getattr, plan)
         return all(map(is_set, cls.needs)) and not any(map(is_set, cls.shuns))
 

@@ -207,6 +207,7 @@ class _User:
         self._watcher: Any = None
         self._seen: StateMark | None = None
         self._began_ns = self._leaves_ns = 0
+        self._has_record = True
         self._ticks: list[tuple[float, int]] = []
         budget = self._world.plan.budget_ms / 1_000
         self._patience_ns = nanoseconds(SILENCE_SECONDS + budget * (1 + key.reads))
@@ -221,7 +222,7 @@ class _User:
         self.host, self._leaves_ns = host, now_ns + nanoseconds(random.choice(STAYS))
         self._watcher = self.key.watcher(host.scheduler, self.key.scope(host), self.key.key)
         self._seen = random.choice((None, self._seen))
-        self._ticks = []
+        self._ticks, self._has_record = [], True
         host.tick(self._while_waiting)
         self._begin()
 
@@ -296,7 +297,10 @@ class _User:
         is_idle = any(it.task._sleeps and not it.has_news for it in callers)
         # A caller also sleeps between two attempts to read an atomic key.
         is_read = not self.key.reads or (watcher._read and watcher._read[0] is watcher._latest)
-        if watcher._latest and is_idle and is_read:
+        # And once, for less than a tick, before it believes that a record is gone.
+        had_record = self._has_record
+        self._has_record = not watcher._latest or bool(watcher._latest[0])
+        if watcher._latest and is_idle and is_read and (self._has_record or not had_record):
             confirmed = watcher._keys._names[watcher._name]._present.confirmed - DRIFT_SECONDS
             if due := [at_ns for seconds, at_ns in self._ticks if seconds < confirmed]:
                 self._world.happened["confirmed watches"] += 1

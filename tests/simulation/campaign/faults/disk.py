@@ -17,7 +17,6 @@ from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.inspection import disk_of
 
 if TYPE_CHECKING:
-    from tests.simulation.campaign.plan import Plan
     from tests.simulation.campaign.world import World
 
 
@@ -253,12 +252,6 @@ class BitRot(Family):
     lossy = True
     damages = True
     period_seconds = 3.0
-
-    @classmethod
-    def fits(cls, plan: Plan) -> bool:
-        """A full cache has its rows in tables. Damage to their only copy waits for a restore or for
-        ``abandon``, which no operator of a run makes."""
-        return super().fits(plan) and not (plan.bounds and plan.copies == 1)
 
     def strike(self) -> bool:
         """Damage one."""
