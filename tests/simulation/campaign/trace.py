@@ -326,7 +326,10 @@ class Trace:
                     yield f"{self.key(key)} {self.record(held)}"
             case m.Siblings():
                 for context in filter(None, message.contexts):
-                    known = records.decode_context(context).items()
+                    try:
+                        known = records.decode_context(context).items()
+                    except ValueError:  # the whole record of a counter
+                        known = records.context_of(context).items()
                     yield f"knows {' '.join(self._dot(actor, time) for actor, time in known)}"
             case m.Poll():
                 yield f"{self.request(message.id)} {Feed(message.feed).name} {message.number}"
