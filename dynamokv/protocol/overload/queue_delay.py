@@ -38,6 +38,9 @@ WINDOW_SECONDS: Final = 15.0
 differ by 200 ppm at most, which makes 6 ms over both. A queue that stands for longer passes for
 distance."""
 
+DRIFT_MS_PER_SECOND: Final = 1.0
+"""What the offset may have grown by while a sender was silent, which can be for days."""
+
 STEADY_SECONDS: Final = 1.0
 STEADY_MS: Final = 10
 """If all frames are late by the same amount, within this many milliseconds and for
@@ -110,7 +113,8 @@ class QueueDelay:
             self.late_since = None
             return
         if now >= sender.ends:
-            sender.offset_ms, sender.least_ms = sender.least_ms, inf
+            sender.offset_ms = sender.least_ms + (now - sender.ends) * DRIFT_MS_PER_SECOND
+            sender.least_ms = inf
             sender.ends = now + WINDOW_SECONDS
         if difference_ms < sender.least_ms:
             sender.least_ms = difference_ms

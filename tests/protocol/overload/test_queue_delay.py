@@ -292,3 +292,13 @@ def test_senders_that_have_long_been_silent_are_forgotten() -> None:
     busy.arrive(limits.SILENT_PEER_SECONDS, 1)
     new.arrive(1.5 * limits.SILENT_PEER_SECONDS, 1)
     assert queue_delay.senders == [b"busy", b"new"]
+
+
+def test_the_drift_of_a_long_silence_is_no_queue() -> None:
+    way, day = Way(QueueDelay()), 86_400.0
+    way.arrive(0.0, 1.0)
+    way.offset_ms -= day * 0.2  # 200 ppm
+    way.arrive(day, 1.0)
+    assert not way.queue_delay.is_over(PEER, 10)
+    way.arrive(day + 1, 501.0)
+    assert way.queue_delay.is_over(PEER, 400)
