@@ -28,7 +28,6 @@ from dynamokv.limits import EXCHANGE_ROUND_SECONDS
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.coordinator import counters, new_versions
 from dynamokv.protocol.node import MemberNode
-from dynamokv.protocol.overload.queue_delay import WINDOW_SECONDS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -447,8 +446,6 @@ class _Run:
         """Until every request is over, and every stamp is in the past for all members."""
         world = self.world
         world.cluster.run(world.plan.budget_ms / 1_000 + 1.5)
-        if "clock rates" in dict(world.plan.families):
-            world.cluster.run(2 * WINDOW_SECONDS)  # the drift has passed for time in a queue
         newest = max(self.history.newest_time(), *(mb.state.hybrid.last for mb in world.members()))
         latest_ms = min(member.clock.wall_ms() for member in world.members())
         world.cluster.run(max(0, wall_ms_of(newest) + 1 - latest_ms) / 1_000)

@@ -52,6 +52,14 @@ class ClockRates(ClockDrift):
             machine.clock.drift(self.random.choice((-RATE_PPM, RATE_PPM)))
             self.struck += 1
 
+    def end(self) -> None:
+        """So much drift would go on passing for time in a queue, for half a minute of requests."""
+        super().end()
+        for process in self.world.cluster.running.values():
+            queue_delay = process.state.load.queue_delay
+            for sender in queue_delay.senders:
+                queue_delay.forget(sender)
+
 
 class Suspension(Family):
     """A machine sleeps. Its processes do nothing, and its monotonic clock stands still."""
