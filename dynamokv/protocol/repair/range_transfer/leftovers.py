@@ -158,12 +158,8 @@ class Leftovers:
                 deletions = self._delete(partition, [key for key, _ in page.rows])
                 break
             # The partition is empty. Charge the step for finding that out, and begin any copy.
-            left -= page.cost
-            if partition in began and state.load.background_rate.pace is Pace.URGENT:
-                left -= URGENT_BEGIN_ROWS
-            else:
-                # In a partition that was here, the store may have passed over many deleted rows.
-                left = 0 if partition in self._held_before else left - limits.TREE_BEGIN_ROWS
+            is_urgent = partition in began and state.load.background_rate.pace is Pace.URGENT
+            left -= page.cost + (URGENT_BEGIN_ROWS if is_urgent else limits.TREE_BEGIN_ROWS)
             del self.partitions[partition]
             state.custody.on_deleted(partition)
             self._dropped.discard(partition)

@@ -252,32 +252,38 @@ class Table:
         """Rows with start <= key < end, with deletion markers, in non-empty lists of a few blocks.
         ``end=None`` reads to the last key."""
         heads = self._head_reader(large)
-        for index in self._slices(start):
-            yield from self._rows_of(index, start, end, heads, large)
-            if end is not None and index.last_keys[-1] >= end:
-                return
+        for low, high in self._kept(start, end):
+            for index in self._slices(low):
+                yield from self._rows_of(index, low, high, heads, large)
+                if index.last_keys[-1] >= high:
+                    break
+
+    def _kept(self, start: bytes, end: bytes | None) -> list[Range]:
+        """The parts of a range that may have rows, in order. What was dropped is never read."""
+        first, following = self.file.keys
+        start, end = max(start, first), following if end is None else min(end, following)
+        kept = []
+        for low, high in sorted(it for it in self.meta.dropped if it[0] < end and start < it[1]):
+            kept.append((start, low))
+            start = max(start, high)
+        return [(low, high) for low, high in (*kept, (start, end)) if low < high]
 
     def _rows_of(
         self,
         index: BlockIndex,
         start: bytes,
-        end: bytes | None,
+        end: bytes,
         heads: HeadReader | None,
         large: LargeValues,
     ) -> Iterator[list[Row]]:
         first_keys = self._first_keys if index is self._index else {}
-        dropped = self.meta.dropped
         last_keys = index.last_keys
-        block, stop = bisect_left(last_keys, start), len(last_keys)
-        if end is not None:
-            stop = min(stop, bisect_left(last_keys, end) + 1)
+        block = bisect_left(last_keys, start)
+        stop = min(len(last_keys), bisect_left(last_keys, end) + 1)
         while block < stop:
-            low, high = self.file.block_keys(index, block)
-            if end is not None and first_keys.get(block, low) >= end:
+            low, _ = self.file.block_keys(index, block)
+            if first_keys.get(block, low) >= end:
                 return
-            if dropped and any(a <= low and high <= b for a, b in dropped):
-                block += 1
-                continue
             if heads and (rows := self._large_rows(index, range(block, stop), heads, large)):
                 count = len(rows)
             else:
@@ -290,10 +296,8 @@ class Table:
             high = last_keys[block - 1] + b"\0"
             if low < start:
                 del rows[: bisect_left(rows, start, key=_key_of)]
-            if end is not None and high > end:
+            if high > end:
                 del rows[bisect_left(rows, end, key=_key_of) :]
-            if dropped and any(a < high and low < b for a, b in dropped):
-                rows = [row for row in rows if not _is_dropped(row[0], dropped)]
             if rows:
                 yield rows
 
@@ -329,11 +333,7 @@ class Table:
     ) -> Iterator[Row]:
         """Rows with start <= key < end from either end, with deletion markers. Unlike ``rows``, it
         reads one block at a time, through the block cache."""
-        first, following = self.file.keys
-        ranges = [(max(start, first), min(end, following))]
-        for low, high in self.meta.dropped:
-            around = (it for a, b in ranges for it in ((a, min(b, low)), (max(a, high), b)))
-            ranges = [(a, b) for a, b in around if a < b]
+        ranges = self._kept(start, end)
         for low, high in reversed(ranges) if reverse else ranges:
             for rows in self._walk_blocks(low, high, large, reverse=reverse):
                 yield from reversed(rows) if reverse else rows
