@@ -20,6 +20,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import cache
 from itertools import chain
 from math import ceil, floor
 from typing import Final, TypeAlias
@@ -83,8 +84,10 @@ class OwnerTable:
     def repair(self) -> None:
         """Give each partition the right number of owners, in the right zones."""
         needed = [(zone, low) for zone, low in enumerate(self._low) if low]
-        teams = self._teams()
+        teams, is_right = self._teams(), cache(self._is_right)
         for partition, mine in enumerate(self.held):
+            if is_right(tuple(mine)):
+                continue
             for member in self._own_all:
                 if member not in mine:
                     self._add(partition, member)
@@ -93,6 +96,14 @@ class OwnerTable:
             self._grow(partition, self._low, len(mine) + missing, teams)
             self._shrink(partition, self._low, self.replicas)
             self._grow(partition, self._high, self.replicas, teams)
+
+    def _is_right(self, owners: tuple[int, ...]) -> bool:
+        counts = Counter([self.zones[member] for member in owners])
+        return (
+            len(owners) == self.replicas
+            and all(member in owners for member in self._own_all)
+            and all(low <= counts[zone] <= self._high[zone] for zone, low in enumerate(self._low))
+        )
 
     def copysets(self) -> list[Copyset]:
         """Partition -> its set of owners."""

@@ -68,7 +68,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Set
 from enum import Enum
-from functools import partial
+from functools import cache, partial
 from typing import Final
 
 from dynamokv import limits
@@ -87,7 +87,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord, Step, choose_voters
 from dynamokv.ring.record_codec import encode
 from dynamokv.ring.record_plan import due_regions, stepped_aside, voters_of
-from dynamokv.ring.regions import is_cut_off
+from dynamokv.ring.regions import Owners, is_cut_off
 from dynamokv.ring.replanning import Presence
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.util.classes import NamedTuple
@@ -407,22 +407,16 @@ class Changes:
         possible = self._possible_owners(after, topology, now)
         # Owners that stay are waited for as well, so that each write keeps its number of copies.
         staying = self.state.member_ids_up() - self.state.peers.full if may_wait else set()
-        lost = lost_owners.lost_members(topology)
+        moving_of = cache(partial(_moving, topology))  # many partitions have the same owners
         found = {phase: list[int]() for phase in NextPhase}
         for partition, move in enumerate(topology.moves):
             version = topology.versions[partition]
             # A recovery or a change of n in the same record may have ended the move.
             if move is None or not after.moves[partition] or after.versions[partition] != version:
                 continue
-            new = set(move.next_owners) - set(topology.owners[partition])
-            # For each region: the next owners that are not lost, and how many of them are needed.
-            quorums = [
-                (set(part) - lost, min(len(set(part) - lost), replicas_needed(QUORUM, len(part))))
-                for part in topology.by_region(move.next_owners).values()
-            ]
-            moving = Moving(new, set(move.next_owners) - lost, quorums)
-            has_room = not self.rooms.is_stopped(partition, new)
-            if not (new <= possible and has_room) or lost_owners.shrinks_to_lost(after, partition):
+            moving = moving_of(topology.owners[partition], move.next_owners)
+            can_go_on = moving.new <= possible and not self.rooms.is_stopped(partition, moving.new)
+            if not can_go_on or lost_owners.shrinks_to_lost(after, partition):
                 phase = NextPhase.ABORTED
             elif move.phase is MovePhase.COPYING:
                 phase = self._after_copying(moving, partition, move.began)
@@ -522,6 +516,16 @@ class Changes:
                 able = sound
         if able and choose_voters(after, able) != after.voters:
             yield lambda record: record.with_voters(able)
+
+
+def _moving(record: RingRecord, owners: Owners, next_owners: Owners) -> Moving:
+    lost = lost_owners.lost_members(record)
+    # For each region: the next owners that are not lost, and how many of them are needed.
+    quorums = [
+        (set(part) - lost, min(len(set(part) - lost), replicas_needed(QUORUM, len(part))))
+        for part in record.by_region(next_owners).values()
+    ]
+    return Moving(set(next_owners) - set(owners), set(next_owners) - lost, quorums)
 
 
 def _is_hurried(record: RingRecord, presence: Presence) -> bool:
