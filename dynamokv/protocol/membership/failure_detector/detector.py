@@ -157,6 +157,7 @@ class FailureDetector:
         known = member_table.peers.get(peer)
         if known is not None:
             known.heard_at = now
+            known.is_unheard = False
             # The sender has not seen the latest update about itself, so later messages carry it.
             known.behind = updates[0].rank < known.update.rank
             member_table.touched[peer] = None
@@ -178,6 +179,7 @@ class FailureDetector:
         known = self.member_table.peers.get(peer)
         if known is not None:
             known.linked = up
+            known.is_unheard |= not up
             known.silent_since = None
             self.member_table.touched[peer] = None
             # Probes over the old connection are lost, and the peer may have restarted since.

@@ -22,7 +22,7 @@ Rules:
       own connection counts first. Without a connection no request can be routed, whatever others
       report. If a member answers here, it is up, whichever peer suspects it.
     - A working connection proves that the process is alive. If it does not answer probes, it is
-      slow, not down.
+      slow, not down. So is one that has yet to speak after a restart: its port opens first.
     - A member whose disk refuses writes announces itself as slow, so that others lead in its place.
     - A suspect is declared down only after a timeout in which it can refute the suspicion. The
       timeout is long with one accuser, and short with several independent ones.
@@ -157,6 +157,7 @@ class Peer:
         update: the latest update.
         linked: whether the connection to it works; ``None`` before the first event.
         heard_at: when it last sent a message to this node.
+        is_unheard: it has sent none since its connection broke.
         vouched_at: when a helper last reported an answer or a working connection.
         silent_since: since when a probe is overdue; an answer clears it.
         missed: id of the last overdue probe.
@@ -171,6 +172,7 @@ class Peer:
         self.updated_at = now
         self.linked: bool | None = None
         self.heard_at = -inf
+        self.is_unheard = False
         self.vouched_at = -inf
         self.silent_since: float | None = None
         self.missed = self.timed = 0
@@ -236,6 +238,8 @@ class Peer:
         if self.accused:
             why = unknown or f"did not answer a probe from {address_of(update.by)}"
             return MemberVerdict.SLOW, why
+        if self.is_unheard:
+            return MemberVerdict.SLOW, "has not answered since its connection broke"
         if update.state == ProbedState.SLOW:
             return MemberVerdict.SLOW, f"its event loop lags by {update.lag_ms} ms"
         if self.lateness.slow:

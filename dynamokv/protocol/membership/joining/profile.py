@@ -125,7 +125,9 @@ class Profile:
 
     def _has_traces(self) -> bool:
         """Whether anything was ever written to this store."""
-        reader = self.state.reader
+        reader, trees = self.state.reader, self.state.trees
+        if any(map(trees.rows, trees.by_partition)):
+            return True  # a scan would sort all keys of the memtable
         try:
             # ``attempt`` raises ``WouldBlock`` instead of waiting for the disk.
             found = (reader.working_set.attempt(any, reader.scan(*rows)) for rows in _TRACES)

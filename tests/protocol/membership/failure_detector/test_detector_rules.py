@@ -340,6 +340,15 @@ def quiet_ring(*ids: NodeId) -> FailureDetector:
     return life
 
 
+def test_a_member_that_restarts_quickly_is_avoided_until_it_speaks() -> None:
+    life = quiet_ring(A, B)
+    life.on_link(A, False, 1.0)
+    [probe] = probes(life.on_link(A, True, 1.1), A)
+    assert life.verdict(A).verdict is MemberVerdict.SLOW
+    life.on_message(A, ack(A, probe.id), 1.2)
+    assert life.verdict(A).verdict is MemberVerdict.UP
+
+
 def test_the_first_probe_exchanges_everything_and_links_do_not_all_do() -> None:
     life = FailureDetector(ME, BOOT, Random(1))
     life.members([ME, A, B, C], 0.0)
