@@ -307,9 +307,6 @@ SCAN_PAGE_ITEMS: Final = 128
 SCAN_PAGE_BYTES: Final = 256 * KiB
 """Bytes in one page of a transfer, at least one row."""
 
-STREAM_ROWS_MIN: Final = 64
-"""Rows from which a partition is copied as a stream. Fewer fit into one page of an exchange."""
-
 STREAM_BLOCK_BYTES: Final = 1 * MiB
 """Size of a stream's block at the full background rate. From near sources, one block is under way
 at a time, so this size in each round trip bounds the rate."""

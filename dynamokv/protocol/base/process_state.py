@@ -82,7 +82,7 @@ class Settings(NamedTuple):
     hint_bytes: int = limits.HINT_BYTES
     hint_bytes_per_target: int = limits.HINT_BYTES_PER_TARGET
     scan_page_items: int = limits.SCAN_PAGE_ITEMS
-    stream_rows_min: int = limits.STREAM_ROWS_MIN
+    stream_rows_min: int = 1
     stream_block_bytes: int = limits.STREAM_BLOCK_BYTES
     tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
     rollback_to: str = ""  # an earlier release to which a downgrade has to stay possible

@@ -31,7 +31,6 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import BlockRead, Effect, ReadBlock, Send, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
-from dynamokv.protocol.base.nearby import is_far
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.repair.range_transfer.offers import importer_of
@@ -65,12 +64,9 @@ class StreamSource(Mechanism):
         self.events = {BlockRead: self.on_read}
 
     def offer(self, state: NodeState, peer: bytes, message: blocks.AskStreams) -> list[Effect]:
-        """Name the partitions that are large enough, that this member imports, or whose size is not
-        known yet because their Merkle tree is still being built."""
-        trees = state.trees
-        # A distant member is offered small partitions too: anti-entropy takes five round trips, and
-        # a stream one.
-        least = 1 if is_far(state.ring, state.round_trips, peer) else state.settings.stream_rows_min
+        """Name the partitions that have rows, that this member imports, or whose size is not known
+        yet because their Merkle tree is still being built."""
+        trees, least = state.trees, state.settings.stream_rows_min
         offered = [
             partition
             for partition in range(len(state.ring.owners))

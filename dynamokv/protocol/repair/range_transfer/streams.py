@@ -14,8 +14,8 @@ only in the first phase of a move, in which the copy counts in no quorum, and no
 partition is collected. In the second, *joint* phase, ``catch_up`` fetches up to 4,096 keys that
 were written meanwhile, and anti-entropy (the *exchange*) finds any others.
 
-Anti-entropy copies a partition instead if it has fewer than 64 rows and a near owner, after six
-failures in a row, or unless both sides have the default engine.
+Anti-entropy copies a partition instead after six failures in a row, or unless both sides have the
+default engine.
 
 ``_build`` and ``_install`` return effects, whose completions arrive at ``on_built`` and
 ``on_installed``. There is one table at a time. The store installs it only if it has no rows in the
