@@ -297,6 +297,8 @@ def _follow_space(runtime: MemberRuntime, *, is_new: bool) -> None:
         engine.watch_bound(on_full)
     if isinstance(engine, LSMEngine):
         engine.space.on_garbage = partial(on_garbage, engine.reclaim)
+        rate = runtime.state.load.background_rate
+        engine.background_jobs.background_rate = lambda: rate.bytes_per_second
 
 
 def _start_disk_jobs(runtime: MemberRuntime, committer: Committer, config: NodeConfig) -> None:

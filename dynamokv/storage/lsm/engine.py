@@ -478,7 +478,7 @@ class LSMEngine:
         view = self.store.view
         self._delete([key for key, value in view.memory_rows(start, end) if value is not None])
         self.log.sync()
-        self.store.drop(start, end)
+        self.store.drop([(start, end)])
         self.write_stall.work_off()
 
     def heal(self, ranges: Sequence[Range]) -> None:

@@ -198,6 +198,7 @@ class Space:
             lambda: volume_of(store.directory)[1],
         )
         jobs.free_bytes = self._free_bytes_now
+        jobs.is_cramped = lambda: bool(self.is_near or self.scarce_bytes or room.is_enforced)
         self._unevictable: tuple[object, float] = (None, 0.0)
         self.purge_share = 0.0
         self.on_garbage: Callable[[], object] = lambda: None

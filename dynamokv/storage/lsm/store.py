@@ -244,31 +244,26 @@ class TableStore:
             if self.view.tree.forgot:
                 self._install(TreeEdit(forgot=forgot), self.view.frozen)
 
-    def drop(self, start: bytes, end: bytes) -> None:
-        """Hide keys with start <= key < end in all tables. Raises as ``install_flush`` does."""
+    def drop(self, ranges: Sequence[Range]) -> None:
+        """Hide the keys of these ranges in all tables. Raises as ``install_flush`` does."""
         with self.lock:
             removed: list[int] = []
             added: list[tuple[int, TableMeta]] = []
             deleted: list[int] = []
             for level, tables in enumerate(self.view.tree.levels):
                 for meta in tables:
-                    if meta.first_key >= end or meta.last_key < start:
-                        continue
-                    if any(a <= start and end <= b for a, b in meta.dropped):
+                    near = [(a, b) for a, b in ranges if meta.first_key < b and a <= meta.last_key]
+                    if not (new := [it for it in near if not _is_within(it, meta.dropped)]):
                         continue
                     removed.append(meta.number)
-                    if start <= meta.first_key and meta.last_key < end:
+                    if _is_within((meta.first_key, meta.last_key + b"\0"), new):
                         deleted.append(meta.number)
                     else:
-                        others = [(a, b) for a, b in meta.dropped if a < start or b > end]
-                        dropped = (*others, (start, end))
-                        added.append((level, replace(meta, dropped=dropped)))
-            healed = [
-                (lost.start, lost.end)
-                for lost in self.view.lost
-                if start <= lost.start and lost.end <= end
-            ]
-            self._drops_since_pick.append((start, end))
+                        others = [it for it in meta.dropped if not _is_within(it, new)]
+                        added.append((level, replace(meta, dropped=(*others, *new))))
+            lost = [(it.start, it.end) for it in self.view.lost]
+            healed = [it for it in lost if _is_within(it, ranges)]
+            self._drops_since_pick += ranges
             if removed or healed:
                 self._install(
                     TreeEdit(removed=tuple(removed), added=tuple(added), healed=tuple(healed)),
@@ -389,6 +384,10 @@ class TableStore:
             self.blocks.clear()
             self.parts.clear()
         self.delete_retired()
+
+
+def _is_within(keys: Range, ranges: Iterable[Range]) -> bool:
+    return any(start <= keys[0] and keys[1] <= end for start, end in ranges)
 
 
 def level_of(tree: LevelTree, number: int) -> int | None:

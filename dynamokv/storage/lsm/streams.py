@@ -125,9 +125,8 @@ class Streams:
             return False
         if any(view.memory_rows(*keys) for keys in ranges):
             return False
-        for keys in ranges:
-            if _has_markers(view, *keys):
-                store.drop(*keys)
+        if marked := [keys for keys in ranges if _has_markers(view, *keys)]:
+            store.drop(marked)
         store.install_ingested(prepared.tag, prepared.built.tables)
         self._installed()
         self._write_stall.wake()

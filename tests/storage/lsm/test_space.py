@@ -209,7 +209,7 @@ def test_a_table_that_is_dropped_under_a_purge_is_not_reported_as_damaged(caplog
     jobs, perform = engine.background_jobs, engine.background_jobs._perform_merge
     delete(engine, sorted(ROWS)[::2])
     engine.write_stall.flush_early()
-    jobs._perform_merge = lambda task: engine.store.drop(b"", b"z") or perform(task)
+    jobs._perform_merge = lambda task: engine.store.drop([(b"", b"z")]) or perform(task)
     jobs.begin_purge(space.TABLE_SHARE)
     engine.write_stall.work_off()
     assert (rows_of(engine), jobs.is_purging, caplog.messages) == ({}, False, [])

@@ -12,6 +12,7 @@ from dynamokv.storage.lsm import engine as engine_module
 from dynamokv.storage.lsm.compaction.jobs import Ingest
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import Compaction, LSMOptions
+from dynamokv.storage.lsm.sstable.file import TableFile
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.disk_loss import PowerCut
@@ -147,9 +148,91 @@ def test_a_malformed_record_makes_no_table():
 
 def test_small_tables_are_merged_so_that_they_take_few_descriptors():
     engine = opened(SimulatedDisk(tracing=False), LSMOptions())
-    for partition in range(16):
+    for partition in range(32):
         ingest(engine, partition, rows_of(partition))
-    assert engine.stats()["tables"] == 4
+    assert engine.stats()["tables"] == 2
+
+
+def test_a_small_move_rewrites_none_of_the_rows_between_its_own():
+    engine = opened(SimulatedDisk(tracing=False), LSMOptions())
+    engine.apply([(key(partition, 0), value(0)) for partition in (0, 30)], sync=False)
+    engine.write_stall.flush_early()
+    for partition in range(1, 13):
+        ingest(engine, partition, rows_of(partition))
+    assert engine.stats()["merges"] == 0
+
+
+def test_the_markers_of_all_ranges_of_a_table_go_in_one_edit(monkeypatch):
+    engine, partitions = opened(SimulatedDisk(tracing=False), LSMOptions()), (1, 3, 5)
+    engine.apply([*((key(it, 0), None) for it in partitions), (key(2, 0), value(0))], sync=False)
+    engine.write_stall.flush_early()
+    rows = [sorted(rows_of(it).items()) for it in partitions]
+    ranges = [*map(partition_range, partitions)]
+    blocks = [encode_block(it, *keys, 1 << 20) for it, keys in zip(rows, ranges, strict=True)]
+    prepared = engine.streams.build(Ingest(tuple(blocks), 0, b"my actor"))
+    edits, append = [], engine.manifest.append
+    monkeypatch.setattr(engine.manifest, "append", lambda it: (edits.append(it), append(it)))
+    assert engine.streams.install(prepared, ranges)
+    assert len(edits) == 2
+    assert [*engine.scan(*ALL)] == [*rows[0], (key(2, 0), value(0)), *rows[1], *rows[2]]
+
+
+def test_a_dropped_range_is_known_to_be_empty_without_a_read(monkeypatch):
+    engine = opened(SimulatedDisk(tracing=False), LSMOptions(block_bytes=128))
+    engine.apply([row for it in range(3) for row in rows_of(it).items()], sync=False)
+    engine.write_stall.flush_early()
+    engine.drop(*partition_range(1))
+    assert [*engine.scan(*ALL)] == [*rows_of(0).items(), *rows_of(2).items()]
+    monkeypatch.setattr(TableFile, "read_at", lambda *_: pytest.fail("it reads"))
+    assert not [*engine.scan(*partition_range(1))]
+
+
+def rates_of_jobs(engine):
+    """From now on, the rate of each compaction or purge."""
+    jobs, rates = engine.background_jobs, []
+    perform = jobs._perform_merge
+    jobs._perform_merge = lambda task: rates.append(task.bytes_per_second) or perform(task)
+    return rates
+
+
+@pytest.mark.parametrize(
+    ("is_moved", "is_cramped", "background", "expected"),
+    [
+        (True, False, 50_000, range(50_000, 50_001)),
+        (True, False, 1, range(200, 2000)),
+        (True, True, 50_000, [LSMOptions().merge_bytes_per_second]),
+        (False, False, 50_000, [LSMOptions().merge_bytes_per_second]),
+    ],
+)
+def test_the_purge_after_a_move_keeps_to_the_background_rate_for_some_seconds(
+    is_moved, is_cramped, background, expected
+):
+    engine = opened(SimulatedDisk(tracing=False), LSMOptions())
+    engine.apply([*rows_of(1).items(), *rows_of(2).items()], sync=False)
+    engine.write_stall.flush_early()
+    if is_moved:
+        engine.drop(*partition_range(1))
+    else:
+        engine.apply([(it, None) for it in rows_of(1)], sync=False)
+    jobs, rates = engine.background_jobs, rates_of_jobs(engine)
+    jobs.background_rate, jobs.is_cramped = lambda: background, lambda: is_cramped
+    engine.space.purge_share = 0.1
+    engine.reclaim()
+    assert rates[0] in expected
+
+
+@pytest.mark.parametrize(("flushes", "rate"), [(4, 50_000), (7, 0)])
+def test_so_does_the_compaction_of_a_stream_unless_level_0_is_behind(flushes, rate):
+    engine = opened(SimulatedDisk(tracing=False), LSMOptions())
+    ingest(engine, 1, rows_of(1))
+    rates = rates_of_jobs(engine)
+    engine.background_jobs.background_rate = lambda: 50_000
+    engine.write_stall.work_off = engine.background_jobs.flush_step
+    for _ in range(flushes):
+        engine.apply([*rows_of(0).items(), *rows_of(2).items()], sync=False)
+        engine.write_stall.flush_early()
+    assert engine.background_jobs.merge_step()
+    assert rates == [rate]
 
 
 def test_a_table_waits_for_the_flush_of_markers_and_for_compactions():

@@ -8,6 +8,9 @@ Rules:
   stops the store: after either, the state of the disk is unknown.
 - A compaction that has filled the disk is not retried until it may fit, because writes fail during
   each attempt. It does get a first attempt: its output may be far smaller than its inputs.
+- A job that follows from a move, because it reads a stream's table or a dropped range, keeps to the
+  member's background rate. But it lasts only seconds, because the next job may be one that writers
+  wait for.
 - If a write-ahead log cannot be read back, the flush uses the memtable itself. So a damaged log
   loses nothing while its memtable is in memory.
 
@@ -41,6 +44,7 @@ from dynamokv.storage.lsm.compaction.jobs import (
     Purge,
     Salvage,
     Scrub,
+    follows_move,
     format_for,
     job_bytes,
 )
@@ -62,6 +66,12 @@ RETRY_SECONDS: Final = (0.1, 0.3, 1.0, 3.0)
 
 SPACE_CHECK_SECONDS: Final = 1.0
 """Interval at which a compaction that waits for disk space is considered again."""
+
+MOVE_JOB_SECONDS: Final = 10.0
+"""The background rate lets no job take much longer."""
+
+PASSES: Final = 3
+"""A job reads its rows, writes them, and reads them back."""
 
 COUNTERS: Final = (
     "flushes",
@@ -116,6 +126,8 @@ class BackgroundJobs:
             counted.
         trouble: the last failure of ``"flush"`` and of ``"merge"``; absent after a success.
         free_bytes: returns the disk space that a job can take now; ``Space`` sets it.
+        is_cramped: returns whether writers may be waiting for space; ``Space`` sets it.
+        background_rate: returns the member's background rate, in bytes per second.
         quota_refusals: jobs that a disk quota has made fail.
         retry_at: the time of ``clock`` before which a failed flush or merge is not retried.
     """
@@ -146,6 +158,8 @@ class BackgroundJobs:
         self._purge = _PurgePass(0.0)
         self._shortage: _Shortage | None = None
         self.free_bytes: Callable[[], float] = lambda: inf
+        self.is_cramped: Callable[[], bool] = lambda: False
+        self.background_rate: Callable[[], float] = lambda: inf
         self.closing = False
         self.quota_refusals = 0
         self.counters = dict.fromkeys(COUNTERS, 0)
@@ -371,11 +385,18 @@ class BackgroundJobs:
             )
 
     def _task(self, job: Job) -> CompactionTask:
+        rate, format = self._bytes_per_second(job), format_for(job, self._store.options)
+        return CompactionTask(job, self._salt().hex(), format, int(rate) if rate < inf else 0)
+
+    def _bytes_per_second(self, job: Job) -> float:
         options = self._store.options
-        level0_is_behind = len(self._store.view.tree.levels[0]) >= 2 * options.merge_tables
-        unlimited = level0_is_behind or isinstance(job, Flush)
-        rate = 0 if unlimited else options.merge_bytes_per_second
-        return CompactionTask(job, self._salt().hex(), format_for(job, options), rate)
+        if isinstance(job, Flush) or self._store.view.level0_tables >= 2 * options.merge_tables:
+            return inf
+        rate = options.merge_bytes_per_second or inf
+        if follows_move(job) and not self.is_cramped():
+            least = max(1, PASSES * job_bytes(job) / MOVE_JOB_SECONDS)
+            return min(rate, max(least, self.background_rate()))
+        return rate
 
     def _succeeded(self, kind: str) -> None:
         self._failures[kind] = 0

@@ -125,6 +125,13 @@ def format_for(job: Job, options: LSMOptions) -> Format:
     return Format(options.block_bytes, compression, options.bloom_bits)
 
 
+def follows_move(job: Job) -> bool:
+    """Whether this job purges a dropped range, or compacts the table of a stream."""
+    if isinstance(job, Merge):
+        return any(table.last_sequence == INGESTED for run in job.runs for table in run)
+    return isinstance(job, Purge) and bool(job.table.dropped)
+
+
 def job_bytes(job: Job) -> int:
     """Size of the job's inputs."""
     match job:

@@ -133,10 +133,21 @@ def _full_levels(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> 
 def _level_0_score(tables: Tables, options: LSMOptions) -> float:
     score = len(tables) / options.merge_tables
     if not isinstance(options, LazyOptions):
-        return score
+        return _flushes_worth(tables, options) / options.merge_tables
     has_small_rows = _size(tables) < LAZY_ROW_BYTES * sum(table.rows for table in tables)
     # Other levels come first: there is no space to rewrite a level 1 that has outgrown its size.
     return min(score, 1) if has_small_rows or len(tables) >= LAZY_TABLES else 0
+
+
+def _flushes_worth(tables: Tables, options: LSMOptions) -> float:
+    """The number of these tables. Those of streams count by their size, as long as level 0 is far
+    from slowing writes down. Otherwise every few megabytes of a move would rewrite level 1."""
+    if len(tables) >= options.slow_tables // 2:
+        return len(tables)
+    return sum(
+        min(1, it.size_bytes / options.table_bytes) if it.last_sequence == INGESTED else 1
+        for it in tables
+    )
 
 
 def _oldest(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> Tables:

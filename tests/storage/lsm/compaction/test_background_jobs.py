@@ -99,10 +99,10 @@ def test_a_range_dropped_during_a_compaction_stays_deleted() -> None:
 
         def dropping(task: CompactionTask, moment: str = moment) -> Outcome:
             if moment == "before":
-                engine.store.drop(START, END)
+                engine.store.drop([(START, END)])
             outcome = perform(task)
             if moment == "after":
-                engine.store.drop(START, END)
+                engine.store.drop([(START, END)])
             return outcome
 
         engine.background_jobs._perform_merge = dropping
