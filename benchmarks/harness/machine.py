@@ -74,6 +74,21 @@ def family(pid: int) -> Iterator[int]:
             yield from family(int(child))
 
 
+def family_cpu_seconds(pid: int) -> float:
+    """The CPU time of a process and its descendants, also of the threads that have exited and the
+    children that were reaped. It counts in hundredths of a second; 0.0 without /proc."""
+    ticks = 0
+    for each in family(pid):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process exited.
+            ticks += sum(map(int, _stat_of(each)[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def _stat_of(pid: int) -> list[bytes]:
+    """The fields that follow the name of the program, which may contain blanks."""
+    return (PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
+
+
 def resident_bytes(pid: int) -> int:
     """The memory of a process and its descendants. Shared pages count once (PSS)."""
     total = 0
@@ -121,7 +136,7 @@ class OtherProcesses:
 def _ticks_of_orphans() -> int:
     """The CPU time of the processes that init has reaped, such as a killed server's workers."""
     try:
-        fields = (PROC / "1" / "stat").read_bytes().rpartition(b")")[2].split()
+        fields = _stat_of(1)
     except OSError:  # /proc may hide the processes of other users
         return 0
     return sum(map(int, fields[13:15]))

@@ -5,14 +5,19 @@ import contextlib
 import json
 import operator
 import os
+import subprocess
+import sys
+import time
 
 import pytest
 
 from benchmarks.__main__ import _parse, main
-from benchmarks.harness import report
+from benchmarks.harness import machine, report
 from benchmarks.harness.figures import Figure, Results, Row, Target
+from benchmarks.harness.loop_steps import LongestStep, Step
 from benchmarks.workloads import joining, overload, ring, ycsb
 from dynamokv.bench.child import ChildFailed, Processes
+from tests.support import needs
 
 
 @pytest.fixture
@@ -113,3 +118,27 @@ def test_a_child_runs_jobs_reports_its_failure_and_leaves_nothing_behind():
     assert not folder.exists()
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)
+
+
+def test_the_longest_step_of_a_loop_has_its_cpu_time_and_its_name():
+    async def compute():
+        until = time.thread_time() + 0.02
+        while time.thread_time() < until:
+            pass
+
+    steps = LongestStep()
+    with steps.watching():
+        asyncio.run(compute())
+    longest = steps.take()
+    assert longest.seconds >= 0.02
+    assert longest.name == compute.__qualname__
+    assert steps.take() == Step()
+
+
+@pytest.mark.slow
+@needs.proc
+def test_the_cpu_time_of_a_family_keeps_that_of_a_child_that_has_exited():
+    before = machine.family_cpu_seconds(os.getpid())
+    compute = "import time\nwhile time.process_time() < 0.2: pass"
+    subprocess.run([sys.executable, "-c", compute], check=True)
+    assert machine.family_cpu_seconds(os.getpid()) - before >= 0.15
