@@ -40,6 +40,7 @@ SUMMARIES: Final = {
     "healing.idle": "CPU time and disk writes of a ring without calls; how soon it notices a death",
     "joining": "the rate of a join, against a Redis replica; changes of members under load",
     "joining.bulk": "speed of a listing, a backup and a restore, against Redis",
+    "joining.changes": "what a deploy, a join, a leave and a change of n cost the other instances",
     "regions": "round trips, traffic, a cut and the first copy between distant regions",
     "scale": "gossip, joins and memory of up to 1,000 members, in virtual time",
     "scale.borrowers": "messages for leases and loans with 30 members and 300 clients",

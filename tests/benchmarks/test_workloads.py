@@ -130,6 +130,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("overload", (".quick", ".recovery", ".failed", ".growth")),
         ("healing", (".failed",)),
         ("joining", (".missing", ".failed", ".wrong")),
+        ("changes", (".failed", "deploy.moved", "lower.moved", ".cpu", ".cpu_per_mb")),
     ],
 )
 def test_a_quick_run_reports_positive_figures(quick, name, may_be_zero):
