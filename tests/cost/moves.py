@@ -1,6 +1,6 @@
 """The rows that the stores of a simulated ring read and write while partitions move.
 
-The ring is a model of one with 512 partitions and the default settings, at a sixteenth of its size.
+The ring is a model of one with the default settings, at a sixteenth of its size.
 So its members flush, ingest and compact about as many tables. They have the real LSM engine.
 
 A row counts as read when a store passes it, whether or not the reader gets it: a dropped row, a
@@ -16,11 +16,12 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from dynamokv.limits import MiB
+from dynamokv.limits import PARTITIONS_DEFAULT
 from dynamokv.protocol.repair.range_transfer import streams
 from dynamokv.storage.lsm.compaction import jobs, run_job
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.memtable import Memtable
+from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.sstable import block, table
 from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.sstable.file import TableFile
@@ -28,8 +29,12 @@ from dynamokv.testing import Ring
 from dynamokv.wire.stored.keys import partition_range
 
 SCALE = 16
-PARTITIONS = 512 // SCALE
-MEMTABLE_BYTES = 32 * MiB // SCALE
+PARTITIONS = PARTITIONS_DEFAULT // SCALE
+OPTIONS = LSMOptions(
+    memtable_bytes=LSMOptions().memtable_bytes // SCALE,
+    table_bytes=LSMOptions().table_bytes // SCALE,
+    level_bytes=LSMOptions().level_bytes // SCALE,
+)
 VALUE_BYTES = 1000
 BATCH_KEYS = 250
 
@@ -128,9 +133,10 @@ class Move(NamedTuple):
 def join_and_leave(partition_rows: int, patch: pytest.MonkeyPatch) -> Iterator[tuple[str, Move]]:
     """A fourth member joins a ring of three, and then leaves."""
     patch.setattr(streams, "TABLE_BLOCKS_MAX", streams.TABLE_BLOCKS_MAX // SCALE)
+    patch.setattr("dynamokv.testing.ring.LSMOptions", lambda **_: OPTIONS)
     keys = [f"key-{number}" for number in range(PARTITIONS * partition_rows)]
     counter, random = RowCounter(patch), Random(0)
-    with Ring(3, partitions=PARTITIONS, memtable_bytes=MEMTABLE_BYTES) as ring:
+    with Ring(3, partitions=PARTITIONS) as ring:
         for first in range(0, len(keys), BATCH_KEYS):
             batch = {key: random.randbytes(VALUE_BYTES) for key in keys[first : first + BATCH_KEYS]}
             ring[0].batch_put(batch).raise_for_errors()
