@@ -1,7 +1,6 @@
 """Retries of a backup or an export whose snapshot is lost, and the fallback to none.
 
 Rules:
-    - Without atomic keys, no snapshot is taken. So a ring of ordinary keys never pauses.
     - Members end a snapshot at any trouble, so the task begins again with a new one. Later attempts
       allow a longer pause, because the first may have been too short for a distant member.
     - If no snapshot lasts, the keys are read as they are at the time, with a warning. Such a backup
@@ -11,7 +10,7 @@ Rules:
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import closing
 from typing import Final, TypeVar
 
@@ -19,7 +18,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.snapshot import RingSnapshot, SnapshotLost
-from dynamokv.backup.snapshot_rows import OrdinaryRows, SnapshotRows
+from dynamokv.backup.snapshot_rows import SnapshotRows
 from dynamokv.errors import NoSnapshot
 from dynamokv.types import NodeId
 from dynamokv.util.logs import get_logger
@@ -47,18 +46,14 @@ def read_at_one_instant(
     *,
     task: str,
     required: bool,
-    prefixes: Sequence[bytes] = (b"",),
 ) -> T:
     """Call ``read`` with the rows of the ring until it ends without ``SnapshotLost``.
 
     Args:
         task: what the warning names.
         required: raise ``NoSnapshot`` in place of the fallback.
-        prefixes: of the storage names that ``read`` will ask for.
     """
     present = RingRows(store, pace)
-    if not any(map(present.has_atomic_rows, prefixes)):
-        return read(OrdinaryRows(store, pace))
     losses, reason = Counter[NodeId](), ""
     for attempt, pause_ms in enumerate(PAUSES_MS):
         if attempt:

@@ -6,6 +6,8 @@ Rules:
       Deleted keys are not listed.
     - Pages come with their values while most keys are new. Otherwise the few new records are read
       by their keys.
+    - Only atomic keys in changed partitions need a snapshot. An unchanged partition has stayed as
+      it was before this backup began, so it shows the instant of that beginning.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ from dynamokv.backup.hinted_writes import warn_of_hints
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.snapshot import SnapshotLost
+from dynamokv.backup.snapshot_rows import OrdinaryRows
 from dynamokv.backup.targets import Target, open_target
 from dynamokv.backup.writer import BackupWriter
 from dynamokv.errors import BackupDamaged, UsageError, repr_of
@@ -126,7 +129,8 @@ def create(
     with closing(open_target(place, writes=True)) as target:
         warn_of_hints(store, "backup")
         backup = _Backup(target, Internals(store).clock.wall_ms(), progress)
-        name, manifest = read_at_one_instant(
+        rows = OrdinaryRows(store, pace)
+        name, manifest = backup.attempt_if_ordinary(rows) or read_at_one_instant(
             store, pace, backup.attempt, task="backup", required=require_snapshot
         )
         pruned = _pruned(Catalog(target), name, keep)
@@ -150,9 +154,22 @@ class _Backup:
 
     def attempt(self, rows: RingRows) -> tuple[str, BackupManifest]:
         """Write the rows. Returns the name of the backup, and its manifest."""
-        catalog, ring, clock = Catalog(self._target), rows.ring, rows.scope.clock
+        return self._write(rows, *self._begin(rows))
+
+    def attempt_if_ordinary(self, rows: OrdinaryRows) -> tuple[str, BackupManifest] | None:
+        """``attempt``, unless a changed partition has atomic keys."""
+        name, earlier = self._begin(rows)
+        if rows.has_atomic_rows(b"", without=earlier.unchanged):
+            return None
+        return self._write(rows, name, earlier)
+
+    def _begin(self, rows: RingRows) -> tuple[str, Earlier]:
+        catalog = Catalog(self._target)
         name = catalog.new_name(self._began_ms)
-        earlier = Earlier(catalog, ring[0], self._began_ms, rows.confirmed)
+        return name, Earlier(catalog, rows.ring[0], self._began_ms, rows.confirmed)
+
+    def _write(self, rows: RingRows, name: str, earlier: Earlier) -> tuple[str, BackupManifest]:
+        ring, clock = rows.ring, rows.scope.clock
         with closing(BackupWriter(self._target, name)) as writer:
             copier = _Copier(rows, writer, earlier)
             try:

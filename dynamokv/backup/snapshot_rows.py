@@ -1,5 +1,5 @@
 """The rows of a ring with its atomic keys at one instant: ``RingRows`` that takes those keys from a
-``RingSnapshot``. Ordinary keys are read as they are at the time. ``attempts.py`` chooses the class.
+``RingSnapshot``. Ordinary keys are read as they are at the time.
 
 Rules:
     - A key that a transaction holds has its new value if the transaction's primary key shows the
@@ -122,8 +122,8 @@ class SnapshotRows(RingRows):
 
 
 class OrdinaryRows(RingRows):
-    """The rows of a ring that had no atomic keys a moment ago. That moment serves as the instant,
-    so those that have appeared since are left out."""
+    """The rows of partitions that had no atomic keys a moment ago, and so need no snapshot and no
+    pause. That moment serves as the instant, so those that have appeared since are left out."""
 
     is_consistent = True
 

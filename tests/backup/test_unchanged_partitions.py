@@ -16,6 +16,7 @@ from dynamokv.backup.restoration import BackupReader
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.targets import open_target
 from dynamokv.protocol.coordinator import agreed_pages
+from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.overload.background_rate import BackgroundRate
 from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
@@ -63,6 +64,38 @@ def test_after_no_change_no_key_is_listed_or_decoded(saved, tmp_path, listed, mo
         for _ in range(2):
             made = backup.create(saved, tmp_path, keep=1)
             assert (made.keys, made.read, listed) == (len(KEYS) + 2, 0, set())
+    assert contents(tmp_path) == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_after_no_change_the_requests_are_far_fewer_than_the_partitions(
+    tmp_path, monkeypatch, is_atomic
+):
+    """The search for atomic keys took a request for each partition."""
+    asked, begin = [], Scans.begin
+    with Ring(3, partitions=128) as ring:
+        kv = ring.client()
+        (kv.atomic("a") if is_atomic else kv).batch_put(KEYS)
+        ring.advance(5)
+        backup.create(kv, tmp_path)
+        monkeypatch.setattr(Scans, "begin", lambda *it: asked.append(it) or begin(*it))
+        monkeypatch.delattr(snapshots.Snapshots, "serve")
+        made = backup.create(kv, tmp_path)
+    assert (made.keys, made.read, made.consistent) == (len(KEYS), 0, True)
+    assert 0 < len(asked) <= 4
+
+
+def test_a_partition_that_changes_after_its_fingerprint_keeps_its_atomic_keys(
+    saved, tmp_path, monkeypatch
+):
+    def search_then_write(*given, search=RingRows.has_atomic_rows, **named):
+        assert not search(*given, **named)
+        saved.atomic("stock").batch_put({"pens": 6, **dict.fromkeys(KEYS, 1)})
+
+    before = contents(tmp_path)
+    monkeypatch.setattr(RingRows, "has_atomic_rows", search_then_write)
+    assert backup.create(saved, tmp_path).consistent
     assert contents(tmp_path) == before
 
 

@@ -36,6 +36,7 @@ from dynamokv.backup.pace import Pacer
 from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES
 from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows, split_name
 from dynamokv.backup.snapshot import SnapshotLost
+from dynamokv.backup.snapshot_rows import OrdinaryRows
 from dynamokv.errors import UsageError
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, atomic_name, is_atomic_name, partition_of
@@ -108,14 +109,13 @@ def export_to(
     export = _Export(store, prefixes, write, progress)
     try:
         warn_of_hints(store, "export")
-        read_at_one_instant(
-            store,
-            pace,
-            export.attempt,
-            task="export",
-            required=require_snapshot,
-            prefixes=[*prefixes, *export.catalogs],
-        )
+        rows = OrdinaryRows(store, pace)
+        if any(map(rows.has_atomic_rows, [*prefixes, *export.catalogs])):
+            read_at_one_instant(
+                store, pace, export.attempt, task="export", required=require_snapshot
+            )
+        else:
+            export.attempt(rows)
     except BaseException:
         with suppress(OSError, TypeError, ValueError):  # the file itself may be what has failed
             file.write(encode(_FAILED)[:-2])
