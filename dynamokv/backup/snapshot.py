@@ -13,7 +13,8 @@ Rules:
     - Sources have the ring version of this process, so they are the owners that it takes them for.
       A partition that is moving needs a majority of its old owners, and one of its next.
     - Members that have failed earlier snapshots of the task are chosen last. Otherwise one full or
-      faulty disk would end every attempt, though the other owners are a majority.
+      faulty disk would end every attempt, though the other owners are a majority. Before them come
+      those that leave the ring, which they may do before the snapshot ends.
     - Members end a snapshot that nobody asks about. So it is renewed while a slow target or
       callback holds its reader up, by a thread where the handle allows one.
 """
@@ -76,7 +77,7 @@ _LOSSES: Final[dict[int, str]] = {
     SnapshotLoss.PAUSE_RAN_OUT: "was not resumed in time",
     SnapshotLoss.ABANDONED: "was not asked for too long, or has too many snapshots",
     SnapshotLoss.UNFIT: "is starting, closing or being repaired",
-    SnapshotLoss.RANGE_CHANGED: "has dropped or received a partition",
+    SnapshotLoss.RANGE_CHANGED: "has dropped or repaired a partition",
     SnapshotLoss.NO_ROOM: "has no room for it",
     SnapshotLoss.DISK_ERROR: "has a disk error",
 }
@@ -204,10 +205,13 @@ class RingSnapshot:
     def _majorities_among(self, members: set[NodeId]) -> list[frozenset[NodeId]]:
         """For each partition, as few of these members as decide a write; none if they cannot."""
 
+        leaving = {it.node_id for it in self._ring.members if it.state is MemberState.LEAVING}
+        preferred = sorted(members, key=lambda it: (self._losses[it], it in leaving, it))
+
         @cache
         def majority(owners: tuple[NodeId, ...]) -> frozenset[NodeId]:
             ((group, count),) = groups_at(Consistency.QUORUM, self._ring, owners, "", members)
-            chosen = sorted(members & {*group}, key=lambda it: (self._losses[it], it))[:count]
+            chosen = [it for it in preferred if it in group][:count]
             return frozenset(chosen if len(chosen) == count else ())
 
         found = []

@@ -193,6 +193,7 @@ def test_partitions_move_during_a_backup(bank, change):
 
     bank.open()
     bank.check_backup(move)
+    assert "range_changed" not in bank.losses()
 
 
 def test_writes_go_on_while_a_page_waits_for_a_cold_disk(bank, monkeypatch):

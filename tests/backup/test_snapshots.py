@@ -14,6 +14,7 @@ from dynamokv.backup import attempts, snapshot
 from dynamokv.backup.pace import Pacer
 from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
+from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import COMMIT, RELEASE
@@ -241,6 +242,31 @@ def test_a_restart_costs_an_attempt_whose_files_are_reused(ring, kv, bank, tmp_p
     assert restored(tmp_path) == ACCOUNTS
 
 
+def test_a_join_costs_no_attempt(ring, kv, bank, tmp_path, steps):
+    """Each partition that a source dropped ended the snapshot."""
+
+    def join(progress):
+        if len(ring) == 3:
+            ring.add()
+            upheaval(bank)(progress)
+            ring.advance(5)
+            assert not ring[0].status()["changes"]
+
+    assert backup.create(kv, tmp_path, progress=join).consistent
+    assert (steps.count(SnapshotStep.PAUSE), restored(tmp_path)) == (3, ACCOUNTS)
+
+
+def test_a_member_that_leaves_is_no_source(ring, kv, bank, tmp_path, steps, monkeypatch):
+    ring.add()
+    leaver = min(ring, key=lambda it: it.session.process.state.node_id)
+    monkeypatch.setattr(PartitionCopies, "_check_done", lambda *_: False)
+    with pytest.raises(TimeoutError):
+        leaver.leave(timeout=2)
+    assert backup.create(kv, tmp_path).consistent
+    read = {it.member for it in steps.sent if it.step > SnapshotStep.END}
+    assert read == {it.session.process.state.node_id for it in ring if it is not leaver}
+
+
 def test_after_eight_losses_a_backup_says_that_it_had_none(kv, bank, tmp_path, steps, caplog):
     steps.lose(SnapshotStep.RECORDS)
     with pytest.raises(NoSnapshot, match="no room"):
@@ -258,9 +284,10 @@ def test_after_eight_losses_a_backup_says_that_it_had_none(kv, bank, tmp_path, s
 
 def test_the_last_backup_with_a_snapshot_outlasts_those_without(kv, bank, tmp_path, steps):
     _, whole = (backup.create(kv, tmp_path).name for _ in range(2))
-    bank.batch_put(dict.fromkeys(ACCOUNTS, 1))
     steps.lose(SnapshotStep.RESUME)
-    _, last = (backup.create(kv, tmp_path, keep=1).name for _ in range(2))
+    for amount in range(2):
+        bank.batch_put(dict.fromkeys(ACCOUNTS, amount))
+        last = backup.create(kv, tmp_path, keep=1).name
     kept = {it.name: it.consistent for it in backup.find(tmp_path)}
     assert kept == {whole: True, last: False}
     backup.verify(tmp_path, name=whole)

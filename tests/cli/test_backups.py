@@ -43,6 +43,7 @@ def test_the_commands_say_that_there_was_no_snapshot(kv, tmp_path, capsys, monke
     place, file = str(tmp_path / "backups"), tmp_path / "keys.jsonl"
     assert main(["backup", kv.address, place, "--require-snapshot", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["consistent"] is True
+    kv.atomic("stock").put("pens", 7)  # without a change, no snapshot is needed
     monkeypatch.setattr(RingSnapshot, "take", refuse)
     assert main(["backup", kv.address, place, "--require-snapshot"]) == 5
     assert main(["export", kv.address, str(file), "--require-snapshot"]) == 5

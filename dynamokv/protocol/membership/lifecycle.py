@@ -358,6 +358,8 @@ class Lifecycle(Mechanism):
             effects.append(self._store(topology))
         if self.identity.is_durable:
             effects += self.ballots.outlive_lost_votes() + self.own_rows.tick(now)
+        if self.transfers.leftovers.deletable():  # no event says that a snapshot has unpinned them
+            self.transfers.wake()
         effects += self.join_server.tend_links(self.remembered.unconfirmed)
         parts = self.join_server.checks, self.changes.departures, self.changes.removals
         for part in (*parts, self.former, self.gossip):

@@ -17,6 +17,9 @@ owners (``on_copied``). Then only the rows that were written in that phase are l
 Atomic keys need no proof of their own. Their writes are on a majority of the owners before they are
 acknowledged, and no move ends without a copy from one of each majority.
 
+A backup's snapshot reads a partition from its owners at that instant, also after a move. So they
+keep its rows for the snapshot, unless a move back to them waits for the deletion.
+
 ``hinted_handoff/delivery.py`` sends the hints, and ``range_transfer/handoff.py`` the rows. No proof
 is stored, so a restart before the deletion sends the whole partition. Tombstones therefore stay
 until that deletion: a new owner would take the deleted values back, because it has no *horizon*
@@ -84,6 +87,7 @@ class Custody:
 
     Attributes:
         proofs: for the partitions that move away or have moved, until the owners have their rows.
+        pinned: the partitions whose rows open snapshots need. The runtime sets it.
     """
 
     def __init__(self, reader: Reader, ring: RingMap, hints: HintStore) -> None:
@@ -91,6 +95,7 @@ class Custody:
         # The partitions whose writes this member takes; ``None`` before it has a topology.
         self._replicated: set[int] | None = None
         self.proofs: dict[int, MoveProof] = {}
+        self.pinned: set[int] = set()
         # The number of keys in the ``written`` sets of all proofs.
         self._noted = 0
         # The partitions whose rows have their proof, and are still to be deleted.
@@ -100,10 +105,17 @@ class Custody:
 
     def owes(self, partition: int) -> bool:
         """Whether a partition has moved away, and its rows may not be deleted yet."""
-        return partition in self.proofs and not self._ring.holds(partition)
+        is_needed = partition in self.proofs or self._is_pinned(partition)
+        return is_needed and not self._ring.holds(partition)
+
+    def _is_pinned(self, partition: int) -> bool:
+        if partition not in self.pinned or self._ring.topology is None:
+            return False
+        move = self._ring.topology.moves[partition]
+        return move is None or self._ring.node_id not in move.next_owners
 
     def owed(self) -> list[int]:
-        """All such partitions."""
+        """The partitions that have moved away, and whose rows the owners may lack."""
         return [*filter(self.owes, self.proofs)]
 
     def holds(self, partition: int) -> bool:

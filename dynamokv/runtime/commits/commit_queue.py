@@ -43,7 +43,6 @@ from dynamokv.runtime.commits.store_view import StoreView
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.types import Durability
 from dynamokv.util.logs import get_logger
-from dynamokv.wire.messages.snapshots import SnapshotLoss
 from dynamokv.wire.stored.keys import END_OF_DATA
 from dynamokv.wire.stored.record import head_of
 
@@ -365,7 +364,7 @@ class CommitQueue(StoreView):
         (work, finish), changes = self._tasks.pop(0)
         if changes:
             for images in self.images:
-                images.lose(SnapshotLoss.RANGE_CHANGED)
+                images.before_bypass(changes)
             work = self._after_sync(work, changes)
             if self._cache is not None:  # its rows in these ranges will be outdated
                 reads = self._cache.after_bypass(changes, lambda: self.staged)

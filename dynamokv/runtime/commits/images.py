@@ -27,7 +27,7 @@ from typing import Final
 
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.limits import MiB
-from dynamokv.ports import Bounded, Row, StorageEngine
+from dynamokv.ports import Bounded, Range, Row, StorageEngine
 from dynamokv.protocol.base.cleared import as_listed, as_saved
 from dynamokv.ring.record import ClearMark
 from dynamokv.runtime.commits.heads import heads_of
@@ -94,6 +94,7 @@ class Images:
     """The images of one snapshot.
 
     Args:
+        partitions: those that the snapshot has.
         clears: the marks of the ring's clears at the cut. Later ones do not count.
         directory: that of the store, if it has one.
 
@@ -107,12 +108,17 @@ class Images:
         self,
         id: bytes,
         engine: StorageEngine,
+        partitions: Sequence[int],
         clears: Sequence[ClearMark],
         directory: Path | None,
         clock: Callable[[], float],
     ) -> None:
         self.prefix = row_keys.IMAGES + id
         self.is_cut, self.size_bytes, self.loss = False, 0, SnapshotLoss.NONE
+        self._ranges = [
+            *map(row_keys.partition_range, partitions),
+            (self.prefix, row_keys.end_of_prefix(self.prefix)),
+        ]
         self._engine, self._heads = engine, heads_of(engine)
         self._bounded = engine if isinstance(engine, Bounded) else None
         self._clears, self._directory, self._clock = clears, directory, clock
@@ -120,6 +126,12 @@ class Images:
     def lose(self, loss: SnapshotLoss) -> None:
         """End the snapshot. The first reason stays."""
         self.loss = self.loss or loss
+
+    def before_bypass(self, changes: Sequence[Range]) -> None:
+        """These ranges change outside any batch, and so get no images. That ends the snapshot if it
+        has rows there."""
+        if any(start < b and a < end for start, end in changes for a, b in self._ranges):
+            self.lose(SnapshotLoss.RANGE_CHANGED)
 
     # --- before a batch ---------------------------------------------------------------------------
 

@@ -12,6 +12,9 @@ Rules:
       a wrong clock only causes a retry. Pauses that overlap share one limit.
     - The member chooses the id. Otherwise a repeated ``PAUSE`` would pass for the first.
     - A copy that could not answer a Paxos Prepare does not count for a snapshot either.
+    - A snapshot *pins* its partitions: the rows of one that moves away are deleted only after its
+      end. So no move waits for a backup, and none ends its snapshot. A store that is short of room
+      pins nothing, because that room may be what the move is for.
     - The images of a snapshot are deleted when it ends, and those of an earlier run at the start.
 """
 
@@ -23,6 +26,7 @@ from math import inf
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from dynamokv.ports import StorageEngine
 from dynamokv.protocol.base.effects import Effect, Origin, answer
 from dynamokv.protocol.coordinator.agreed_pages import Comparison, roots_of
 from dynamokv.protocol.node_state import NodeState
@@ -53,6 +57,10 @@ LOSSES_KEPT: Final = 16
 REVIEW_SECONDS: Final = 1.0
 """Time between two checks of an open snapshot."""
 
+PINNING_SHARE_MAX: Final = 3 / 4
+"""A store pins partitions while it uses at most this share of its room. The rest is for those that
+move to it meanwhile."""
+
 SWEEP_SECONDS: Final = 0.005
 SWEEP_RETRY_SECONDS: Final = 10.0
 """Time for the writes between two pages of deleted images, and after a page that has failed."""
@@ -68,12 +76,17 @@ class Snapshot:
         paused_until: when its pause runs out; None once it is resumed.
     """
 
-    def __init__(self, id: bytes, images: Images, state: NodeState, paused_until: float) -> None:
+    def __init__(
+        self, state: NodeState, engine: StorageEngine, directory: Path | None, paused_until: float
+    ) -> None:
         ring = state.ring
-        self.id, self.images, self.ring_version = id, images, ring.version
+        self.id, self.ring_version = state.rng.randbytes(SNAPSHOT_ID_BYTES), ring.version
         self.partitions = [
             it for it in range(len(ring.owners)) if ring.node_id in ring.replicas(it)
         ]
+        self.images = Images(
+            self.id, engine, self.partitions, ring.clears, directory, state.clock.monotonic
+        )
         self.fingerprints = [UNKNOWN] * len(ring.owners)
         self.has_clears = bool(ring.clears)
         self.paused_until: float | None = paused_until
@@ -134,13 +147,13 @@ class Snapshots:
         state, queue, now = self._state, self._queue, self._now()
         if not self._is_paused():
             self._pauses_end = now + PAUSE_MS_MAX / 1000
-        id = state.rng.randbytes(SNAPSHOT_ID_BYTES)
-        images = Images(id, queue.engine, state.ring.clears, self.directory, self._now)
         until = min(now + request.pause_ms / 1000, self._pauses_end)
-        snapshot = self._open[id] = Snapshot(id, images, state, until)
-        queue.images += (images,)
+        snapshot = Snapshot(state, queue.engine, self.directory, until)
+        self._open[snapshot.id] = snapshot
+        queue.images += (snapshot.images,)
+        self._pin()
         if self._is_closed or state.ring.topology is None or request.member != state.node_id:
-            images.lose(SnapshotLoss.UNFIT)
+            snapshot.images.lose(SnapshotLoss.UNFIT)
         if self._review(snapshot):
             if len(self._open) > OPEN_MAX:
                 oldest = min(self._open.values(), key=lambda it: it.asked_at)
@@ -222,7 +235,15 @@ class Snapshots:
 
     def _watch(self, snapshot: Snapshot) -> None:
         if self._review(snapshot):
+            self._pin()
             self._later(REVIEW_SECONDS, partial(self._watch, snapshot))
+
+    def _pin(self) -> None:
+        """Pin the partitions of the open snapshots, and no others, if the store has room."""
+        room = self._state.store.room
+        has_room = room is None or room.lasting_bytes <= PINNING_SHARE_MAX * room.limit_bytes
+        pinning = self._open.values() if has_room else ()
+        self._state.custody.pinned = {partition for it in pinning for partition in it.partitions}
 
     def _review(self, snapshot: Snapshot) -> bool:
         """End a snapshot that is in trouble. Returns whether it is still open."""
@@ -241,6 +262,7 @@ class Snapshots:
         """``loss`` is ``NOT_OPEN`` if its backup has ended it."""
         if self._open.pop(snapshot.id, None) is None:
             return
+        self._pin()
         images = snapshot.images
         images.lose(loss)
         self._losses = dict([*self._losses.items(), (snapshot.id, images.loss)][-LOSSES_KEPT:])

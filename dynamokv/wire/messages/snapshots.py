@@ -65,7 +65,7 @@ class SnapshotLoss(IntEnum):
     UNFIT = 4
     """The member may lack writes, has damaged rows, or has just started or is closing."""
     RANGE_CHANGED = 5
-    """A range of rows was dropped, streamed in or repaired."""
+    """A range with rows of the snapshot was dropped, streamed in or repaired."""
     NO_ROOM = 6
     DISK_ERROR = 7
 

@@ -21,7 +21,7 @@ def key_of(number, partition=0):
 
 def cut(engine, rows, directory=None, clock=float):
     engine.apply([*rows.items()], sync=False)
-    images = Images(b"s" * 8, engine, (), directory, clock)
+    images = Images(b"s" * 8, engine, (), (), directory, clock)
     images.is_cut = True
     return images
 

@@ -1,6 +1,7 @@
 """A member shows a backup its atomic rows as they were in the pause, whatever is written later."""
 
 import random
+from unittest.mock import Mock
 
 import pytest
 
@@ -8,13 +9,20 @@ import dynamokv
 from dynamokv.api.internals import Internals
 from dynamokv.cli.status_summary import summary
 from dynamokv.errors import DiskFull, StorageError
+from dynamokv.runtime.commits import snapshots
 from dynamokv.runtime.commits.snapshots import OPEN_MAX
 from dynamokv.testing import Ring
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.snapshots import IDLE_SECONDS, SnapshotRequest
 from dynamokv.wire.messages.snapshots import SnapshotLoss as Loss
 from dynamokv.wire.messages.snapshots import SnapshotStep as Step
-from dynamokv.wire.stored.keys import END_OF_IMAGES, IMAGES, partition_range, split_name
+from dynamokv.wire.stored.keys import (
+    END_OF_DATA,
+    END_OF_IMAGES,
+    IMAGES,
+    partition_range,
+    split_name,
+)
 from dynamokv.wire.stored.registers import latest
 from tests.support.handles import runtime_of
 from tests.waiting import until
@@ -256,10 +264,52 @@ def test_an_image_that_cannot_be_stored_fails_no_write(ring, monkeypatch, error,
     assert queue_of(ring[0]).failures == 0
 
 
-def test_a_dropped_range_ends_the_snapshot(ring):
+@pytest.mark.parametrize("changed", [partition_range(0), (IMAGES, END_OF_IMAGES)])
+def test_a_dropped_range_ends_the_snapshot(ring, changed):
     backup = Backup(ring[0]).cut()
-    queue_of(ring[0]).add_task(lambda: None, [partition_range(0)])
+    queue_of(ring[0]).add_task(lambda: None, [changed])
     assert backup.loss() == Loss.RANGE_CHANGED
+
+
+def test_a_change_of_other_partitions_does_not_end_the_snapshot(ring):
+    """Each table that a move brought to a member ended its snapshots."""
+    backup = Backup(ring[0]).cut()
+    queue_of(ring[0]).add_task(lambda: None, [partition_range(len(backup.ring.owners))])
+    assert backup.loss() == Loss.NONE
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("until_the", ["backup ends", "backup is dead", "store is short of room"])
+def test_partitions_that_move_away_stay_for_the_snapshot(until_the, monkeypatch):
+    def count_rows():
+        return len([*queue_of(ring[0]).engine.scan(b"", END_OF_DATA)])
+
+    with Ring(1, n=1, partitions=8) as ring:
+        ring[0].atomic("a").batch_put(dict.fromkeys(map(str, range(40)), b"old"))
+        before = (backup := Backup(ring[0]).cut()).values()
+        ring.add()
+        ring.advance(5)
+        assert not ring[0].status()["changes"]
+        assert (backup.values(), count_rows()) == (before, 40)
+        if until_the == "backup ends":
+            backup.ask(Step.END)
+        elif until_the == "backup is dead":
+            monkeypatch.setattr(snapshots, "IDLE_SECONDS", 1)
+        else:
+            runtime_of(ring[0]).state.store.room = Mock(lasting_bytes=80, limit_bytes=100)
+        ring.advance(5)
+        assert count_rows() < 40
+        assert backup.loss() != Loss.NONE
+
+
+@pytest.mark.slow
+def test_a_leave_does_not_wait_for_a_snapshot():
+    with Ring(2, n=1, partitions=8) as ring:
+        ring[0].atomic("a").batch_put(dict.fromkeys(map(str, range(40)), b"old"))
+        for member in runtime_of(ring[0]).state.ring.member_ids:
+            Backup(ring[0], member).cut()
+        ring[1].leave(timeout=10)
+        assert len([*ring[0].atomic("a").keys()]) == 40
 
 
 def test_a_member_whose_disk_refuses_writes_is_unfit(ring):

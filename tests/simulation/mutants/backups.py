@@ -4,6 +4,7 @@ from tests.simulation.mutants.patch import Edit, Mutant
 
 _QUEUE = "dynamokv.runtime.commits.commit_queue:CommitQueue."
 _MEMBER = "dynamokv.runtime.commits.snapshots:Snapshots."
+_SNAPSHOT = "dynamokv.runtime.commits.snapshots:Snapshot."
 _IMAGES = "dynamokv.runtime.commits.images:Images."
 _RING = "dynamokv.backup.snapshot:RingSnapshot."
 _ROWS = "dynamokv.backup.snapshot_rows:SnapshotRows."
@@ -47,7 +48,7 @@ BACKUPS = (
     ),
     Mutant(
         "a repeated pause passes for the first",
-        Edit(_MEMBER + "_pause", "state.rng.randbytes(", "bytes("),
+        Edit(_SNAPSHOT + "__init__", "state.rng.randbytes(", "bytes("),
         _OF_MEMBERS + "two_backups_each_see_their_own_instant",
     ),
     # --- a row gets its image before its first change
@@ -124,8 +125,13 @@ BACKUPS = (
     # --- trouble ends the snapshot, and never a write
     Mutant(
         "a snapshot outlives a dropped range",
-        Edit(_QUEUE + "_run_task", "images.lose(SnapshotLoss.RANGE_CHANGED)", "pass"),
+        Edit(_QUEUE + "_run_task", "images.before_bypass(changes)", "pass"),
         _OF_MEMBERS + "a_dropped_range_ends_the_snapshot",
+    ),
+    Mutant(
+        "a move drops the partitions of a snapshot",
+        Edit(_MEMBER + "_pin", "if has_room", "if False"),
+        _OF_BACKUPS + "a_join_costs_no_attempt",
     ),
     Mutant(
         "an unfit member keeps its snapshot",

@@ -107,6 +107,34 @@ def test_a_former_owner_deletes_its_rows() -> None:
     assert copying.state.dots.actor == ACTOR, "it takes no partition"
 
 
+def test_a_former_owner_keeps_its_rows_while_a_snapshot_pins_them() -> None:
+    former = moving_ring().owners[PARTITION][2]
+    copying = Copying(moving_ring(joint=True), node_id=former, store=with_leftovers())
+    copying.state.custody.pinned = {PARTITION}
+    copying.learn(after_the_move())
+    copying.settle()
+    assert left(copying) == KEYS
+    assert not copying.state.custody.owed(), "or a leave would wait for the snapshot"
+    copying.state.custody.pinned = set()
+    copying.settle(1.5)
+    assert left(copying) == []
+
+
+def test_no_copy_waits_for_a_snapshot() -> None:
+    copying = Copying(store=with_leftovers())
+    copying.state.custody.pinned = {PARTITION}
+    copying.settle()
+    assert left(copying) == []
+    assert copying.state.ring.holds(PARTITION)
+
+
+def test_a_member_without_a_topology_keeps_nothing_for_a_snapshot() -> None:
+    state = Copying().state
+    state.custody.pinned = {PARTITION}
+    state.leave_ring()
+    assert not state.custody.owes(PARTITION)
+
+
 def test_nothing_is_deleted_before_the_topology_is_on_the_disk() -> None:
     """The disk refused the topology and took the deletion. After a crash, the member was an owner
     again, without its rows."""

@@ -8,6 +8,8 @@ Rules:
     - Each backup is read back as a restore reads it. One that claims a snapshot must be the history
       at one instant (``checkers/backups.py``). Some are also restored into a new ring.
     - Where only the operators have mishaps, no write fails.
+    - Operators linger while partitions move. A member drops none that a snapshot needs, unless it
+      moves back there, or the store may be short of room.
     - After healing, a backup gets a snapshot, and then no member keeps an image.
 """
 
@@ -24,11 +26,12 @@ from dynamokv.api.atomic.calls import decode
 from dynamokv.api.calls import Scope
 from dynamokv.backup.catalog import Catalog
 from dynamokv.backup.restoration import BackupReader
+from dynamokv.protocol.base import effects as e
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.snapshots import SnapshotRequest, SnapshotStep
 from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import END_OF_IMAGES, IMAGES, atomic_name
+from dynamokv.wire.stored.keys import END_OF_IMAGES, IMAGES, atomic_name, partition_of
 from tests.simulation.campaign.applications.ledger import ACCOUNTS, BUCKET, LINKS, Ledger
 from tests.simulation.campaign.applications.transactions import (
     NOT_APPLIED,
@@ -46,6 +49,7 @@ RARE_STATES: Final = (
     *("snapshots: with a member down", "snapshots: with regions", "snapshots: during a move"),
     *("snapshots: after a lost one", "snapshots: with a write under way", "late pauses"),
     *("backups that died in the pause", "backups that died after the pause", "backups that froze"),
+    "snapshots: across a move",
 )
 
 IDLE_SECONDS: Final = 4.0
@@ -56,6 +60,9 @@ ROWS_AT_ONCE: Final = 4
 
 LATE_SECONDS: Final = (0.03, 0.06, 0.1, 0.1, 0.3)
 """Of a late ``PAUSE``. The last is longer than the first pause of the other members."""
+
+LINGER_SECONDS: Final = 2.0
+"""The wait of an operator who sees a move: enough for its end, and less than ``IDLE_SECONDS``."""
 
 _PREFIX: Final = atomic_name(BUCKET.encode(), b"")
 
@@ -87,16 +94,18 @@ class Operator(Caller):
 
     Attributes:
         pauses: how often it has begun a snapshot.
+        record: the ring's, when it did so last.
     """
 
     def __init__(self, users: Backups, host) -> None:
         super().__init__(users.world, host, users.random)
-        self._users, self.pauses = users, 0
+        self._users, self.pauses, self.record = users, 0, None
 
     async def requests(self, messages):
         world, random = self._world, self._random
         steps = {it.step for it in messages if type(it) is SnapshotRequest}
-        self.pauses += SnapshotStep.PAUSE in steps
+        if SnapshotStep.PAUSE in steps:
+            self.pauses, self.record = self.pauses + 1, world.record()
         if not world.chaos or steps <= {SnapshotStep.END}:
             return await super().requests(messages)
         if SnapshotStep.PAUSE in steps:
@@ -118,6 +127,9 @@ class Operator(Caller):
             world.happened["backups that froze"] += 1
             self._users.write_a_burst()
             await pause(random.choice((0.1, 0.4)))
+        elif steps and not is_paused and (record := world.record()) and any(record.moves):
+            self._users.write_a_burst()
+            await pause(LINGER_SECONDS)
         elif not is_paused and random.random() < 0.15:
             self._users.write_once()
             await pause(0.02)
@@ -154,6 +166,7 @@ class Backups(TransactionUsers):
     def begin(self):
         self.world.at_exit.enter_context(_scaled_down())
         self.world.workload.observers.append(self._observe)
+        self.world.cluster.watchers.append(self._watch_drops)
         self.repeat(self.world.plan.seconds / 6, self._turn)
         for target in self._targets:
             self.repeat(self.world.plan.seconds / 3, partial(self._begin_backup, target))
@@ -216,6 +229,14 @@ class Backups(TransactionUsers):
 
     # --- backups ----------------------------------------------------------------------------------
 
+    def _watch_drops(self, process, _event, effects) -> None:
+        for partition in (partition_of(it.start) for it in effects if type(it) is e.DropRange):
+            state, snapshots = process.state, process.snapshots._open.values()
+            move = state.ring.record.moves[partition]
+            is_excused = self._has_lasting_trouble or (move and state.node_id in move.next_owners)
+            if not is_excused and any(partition in it.partitions for it in snapshots):
+                self.report(f"{process.name} drops partition {partition}, which a snapshot needs")
+
     def _is_running(self, target: MemoryTarget) -> bool:
         operator = self._operators.get(target)
         return bool(operator and operator.process.alive and not operator.is_done)
@@ -257,6 +278,8 @@ class Backups(TransactionUsers):
             return
         history = self._ledger.history
         circumstances["after a lost one"] = operator.pauses > 1
+        before, after = operator.record, world.record()
+        circumstances["across a move"] = before and after and before.owners != after.owners
         circumstances["with a write under way"] = any(
             history[number].end_ns > world.now_ns for _, it in values.values() for number in it[-1:]
         )
