@@ -131,7 +131,7 @@ BACKUPS = (
     Mutant(
         "a move drops the partitions of a snapshot",
         Edit(_MEMBER + "_pin", "if has_room", "if False"),
-        _OF_BACKUPS + "a_join_costs_no_attempt",
+        "backups",
     ),
     Mutant(
         "an unfit member keeps its snapshot",

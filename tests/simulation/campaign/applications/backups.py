@@ -10,7 +10,7 @@ Rules:
     - Where only the operators have mishaps, no write fails.
     - Operators linger while partitions move. A member drops none that a snapshot needs, unless it
       moves back there, or the store may be short of room.
-    - After healing, a backup gets a snapshot, and then no member keeps an image.
+    - After healing, a backup gets a snapshot, also beside a join. Then no member keeps an image.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from dynamokv.backup.catalog import Catalog
 from dynamokv.backup.restoration import BackupReader
 from dynamokv.protocol.base import effects as e
 from dynamokv.testing import Ring
+from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.snapshots import SnapshotRequest, SnapshotStep
 from dynamokv.wire.stored import record as records
@@ -61,8 +62,11 @@ ROWS_AT_ONCE: Final = 4
 LATE_SECONDS: Final = (0.03, 0.06, 0.1, 0.1, 0.3)
 """Of a late ``PAUSE``. The last is longer than the first pause of the other members."""
 
-LINGER_SECONDS: Final = 2.0
-"""The wait of an operator who sees a move: enough for its end, and less than ``IDLE_SECONDS``."""
+LINGER_ROUNDS: Final = 20
+"""Half seconds for which an operator waits for the end of a move."""
+
+DROP_SECONDS: Final = 1.5
+"""From the end of a move until the former owners would have dropped their rows."""
 
 _PREFIX: Final = atomic_name(BUCKET.encode(), b"")
 
@@ -95,17 +99,24 @@ class Operator(Caller):
     Attributes:
         pauses: how often it has begun a snapshot.
         record: the ring's, when it did so last.
+        brings_newcomer: a member is to join as soon as the snapshot is taken.
     """
 
     def __init__(self, users: Backups, host) -> None:
         super().__init__(users.world, host, users.random)
         self._users, self.pauses, self.record = users, 0, None
+        self.brings_newcomer = False
 
     async def requests(self, messages):
         world, random = self._world, self._random
         steps = {it.step for it in messages if type(it) is SnapshotRequest}
         if SnapshotStep.PAUSE in steps:
             self.pauses, self.record = self.pauses + 1, world.record()
+        if SnapshotStep.FINGERPRINTS in steps:
+            if self.brings_newcomer:
+                self.brings_newcomer = False
+                world.join()
+            await self._outlast_moves(messages)
         if not world.chaos or steps <= {SnapshotStep.END}:
             return await super().requests(messages)
         if SnapshotStep.PAUSE in steps:
@@ -127,13 +138,23 @@ class Operator(Caller):
             world.happened["backups that froze"] += 1
             self._users.write_a_burst()
             await pause(random.choice((0.1, 0.4)))
-        elif steps and not is_paused and (record := world.record()) and any(record.moves):
-            self._users.write_a_burst()
-            await pause(LINGER_SECONDS)
         elif not is_paused and random.random() < 0.15:
             self._users.write_once()
             await pause(0.02)
         return await super().requests(messages)
+
+    async def _outlast_moves(self, messages) -> None:
+        """Repeat these requests, which keeps the snapshot open, until the ring has been at rest for
+        long enough to drop what has moved."""
+        world, until_ns = self._world, self._world.now_ns
+        for _ in range(LINGER_ROUNDS):
+            if not world.is_settled():
+                until_ns = world.now_ns + nanoseconds(DROP_SECONDS)
+            if world.now_ns >= until_ns:
+                return
+            await super().requests(messages)
+            self._users.write_once()
+            await pause(0.5)
 
 
 class Backups(TransactionUsers):
@@ -176,6 +197,9 @@ class Backups(TransactionUsers):
 
     def check(self):
         self._begin_backup(self._targets[0], self.host(self.random.choice(self.world.users())))
+        may_grow = self.world.plan.durable and not self._has_lasting_trouble
+        if may_grow and (operator := self._operators.get(self._targets[0])):
+            operator.brings_newcomer = self.random.random() < 0.4
         super().check()
         if self._last and self.random.random() < 0.3:
             self._restore(*self._last)
