@@ -29,7 +29,6 @@ import os as _os
 import sys as _sys
 import typing as _typing
 
-from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import (
     AddressInUse,
     AuthenticationError,
@@ -120,6 +119,7 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.sets.asynchronous import AsyncSetBucket
     from dynamokv.api.sets.blocking import SetBucket
     from dynamokv.api.url import from_url
+    from dynamokv.config import ClientConfig, NodeConfig
     from dynamokv.config.keywords import ClientSettings, NodeSettings
     from dynamokv.storage.files import DirectoryLock
 else:
@@ -152,6 +152,7 @@ else:
         from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
         from dynamokv.api.receipts import REPLACE_NOTHING
         from dynamokv.api.url import from_url
+        from dynamokv.config import ClientConfig, NodeConfig
         from dynamokv.util import libc as _libc  # noqa: F401  # It makes ``ctypes`` load a module.
 
         if _sys.flags.dev_mode:

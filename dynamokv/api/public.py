@@ -26,6 +26,7 @@ from dynamokv.api.secrets import new_secret, public_key
 from dynamokv.api.sets.asynchronous import AsyncSetBucket
 from dynamokv.api.sets.blocking import SetBucket
 from dynamokv.api.url import from_url
+from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.config.keywords import ClientSettings, NodeSettings
 from dynamokv.runtime.commits import store_tasks  # which the start of every member imports
 from dynamokv.storage.files import DirectoryLock

@@ -50,8 +50,8 @@ from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import OwnThread
 
 CHILD_BYTES_MIN: Final = 1 * MiB
-"""Smaller jobs run in a thread of this process. They take some ten milliseconds, while starting a
-child process takes a quarter of a second."""
+"""Smaller jobs start no child process, which takes a quarter of a second. They take some ten
+milliseconds in a thread of this process."""
 
 NICENESS: Final = (0, 0, 10)
 """Of the processes for flushes, compactions and streams. Writers wait for the first two, so those
@@ -218,7 +218,7 @@ class LSMEngine:
         hold the GIL of this one."""
 
         def perform(task: CompactionTask) -> Outcome:
-            if worker is not None and job_bytes(task.job) >= CHILD_BYTES_MIN:
+            if worker is not None and (worker.pid or job_bytes(task.job) >= CHILD_BYTES_MIN):
                 return worker.run(task)
             return run(task, self._files, self.directory, self._salt)
 
