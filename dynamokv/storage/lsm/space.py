@@ -17,6 +17,7 @@ Rules:
 - Beside traffic, it is purged when deleted rows and old large values take a fifth of the files.
   Overwritten small rows are left to the compactions that their writes cause, and so is garbage
   that is small beside the traffic. To purge those would add much work, and free little for long.
+  Nor is it purged while partitions come and go, or each step of a move would rewrite the tables.
 - A cache may have a lower bound than the limit (``storage/volume.py``). Garbage is purged near that
   too, or it would take the space that the bound leaves to the application.
 - Only a change of the store leads to another estimate, so an idle store reads nothing.
@@ -84,6 +85,9 @@ Small rows count half if the writes since the last purge have replaced them, as 
 
 TRAFFIC_SECONDS: Final = 20.0
 """That garbage must also exceed what is written in this time."""
+
+MOVE_SECONDS: Final = 30.0
+"""A move counts as over after this time without a dropped range or the table of a stream."""
 
 TRAFFIC_ESTIMATE_SECONDS: Final = 5.0
 """Shortest time between two estimates beside traffic."""
@@ -218,6 +222,7 @@ class Space:
         self._estimated: object = None
         self._estimated_at, self._estimated_bytes = -inf, 0
         self._purged_bytes = inf
+        self._moves, self._moved_at = 0, -inf
         # As of the last sample of what lasts: the shares of data in the files, and of lasting data
         # in the data.
         self._sampled_at, self._sampled_bytes = -inf, SAMPLED_BYTES_MIN
@@ -367,9 +372,12 @@ class Space:
         """Estimate the garbage if that is due, and if the store has changed."""
         files, seconds = self._storage_bytes(), now - self._estimated_at
         interval = min(files // ESTIMATED_BYTES_PER_SECOND, ESTIMATE_SECONDS_MAX)
+        if self._moves != self._store.moves:
+            self._moves, self._moved_at = self._store.moves, now
         if not is_quiet:
             interval = max(interval, TRAFFIC_ESTIMATE_SECONDS)
-        if self._jobs.is_purging or seconds < interval:
+        is_moving = not is_quiet and now < self._moved_at + MOVE_SECONDS
+        if self._jobs.is_purging or is_moving or seconds < interval:
             return
         view, written = self._store.view, self._log.written_bytes
         deletions = (

@@ -70,6 +70,7 @@ class TableStore:
     Attributes:
         folder: the files of the directory.
         view: the current state. It may be replaced at any time, so read it once and use that.
+        moves: how often ranges were dropped, or the table of a stream was added.
         failure: why no more changes are possible, or ``None``.
     """
 
@@ -91,6 +92,7 @@ class TableStore:
         self.blocks: BlockCache = Cache(options.cache_bytes // 2)
         self.parts: BlockCache = Cache(0)
         self.lock = threading.Lock()
+        self.moves = 0
         self.failure: str | None = None
         self._on_failure = on_failure
         self._drops_since_pick: list[Range] = []
@@ -164,6 +166,7 @@ class TableStore:
     def install_ingested(self, tag: str, built: Sequence[TableMeta]) -> None:
         """Add the table of a stream to level 0. Raises as ``install_flush`` does."""
         with self.lock:
+            self.moves += 1
             if added := self.folder.adopt(tag, built):
                 self._install(TreeEdit(added=tuple((0, meta) for meta in added)), self.view.frozen)
 
@@ -264,6 +267,7 @@ class TableStore:
             lost = [(it.start, it.end) for it in self.view.lost]
             healed = [it for it in lost if _is_within(it, ranges)]
             self._drops_since_pick += ranges
+            self.moves += 1
             if removed or healed:
                 self._install(
                     TreeEdit(removed=tuple(removed), added=tuple(added), healed=tuple(healed)),

@@ -129,6 +129,19 @@ def test_space_returns_beside_a_trickle_of_writes(options, remains):
 
 
 @pytest.mark.slow
+def test_beside_traffic_a_move_is_purged_once_it_is_over():
+    engine, keys = filled(SimulatedDisk(tracing=False)), sorted(ROWS)
+    engine.write_stall.flush_early()
+    before = engine.storage_bytes
+    for at in range(0, 300, 10):
+        engine.drop(keys[at], keys[at + 9])
+        traffic(engine, 2)
+    assert engine.storage_bytes > 0.6 * before
+    traffic(engine, int(space.MOVE_SECONDS))
+    assert engine.storage_bytes < 0.6 * before
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(("new_bytes", "is_purged"), [(30, True), (1000, False)])
 def test_small_rows_are_purged_if_deleted_but_not_if_overwritten(new_bytes, is_purged):
     engine = opened(SimulatedDisk(tracing=False), LSMOptions())
