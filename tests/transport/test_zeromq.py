@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import select
 import subprocess
 import sys
 from typing import Final
@@ -89,6 +90,20 @@ async def test_a_thousand_frames_arrive_after_one_edge(monkeypatch: pytest.Monke
             raw.send(b"%d" % number)
         await until_async(lambda: len(end.frames) == 1001, "all frames", 10.0)
     assert end.frames[1:] == [b"%d" % number for number in range(1000)]
+
+
+@pytest.mark.asyncio
+async def test_a_failed_send_hides_no_arrival(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A send to a member that was down left the frames of all others unread for up to 0.25 s."""
+    monkeypatch.setattr(zeromq, "SAFETY_SECONDS", 3600.0)
+    with ends(1) as (end,), raw_socket(zmq.DEALER, end.transport.bind(LOOPBACK)) as raw:
+        raw.send(b"hello")
+        await until_async(lambda: end.frames, "the first frame")
+        await asyncio.sleep(0.01)  # a send looks for signals only once in a millisecond
+        raw.send(b"again")
+        assert select.select([end.transport._router.descriptor], [], [], 10)[0]
+        assert not end.transport.send(b"absent", b"?")
+        await until_async(lambda: len(end.frames) == 2, "the second frame", 2.0)
 
 
 @pytest.mark.asyncio
