@@ -192,8 +192,8 @@ class PartitionCopies:
             for partition, copy in self.moving.items()
             if copy.done or self._check_done(partition, copy, now)
         }
-        deletable = self.leftovers.deletable()
-        waits = limits.TREE_STEP_SECONDS if deletable else limits.UPKEEP_SECONDS
+        deletable, pause = self.leftovers.deletable(), self.state.load.background_rate.pause(now)
+        waits = min(pause, limits.UPKEEP_SECONDS) if deletable else limits.UPKEEP_SECONDS
         self.due = now + waits if deletable or self.moving else math.inf
         return effects + self._report_done(done, now) if done else effects
 
