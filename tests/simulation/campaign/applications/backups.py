@@ -25,6 +25,7 @@ from dynamokv import backup, errors
 from dynamokv.api.atomic.calls import decode
 from dynamokv.api.calls import Scope
 from dynamokv.backup.catalog import Catalog
+from dynamokv.backup.pace import RETRY_SECONDS
 from dynamokv.backup.restoration import BackupReader
 from dynamokv.protocol.base import effects as e
 from dynamokv.testing import Ring
@@ -193,6 +194,8 @@ class Backups(TransactionUsers):
             self.repeat(self.world.plan.seconds / 3, partial(self._begin_backup, target))
 
     def finish(self):
+        # A backup retries for this long in a worker whose member has left the ring.
+        self.world.cluster.wait(self._is_idle, RETRY_SECONDS)
         self._finish()
 
     def check(self):
