@@ -28,23 +28,24 @@ from dynamokv.ring.record_plan import Moves
 from dynamokv.ring.regions import Owners, have_all_writes
 from dynamokv.ring.replanning import Presence, replan
 from dynamokv.ring.room import RoomLedger
+from dynamokv.ring.stepwise import Stepwise
 from dynamokv.types import NodeId
 
 EXTRA_SHARE: Final = 1 / 8
 """The share of all partitions that get extra copies at a time. Each step takes two records."""
 
 
-def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> Moves:
+def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> Stepwise[Moves]:
     """The moves of ``replan``. If a needed one finds no room, they are those of a ring whose
     members weigh what they can hold."""
-    planned = replan(record, presence)
+    planned = yield from replan(record, presence)
     if not any(ledger.lacks(p, planned[p]) and ledger.is_usual(p) for p in needed(record, planned)):
         return planned
     members = []
     for member in record.members:
         share = min(1, ledger.capacity(member.node_id) / record.partitions)
         members.append(replace(member, weight=max(1, int(share * WEIGHT_MAX))))
-    return replan(replace(record, members=tuple(members)), presence)
+    return (yield from replan(replace(record, members=tuple(members)), presence))
 
 
 def needed(record: RingRecord, planned: Moves) -> list[int]:

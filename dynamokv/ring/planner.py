@@ -37,9 +37,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import Enum
+from typing import Final
 
 from dynamokv.ring.copysets import gather, gather_at_once, gather_resized
 from dynamokv.ring.owner_table import COPY, OwnerTable
+from dynamokv.ring.stepwise import Stepwise, at_once
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 
@@ -87,7 +89,7 @@ class Move(NamedTuple):
     owners: tuple[NodeId, ...]
 
 
-def plan(
+def plan_in_steps(
     members: Iterable[PlannedMember],
     owners: Sequence[Sequence[NodeId]],
     n: int,
@@ -95,7 +97,7 @@ def plan(
     moves_max: int,
     moving: Collection[int] = frozenset(),
     regroup: bool = False,
-) -> list[Move]:
+) -> Stepwise[list[Move]]:
     """The next moves towards the rules above; none if the ring meets them, or no member is ``UP``.
 
     Plan again when the moves are done or the members have changed: what ``moves_max`` and rule 4
@@ -134,14 +136,16 @@ def plan(
         held=[[*holders] for holders in held],
         owning_all=residents if len(residents) < len(chosen) else (),
     )
+    yield
     table.repair()
+    yield
     leaders = [heirs.get(present[0]) if present else None for present in owners]
     table.balance(leaders)
     if not any(owners):
         gather_at_once(table)
     elif all(owners) and any(len(present) != replicas for present in owners):
         gather_resized(table, held)
-
+    yield
     changes = _changes(table, chosen, owners)
     if regroup and not changes and not moving and gather(table, leaders):
         changes = _changes(table, chosen, owners)
@@ -149,11 +153,15 @@ def plan(
     else:
         free = {partition: it for partition, it in changes.items() if partition not in moving}
         following = dict(_steps(free, owners, known, n)[:moves_max])
+    yield
     return _with_coordinators(
         following,
         owners,
         {m.node_id: share // replicas for m, share in zip(chosen, table.shares, strict=True)},
     )
+
+
+plan: Final = at_once(plan_in_steps)
 
 
 def _may_own(members: Iterable[PlannedMember], n: int) -> list[PlannedMember]:

@@ -12,6 +12,7 @@ from dynamokv.ring import planner
 from dynamokv.ring.extra_copies import placed_n, takers_of
 from dynamokv.ring.record import MemberState, MovePhase, RingMember, RingRecord
 from dynamokv.ring.regions import Owners, Region, region_in, regions_in
+from dynamokv.ring.stepwise import Stepwise, at_once
 from dynamokv.types import NodeId
 
 Moves: TypeAlias = dict[int, Owners]
@@ -49,21 +50,25 @@ def due_regions(record: RingRecord, up: Set[NodeId]) -> list[str]:
 
 def plan_moves(record: RingRecord, up: Set[NodeId], *, regroup: bool = False) -> Moves:
     """The next owners of partitions that should move now. ``regroup``: see ``planner.plan``."""
-    return in_each_region(record, lambda region: plan_region(region, up, regroup=regroup))
+    return at_once(in_each_region)(record, lambda region: plan_region(region, up, regroup=regroup))
 
 
-def in_each_region(record: RingRecord, plan: Callable[[Region], Moves]) -> Moves:
+def in_each_region(
+    record: RingRecord, plan: Callable[[Region], Stepwise[Moves]]
+) -> Stepwise[Moves]:
     """The moves of the whole ring, given the plan that each region makes for its own copies.
 
     A region without a member that stays gives up its copies. One that has all its copies of a
     partition lets the move of another region end first, which would otherwise begin again.
     """
     if not record.regions:
-        return plan(region_in(record, ""))
+        return (yield from plan(region_in(record, "")))
     plans: dict[str, Moves] = {}
     for name, region in regions_in(record).items():
         staying = {member.node_id for member in region.members if member.state is MemberState.UP}
-        planned = plan(region) if staying else dict.fromkeys(range(record.partitions), ())
+        planned = (
+            (yield from plan(region)) if staying else dict.fromkeys(range(record.partitions), ())
+        )
         wanted = placed_n(region)
         plans[name] = {
             partition: following
@@ -89,7 +94,7 @@ def plan_region(
     states: Mapping[NodeId, planner.PlannedState] | None = None,
     *,
     regroup: bool = False,
-) -> Moves:
+) -> Stepwise[Moves]:
     """The planner's moves within a region. A member that owns nothing yet gets partitions only
     while it can be reached, and no visitor does beside three members with disks, even if those are
     down or full. ``states``: in place of those in the record."""
@@ -107,7 +112,9 @@ def plan_region(
     moving = {partition for partition, move in enumerate(region.moves) if move is not None}
     pairs = zip(region.owners, region.moves, strict=True)
     owners = [owners if move is None else move.next_owners for owners, move in pairs]
-    moves = planner.plan(members, owners, n, moves_max=len(owners), moving=moving, regroup=regroup)
+    moves = yield from planner.plan_in_steps(
+        members, owners, n, moves_max=len(owners), moving=moving, regroup=regroup
+    )
     return {move.partition: move.owners for move in moves}
 
 

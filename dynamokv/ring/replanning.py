@@ -30,8 +30,9 @@ from dynamokv import limits
 from dynamokv.ring.extra_copies import placed_n
 from dynamokv.ring.planner import PlannedState
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
-from dynamokv.ring.record_plan import in_each_region, plan_region, residents_of
+from dynamokv.ring.record_plan import Moves, in_each_region, plan_region, residents_of
 from dynamokv.ring.regions import Owners, Region
+from dynamokv.ring.stepwise import Stepwise
 from dynamokv.ring.zones import fatal_zone
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
@@ -68,7 +69,7 @@ class Presence(NamedTuple):
         return self.available(record).intersection(residents_of(record))
 
 
-def replan(record: RingRecord, presence: Presence) -> dict[int, Owners]:
+def replan(record: RingRecord, presence: Presence) -> Stepwise[Moves]:
     """The next owners of partitions that should begin a move, also in place of a copying one.
     If they are the present owners, the copying move is only aborted."""
     return in_each_region(record, lambda region: Replanning(region, presence).moves())
@@ -88,9 +89,10 @@ class Replanning:
         self.exiting = self.departing & presence.exiting
         self.hurried = self.exiting & presence.urgent
 
-    def moves(self) -> dict[int, Owners]:
+    def moves(self) -> Stepwise[Moves]:
         record, found = self.record, dict[int, Owners]()
-        planned = self._most_pressing(self._usual() | self._detours())
+        planned = self._most_pressing((yield from self._usual()) | (yield from self._detours()))
+        yield
         for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
             if move is not None and move.phase is MovePhase.JOINT:
                 continue
@@ -103,17 +105,19 @@ class Replanning:
                 found[partition] = following
         return found
 
-    def _usual(self) -> dict[int, Owners]:
+    def _usual(self) -> Stepwise[Moves]:
         """The planner's moves, as far as their new owners are available."""
         record, working = self.record, self.presence.up - self.presence.full
-        planned = plan_region(record, working, dict.fromkeys(self.exiting, PlannedState.LOST))
+        planned = yield from plan_region(
+            record, working, dict.fromkeys(self.exiting, PlannedState.LOST)
+        )
         return {
             partition: following
             for partition, following in planned.items()
             if self.available.issuperset(set(following) - set(record.owners[partition]))
         }
 
-    def _detours(self) -> dict[int, Owners]:
+    def _detours(self) -> Stepwise[Moves]:
         """Moves around the members that cannot take partitions, for those that cannot wait."""
         record, takers = self.record, self.available - self.presence.crowded
         avoided = {m.node_id for m in record.members} - takers - self.departing
@@ -122,7 +126,7 @@ class Replanning:
         moves = [None if self._is_stuck(p) else move for p, move in enumerate(record.moves)]
         states = dict.fromkeys(avoided, PlannedState.LEAVING)
         states |= dict.fromkeys(self.departing, PlannedState.LOST)
-        planned = plan_region(record._replace(moves=tuple(moves)), takers, states)
+        planned = yield from plan_region(record._replace(moves=tuple(moves)), takers, states)
         crowded = self.available - takers
         is_patient = not avoided.isdisjoint(self.presence.awaited | self.presence.full | crowded)
         found = {}

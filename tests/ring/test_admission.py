@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from dynamokv.ring.admission import admit, needed, plan_in_room
+from dynamokv.ring.admission import admit, needed
 from dynamokv.ring.record import MemberState
-from dynamokv.ring.replanning import replan
 from dynamokv.ring.room import MemberRoom, RoomLedger
+from tests.ring.plans import plan_in_room, replan
 from tests.ring.records import ids, settled_record
 from tests.ring.test_replanning import presence_of
 

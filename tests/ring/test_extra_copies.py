@@ -7,8 +7,9 @@ import pytest
 
 from dynamokv.ring.extra_copies import caveats, placed_by_region
 from dynamokv.ring.record import MORE_VOTERS_LEVEL, MemberState
-from dynamokv.ring.replanning import Presence, replan
+from dynamokv.ring.replanning import Presence
 from dynamokv.ring.zones import fatal_zone
+from tests.ring.plans import replan
 from tests.ring.records import ids, owned_by, settled_record
 
 

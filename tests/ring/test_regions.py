@@ -8,8 +8,9 @@ import pytest
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import due_regions, plan_moves, voters_of
 from dynamokv.ring.regions import Stage, groups_at, have_all_writes, is_cut_off, stage_of
-from dynamokv.ring.replanning import Presence, replan
+from dynamokv.ring.replanning import Presence
 from dynamokv.types import Consistency
+from tests.ring.plans import replan
 from tests.ring.records import ids, newcomer, settled_record
 
 QUORUM, LOCAL, EACH = Consistency.QUORUM, Consistency.LOCAL_QUORUM, Consistency.EACH_QUORUM

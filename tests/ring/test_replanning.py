@@ -13,7 +13,8 @@ from dynamokv.ring.record_plan import (
     newcomers,
     stepped_aside,
 )
-from dynamokv.ring.replanning import Presence, replan
+from dynamokv.ring.replanning import Presence
+from tests.ring.plans import replan
 from tests.ring.records import ids, newcomer, owned_by, settled_record
 from tests.support.soak import SOAK
 

@@ -29,6 +29,7 @@ from dynamokv.ring.record import CHANGE_OF_N_LEVEL, MemberState, RingMember, Rin
 from dynamokv.ring.record_plan import Moves, due_regions, plan_moves
 from dynamokv.ring.replanning import Presence
 from dynamokv.ring.room import MemberRoom, RoomLedger, lacking, partition_bytes, rooms_after
+from dynamokv.ring.stepwise import at_once
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Management, ManageRequest
 from dynamokv.wire.messages.membership import PlanOptions
@@ -129,7 +130,7 @@ def _outcome(record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> RingReco
     for _ in range(ROUNDS_MAX):
         ledger = RoomLedger(record, rooms_after(record, rooms))
         presence = Presence(everyone, crowded=ledger.crowded)
-        planned = plan_in_room(record, ledger, presence)
+        planned = at_once(plan_in_room)(record, ledger, presence)
         if not (moves := admit(record, planned, ledger, presence, extra_share=1)):
             break
         record = _moved(record, moves)

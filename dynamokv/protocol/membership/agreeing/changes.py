@@ -254,6 +254,9 @@ class Changes:
         """Propose the next record, if this node leads and something has to change."""
         if now < self.due:
             return []
+        if self._plans.under_way:
+            next(self._plans.under_way)
+            return []
         self.due = self.state.deadlines.next_upkeep(now)
         state, topology = self.state, self.state.ring.topology
         if topology is None or not self._leads(topology, now) or self.ballots.is_busy:
@@ -336,11 +339,15 @@ class Changes:
                 steps += wanted.steps
         # Each finder gets the record with all steps so far (``after``), the present one, and the
         # time.
-        losses = (self._lost, self._overdue, _with_too_few_owners)
+        losses, phase_at = (self._lost, self._overdue, _with_too_few_owners), self._phase_at
         for find in (*losses, self._phases, self._regions, self._plan, self._gone, self._voters):
             for step in find(after, topology, now):
                 after = step(after)
                 steps.append(step)
+        if self._plans.under_way:
+            # All of this is found again when the plan is ready.
+            self.due, self._phase_at = now, phase_at
+            return effects, None
         if steps:
             return effects, topology.batched(*steps)
         # Nothing is due, so the first idle job that has a record may propose it.

@@ -10,6 +10,8 @@ Rules:
       copy is missing.
     - But calm ends after a few seconds. Otherwise one move that hangs would keep the partitions
       that have settled from moving on.
+    - A plan of many partitions is made in steps, between which requests are served. If its inputs
+      have changed meanwhile, the next one is made at once, or a busy ring might never get any.
 """
 
 from __future__ import annotations
@@ -22,11 +24,15 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import Moves
 from dynamokv.ring.replanning import Presence
 from dynamokv.ring.room import MemberRoom, RoomLedger
+from dynamokv.ring.stepwise import Stepwise, at_once
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 
 CALM_SECONDS: Final = 10.0
 """The longest time for which a calm ring goes without a plan."""
+
+STEPWISE_PARTITIONS: Final = 128
+"""Fewer partitions are planned in one step, of about 3 ms."""
 
 
 class _Plan(NamedTuple):
@@ -43,7 +49,7 @@ class _Plan(NamedTuple):
             return False
         old, is_recent = self.record, now < self.made_at + CALM_SECONDS
         is_alike = (record.members, record.regions, record.n) == (old.members, old.regions, old.n)
-        return record is old or (is_alike and is_recent and _is_calm(record, presence))
+        return record == old or (is_alike and is_recent and _is_calm(record, presence))
 
     def waiting(self, record: RingRecord) -> Moves:
         """Its moves of the partitions that are still as it found them."""
@@ -56,9 +62,15 @@ class _Plan(NamedTuple):
 
 
 class MovePlans:
-    """The plans of one member, while it leads."""
+    """The plans of one member, while it leads.
+
+    Attributes:
+        under_way: the remaining steps of a plan, if one is being made.
+    """
 
     def __init__(self) -> None:
+        self.under_way: Stepwise[None] | None = None
+        self._has_stepped = False
         self._last: _Plan | None = None
         # The record and the reports by which none of its moves could begin.
         self._in_vain: tuple[object, object] = None, None
@@ -70,18 +82,32 @@ class MovePlans:
         rooms: Mapping[NodeId, MemberRoom],
         now: float,
     ) -> Moves:
-        """The next owners of partitions that begin a move now, as ``replan`` returns them."""
+        """The next owners of partitions that begin a move now, as ``replan`` returns them. None
+        do if this call has begun a plan that is ``under_way``."""
+        has_stepped, self._has_stepped = self._has_stepped, False
         plan = self._last if self._last and self._last.holds_for(record, presence, now) else None
         if plan is not None and self._in_vain[0] is record and self._in_vain[1] is rooms:
             return {}
         ledger = RoomLedger(record, rooms)
         presence = presence._replace(crowded=ledger.crowded)
         if plan is None or plan.presence != presence:
-            plan = self._last = _Plan(record, presence, now, plan_in_room(record, ledger, presence))
+            if record.partitions >= STEPWISE_PARTITIONS and not has_stepped:
+                self.under_way = self._make(record, ledger, presence, now)
+                return {}
+            plan = _Plan(record, presence, now, at_once(plan_in_room)(record, ledger, presence))
+            self._last = plan
         admitted = admit(record, plan.waiting(record), ledger, presence) if plan.moves else {}
         # Another record may be chosen, or none. Then these moves are still waiting.
         self._in_vain = (None, None) if admitted else (record, rooms)
         return admitted
+
+    def _make(
+        self, record: RingRecord, ledger: RoomLedger, presence: Presence, now: float
+    ) -> Stepwise[None]:
+        moves = yield from plan_in_room(record, ledger, presence)
+        self._last, self._in_vain = _Plan(record, presence, now, moves), (None, None)
+        self.under_way, self._has_stepped = None, True
+        yield
 
 
 def _is_calm(record: RingRecord, presence: Presence) -> bool:

@@ -40,6 +40,7 @@ from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_plan import due_regions, plan_region, voters_of
 from dynamokv.ring.regions import regions_in
 from dynamokv.ring.ring_id import new_ring_id
+from dynamokv.ring.stepwise import at_once
 from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 
 
@@ -81,7 +82,9 @@ def founding_topology(
     ids = record.region_of.keys()
     record = replace(record, regions=(*record.regions, *due_regions(record, ids)))
     empty = ((),) * count
-    plans = [plan_region(it._replace(owners=empty), ids) for it in regions_in(record).values()]
+    plans = [
+        at_once(plan_region)(it._replace(owners=empty), ids) for it in regions_in(record).values()
+    ]
     owners = tuple([sum([plan[partition] for plan in plans], ()) for partition in range(count)])
     record = replace(record, owners=owners)
     # Choose the voters among the members that may vote. ``with_voters`` returns a record of the

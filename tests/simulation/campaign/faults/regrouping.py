@@ -71,7 +71,8 @@ def founded_scattered(plan: Plan) -> AbstractContextManager[object]:
 
     def scattered(*arguments, **options):
         random = Random(f"{plan.seed} scattered")
-        owners = {at: [*it] for at, it in plan_region(*arguments, **options).items()}
+        planned = yield from plan_region(*arguments, **options)
+        owners = {at: [*it] for at, it in planned.items()}
         for _ in range(4 * len(owners)):
             one, other = random.sample([*owners.values()], 2)
             place = random.randrange(len(one))
