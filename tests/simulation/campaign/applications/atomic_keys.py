@@ -6,9 +6,9 @@ majorities.
 
 Rule: for each key there is one order of all calls that explains what every caller was told. It is
 demanded where acknowledged writes survive. What was not answered may have happened or not; what is
-called unavailable has not. A delete that took longer than ``tombstone_grace`` may have been
-applied, forgotten and repeated, so its "there was no value" counts as no answer. That is why the
-setting has to stay above the timeout, which the plans do not heed.
+called unavailable has not. A write that took longer than ``tombstone_grace`` may have been applied,
+forgotten with a deleted key, and repeated. So it counts a second time, without an answer. That is
+why the setting has to stay above the timeout, which the plans do not heed.
 """
 
 from __future__ import annotations
@@ -238,8 +238,10 @@ class AtomicUsers(Application):
 
         def end(told: Any) -> None:
             took_ms = (self.world.now_ns - begin_ns) / MILLISECOND
-            if apply is not _delete or told or took_ms < self.world.plan.tombstone_grace * 1_000:
-                calls[at] = calls[at]._replace(end_ns=self.world.now_ns, told=told)
+            is_late = took_ms >= self.world.plan.tombstone_grace * 1_000
+            if is_late and key in KEYS and apply is not _get:
+                calls.append(calls[at])
+            calls[at] = calls[at]._replace(end_ns=self.world.now_ns, told=told)
 
         def on_reply(reply: Message) -> None:
             try:
