@@ -179,6 +179,8 @@ class HintStore:
         by_target: totals, by target with at least one hint.
         size: bytes of all hints.
         is_cold: the last step of the count has stopped because the first row of a page was cold.
+        was_refused: a write of hints has failed before this count. It then returns one stray at a
+            time, because a small store may never have room to reassign them all at once.
         doubtful: partitions with hints that could not be read in the last count.
         unhinted: partitions in which an owner missed a write without a hint; anti-entropy has to
             compare them.
@@ -217,7 +219,7 @@ class HintStore:
         self._reader, self._budget = reader, budget
         self._working_set = reader.working_set
         # ``_had_none``: the store was known to have no hints when the present count began.
-        self._had_none = self.is_cold = False
+        self._had_none = self.is_cold = self.was_refused = False
         self._clock, self._counters = clock, counters
         self._target_bytes, self._all_bytes = target_bytes, all_bytes
         self._owns, self._is_departing = owns, is_departing
@@ -573,6 +575,7 @@ class HintStore:
         except WouldBlock:
             self.is_cold = True
         if self.counted:
+            self.was_refused = False
             self.by_target = {
                 target: stats
                 for target, stats in self.by_target.items()
@@ -611,7 +614,7 @@ class HintStore:
                 yield hint_key, value
                 if is_stray:
                     # These empty rows charge the page for the reassignment.
-                    yield from [(hint_key, b"")] * STRAY_ITEMS
+                    yield from [(hint_key, b"")] * (items if self.was_refused else STRAY_ITEMS)
 
         return self._budget.page(HINT_READS, counted(), items).is_last
 

@@ -408,6 +408,7 @@ class HintDelivery(Mechanism):
     def on_refused(self, event: HintsRefused) -> list[Effect]:
         """The disk refused a write that contained hints, so the totals are wrong: count again."""
         self.recount()
+        self.state.hints.was_refused = True
         if not event.id:  # no coordinator awaits an answer
             return []
         text = "the disk refused the write"

@@ -390,6 +390,19 @@ def test_what_is_kept_for_one_that_is_gone_is_kept_for_the_next_owners_as_well()
     assert kept == {*owners, new}
 
 
+def test_after_a_refusal_strays_are_reassigned_one_at_a_time() -> None:
+    holder = Holder()
+    holder.keep(3, target=rings.node_id(50))
+    holder.step(e.HintsRefused())
+    rehomed = [holder.state.counters["hints_rehomed"]]
+    while not holder.state.hints.counted:
+        holder.after(LATER)
+        holder.durable()
+        rehomed.append(holder.state.counters["hints_rehomed"])
+    assert sorted({*rehomed}) == [0, 1, 2, 3]
+    assert not holder.state.hints.was_refused
+
+
 def test_what_is_kept_for_one_that_is_gone_is_kept_for_the_owners() -> None:
     holder = Holder()
     gone = rings.node_id(50)
