@@ -99,11 +99,11 @@ async def test_a_failed_send_hides_no_arrival(monkeypatch: pytest.MonkeyPatch) -
     with ends(1) as (end,), raw_socket(zmq.DEALER, end.transport.bind(LOOPBACK)) as raw:
         raw.send(b"hello")
         await until_async(lambda: end.frames, "the first frame")
-        await asyncio.sleep(0.01)  # a send looks for signals only once in a millisecond
-        raw.send(b"again")
-        assert select.select([end.transport._router.descriptor], [], [], 10)[0]
-        assert not end.transport.send(b"absent", b"?")
-        await until_async(lambda: len(end.frames) == 2, "the second frame", 2.0)
+        for count in range(2, 12):  # a send looks for signals only once in a millisecond
+            raw.send(b"again")
+            assert select.select([end.transport._router.descriptor], [], [], 10)[0]
+            assert not end.transport.send(b"absent", b"?")
+            await until_async(lambda count=count: len(end.frames) == count, "the next frame", 10.0)
 
 
 @pytest.mark.asyncio

@@ -326,10 +326,7 @@ class Trace:
                     yield f"{self.key(key)} {self.record(held)}"
             case m.Siblings():
                 for context in filter(None, message.contexts):
-                    try:
-                        known = records.decode_context(context).items()
-                    except ValueError:  # the whole record of a counter
-                        known = records.context_of(context).items()
+                    known = _context_in_siblings(context).items()
                     yield f"knows {' '.join(self._dot(actor, time) for actor, time in known)}"
             case m.Poll():
                 yield f"{self.request(message.id)} {Feed(message.feed).name} {message.number}"
@@ -411,3 +408,10 @@ def _content(value: bytes) -> bytes:
 def _shown(value: bytes) -> str:
     """Without what only makes it long."""
     return value.rstrip(b".").decode(errors="replace")
+
+
+def _context_in_siblings(item: bytes) -> Any:
+    try:
+        return records.decode_context(item)
+    except ValueError:  # the whole record of a counter
+        return records.context_of(item)
