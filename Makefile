@@ -37,13 +37,13 @@ LONG_TESTS = $(PYTEST) $(PARALLEL) $(EXCEPT:%=--deselect=tests/%/)
 marked = -m $(1) $$(grep -rl --include='test_*.py' 'mark\.$(1)' $(FOLDERS) | sort)
 
 # The packages whose own tests have to reach every branch (the source list in pyproject.toml).
-COVERED := $(addprefix tests/,causality merkle protocol ring wire)
+COVERED := $(addprefix tests/,causality merkle protocol records ring wire)
 EXAMPLES := cart orders bookmarks sessions flags chat django_site
 
 # What meets the packages underneath: bytes, values, sockets, engines, and the adapters.
 LOWEST := $(addprefix tests/wire/test_,codec.py frame.py golden.py) tests/transport/test_zeromq.py \
-    tests/storage/test_conformance.py tests/api/test_values.py tests/api/test_serializers.py \
-    tests/api/three/test_keys.py tests/api/sessions/test_interrupts.py tests/test_surface.py \
+    tests/storage/test_conformance.py tests/api/serializers/test_values.py tests/api/serializers/test_serializers.py \
+    tests/api/three/test_keys.py tests/api/plumbing/sessions/test_interrupts.py tests/test_surface.py \
     tests/contrib/test_flask_side_by_side.py
 ADAPTERS := $(patsubst %,tests/contrib/test_%.py,cachelib celery celery_chords channel_layer django \
     fastapi key_value limits opentelemetry socketio)

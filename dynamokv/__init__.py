@@ -99,17 +99,15 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
     from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
     from dynamokv.api.atomic.calls import AtomicEntry
-    from dynamokv.api.atomic.index_catalog import StoredIndex
-    from dynamokv.api.atomic.index_checks import IndexReport
-    from dynamokv.api.atomic.index_definitions import Index
-    from dynamokv.api.atomic.index_queries import IndexMatch
-    from dynamokv.api.atomic.transactions import AsyncTransaction, Transaction
     from dynamokv.api.blocking import BlockingStore, Bucket, OrderedBucket, Store
+    from dynamokv.api.channels.messages import AsyncSubscription, Message, Subscription
     from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
     from dynamokv.api.counters.asynchronous import AsyncCounterBucket
     from dynamokv.api.counters.blocking import CounterBucket
-    from dynamokv.api.feeds.messages import AsyncSubscription, Message, Subscription
-    from dynamokv.api.feeds.watch import AsyncWatch, Watch
+    from dynamokv.api.indexes.index_catalog import StoredIndex
+    from dynamokv.api.indexes.index_checks import IndexReport
+    from dynamokv.api.indexes.index_definitions import Index
+    from dynamokv.api.indexes.index_queries import IndexMatch
     from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
     from dynamokv.api.locks.blocking import Election, Lock
     from dynamokv.api.node import AsyncNode, Node, join, join_async
@@ -118,7 +116,9 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.secrets import new_secret, public_key
     from dynamokv.api.sets.asynchronous import AsyncSetBucket
     from dynamokv.api.sets.blocking import SetBucket
+    from dynamokv.api.transactions.transactions import AsyncTransaction, Transaction
     from dynamokv.api.url import from_url
+    from dynamokv.api.watches.watch import AsyncWatch, Watch
     from dynamokv.config import ClientConfig, NodeConfig
     from dynamokv.config.keywords import ClientSettings, NodeSettings
     from dynamokv.storage.files import DirectoryLock

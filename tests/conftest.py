@@ -24,7 +24,7 @@ from tests.support.time_limits import limit_time
 EXAMPLES = 50
 """Of each property: half of those that Hypothesis' own profile "ci" plays."""
 
-PURE_PACKAGES = ("causality", "merkle", "protocol", "ring", "wire")
+PURE_PACKAGES = ("causality", "merkle", "protocol", "records", "ring", "wire")
 
 CASES_STEP = 5
 """Of a ``sampled`` test, ``make test`` runs the first case and every fifth after it."""

@@ -22,7 +22,7 @@ import re
 import sys
 from importlib.machinery import SourceFileLoader
 
-CORE = re.compile(r"dynamokv\.(causality|merkle|protocol|ring|wire\.(messages|stored)|errors)\b")
+CORE = re.compile(r"dynamokv\.(causality|merkle|protocol|records|ring|wire\.messages|errors)\b")
 SEEDS = 50
 
 _SIGNS, _VOWELS = str.maketrans("aeiou", "~^!|$"), str.maketrans("~^!|$", "aeiou")

@@ -104,16 +104,16 @@ def test_changed_files_are_edited_moved_or_new(tmp_path):
 @pytest.mark.parametrize(
     ("files", "paths"),
     [
-        (["dynamokv/api/sessions/lazy.py"], ["tests/api/sessions"]),
+        (["dynamokv/api/plumbing/sessions/lazy.py"], ["tests/api/plumbing/sessions"]),
         (["dynamokv/api/untested/new.py"], ["tests/api"]),
-        (["dynamokv/api/sessions/lazy.py", "tests/api/conftest.py"], ["tests/api"]),
+        (["dynamokv/api/plumbing/sessions/lazy.py", "tests/api/conftest.py"], ["tests/api"]),
         (["examples/cart/app.py"], ["tests/examples"]),
         (["docs/start.md", "dynamokv/util/logs.py"], ["tests/test_docs.py"]),
         ([], []),
     ],
 )
 def test_a_changed_file_has_the_tests_of_its_nearest_folder(tmp_path, files, paths):
-    for name in ("api/sessions/test_lazy.py", "examples/test_cart.py", "test_docs.py"):
+    for name in ("api/plumbing/sessions/test_lazy.py", "examples/test_cart.py", "test_docs.py"):
         (tmp_path / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "tests" / name).touch()
     assert paths_to_test(tmp_path, files) == paths

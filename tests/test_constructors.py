@@ -10,8 +10,8 @@ from pathlib import Path
 PACKAGE = Path(__file__).resolve().parents[1] / "dynamokv"
 
 UNCHECKED = {
-    "api/atomic_request.py": 1,  # a local hit of an atomic key
-    "api/calls.py": 1,  # the options of a bucket, which are no message
+    "api/plumbing/atomic_request.py": 1,  # a local hit of an atomic key
+    "api/plumbing/calls.py": 1,  # the options of a bucket, which are no message
     "api/sets/stored.py": 2,  # each add of a set
     "protocol/base/effects.py": 1,  # a local hit of the store
     "protocol/coordinator/new_versions.py": 1,  # each row of a put
@@ -22,7 +22,7 @@ UNCHECKED = {
     "util/classes.py": 2,  # the constructors themselves
     "wire/generated.py": 1,  # decoders, which are generated from the fields
     "wire/messages/atomic.py": 1,  # a local hit of an atomic key
-    "wire/stored/registers.py": 1,  # each row of a batch or a listing
+    "records/registers.py": 1,  # each row of a batch or a listing
 }
 
 

@@ -10,7 +10,7 @@ import pytest
 
 import dynamokv
 from dynamokv import Index, IndexNotReady
-from tests.api.atomic.test_index_build_races import count_entries
+from tests.api.indexes.test_index_build_races import count_entries
 from tests.documents import ROOT
 from tests.waiting import SECONDS, until
 

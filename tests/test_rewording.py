@@ -11,7 +11,7 @@ ABOUT_CAUSES = [
     "tests/protocol/coordinator/test_lost_write.py",
     "tests/protocol/coordinator/test_retries.py",
     "tests/protocol/test_worker.py",
-    "tests/api/atomic/test_transaction_rules.py"
+    "tests/api/transactions/test_transaction_rules.py"
     "::test_a_dead_caller_leaves_all_or_nothing_and_blocks_for_a_second",
 ]
 

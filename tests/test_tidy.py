@@ -67,8 +67,8 @@ class Source:
 
     @property
     def package(self) -> str:
-        """``protocol`` for dynamokv/protocol/coordinator/put.py, and nothing for files of the root
-        or tests."""
+        """``protocol`` for dynamokv/protocol/coordinator/quorum_put.py, and nothing for files of
+        the root or tests."""
         parts = PurePosixPath(self.name).parts
         return parts[1] if parts[0] == "dynamokv" and len(parts) > 2 else ""
 

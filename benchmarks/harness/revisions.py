@@ -18,6 +18,14 @@ from typing import Final
 from benchmarks.harness.figures import progress
 from dynamokv.bench.child import ROOT
 
+NAMES_IN_0_8: Final = {
+    "dynamokv.api.serializers.values": "dynamokv.api.values",
+    "dynamokv.bulk": "dynamokv.backup",
+    "dynamokv.records": "dynamokv.wire.stored",
+    "dynamokv/records/": "dynamokv/wire/stored/",
+}
+"""The internal names that workloads use, and what release 0.8 and earlier ones call them."""
+
 NAMES_IN_0_7: Final = {"holder.holder": "holder", "lender.lender": "lender"}
 """The internal names that workloads use, and what release 0.7 and earlier ones call them."""
 
@@ -72,6 +80,8 @@ def unpacked(revision: str) -> Iterator[Path]:
         shutil.unpack_archive(archive, root)
         shutil.copytree(ROOT / "benchmarks", root / "benchmarks")
         shutil.copytree(ROOT / "dynamokv/bench", root / "dynamokv/bench", dirs_exist_ok=True)
+        if not (root / "dynamokv/records").exists():
+            _use_names(NAMES_IN_0_8, root / "benchmarks")
         if not (root / "dynamokv/protocol/extensions/leases/holder").exists():
             _use_names(NAMES_IN_0_7, root / "benchmarks")
         if not (root / "dynamokv/protocol/extensions/state.py").exists():

@@ -15,14 +15,14 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.node import MemberNode
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.ring.legacy.conversion import convert
 from dynamokv.ring.legacy.topology import Member, Topology
 from dynamokv.ring.record import RingRecord
 from dynamokv.runtime.system.clocks import SystemClock, SystemRng
 from dynamokv.types import Actor, ClusterId, NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 
 P = ParamSpec("P")
 T = TypeVar("T")

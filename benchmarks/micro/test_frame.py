@@ -7,10 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from benchmarks.micro.samples import NAME, NODES, PLAIN, Benchmark, fetch, replicate
+from dynamokv.records import keys as row_keys
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
-from dynamokv.wire.stored import keys as row_keys
 
 KEY = row_keys.row_key(1, NAME)
 HEAD = frames.head(b"ring tag", NODES[0])

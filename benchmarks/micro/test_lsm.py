@@ -14,9 +14,9 @@ import pytest
 
 from benchmarks.harness.calls import KEYS
 from benchmarks.micro.samples import PLAIN, Benchmark
+from dynamokv.records import keys as row_keys
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
-from dynamokv.wire.stored import keys as row_keys
 
 ROUNDS = 200
 ROW_KEYS = [row_keys.row_key(1, row_keys.name_of(b"", key.encode())) for key in KEYS]

@@ -9,10 +9,10 @@ import pytest
 from benchmarks.harness.calls import KEYS, VALUE_BYTES
 from benchmarks.micro.samples import NAME, Benchmark, node, topology
 from dynamokv.protocol.coordinator.batch import group
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingMember
 from dynamokv.ring.record_plan import plan_moves
 from dynamokv.types import NodeId
-from dynamokv.wire.stored import keys as row_keys
 
 
 def ids(count: int) -> list[NodeId]:

@@ -13,7 +13,7 @@ from benchmarks.micro.samples import (
     WRITTEN_BY_ALL,
     Benchmark,
 )
-from dynamokv.wire.stored import record as records
+from dynamokv.records import record as records
 
 RECORDS = {"plain": PLAIN, "written by all": WRITTEN_BY_ALL, "3 siblings": SIBLINGS}
 each_record = pytest.mark.parametrize("kind", RECORDS)

@@ -14,12 +14,12 @@ from benchmarks.micro.samples import (
     put_request,
     replicate,
 )
+from dynamokv.records import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.generated import check_all
 from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import TAG_OF
-from dynamokv.wire.stored import keys as row_keys
 
 KEY = row_keys.row_key(1, NAME)
 MESSAGES: list[Message] = [

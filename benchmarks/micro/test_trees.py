@@ -6,10 +6,10 @@ from benchmarks.micro.samples import NEWER, PLAIN, Benchmark
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.base.effects import Write
 from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
+from dynamokv.records.keys import name_of, row_key
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
-from dynamokv.wire.stored.keys import name_of, row_key
 
 KEY = row_key(0, name_of(b"", b"user:4711"))
 

@@ -6,7 +6,7 @@ import pytest
 
 from benchmarks.harness.calls import VALUE
 from benchmarks.micro.samples import Benchmark
-from dynamokv.api.values import CBOR, decode_value, encode_value
+from dynamokv.api.serializers.values import CBOR, decode_value, encode_value
 
 VALUES: dict[str, object] = {
     "bytes 1 KB": VALUE,

@@ -10,14 +10,14 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
-from dynamokv.api import calls
-from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
-from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.management import AsyncClientRole, BlockingClientRole
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
+from dynamokv.api.plumbing.handles import AsyncClosing, ThreadHandle
+from dynamokv.api.plumbing.sessions.connection import RingConnection
+from dynamokv.api.plumbing.sessions.lazy import LazySession
+from dynamokv.api.plumbing.sessions.policy import SharingPolicy
 from dynamokv.api.scopes import scope_of
-from dynamokv.api.sessions.connection import RingConnection
-from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.policy import SharingPolicy
 from dynamokv.api.views import ClientView
 from dynamokv.config import ClientConfig
 from dynamokv.config.url import BOTH_TIMEOUTS

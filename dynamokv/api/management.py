@@ -12,13 +12,14 @@ from collections.abc import Sequence
 from typing import Any, cast
 
 from dynamokv import limits
-from dynamokv.api import calls, reports, ring_level
 from dynamokv.api.asynchronous import AsyncStore, AsyncView
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.generics import StatusT
-from dynamokv.api.sessions.connection import RingConnection
-from dynamokv.api.sessions.lazy import LazySession
+from dynamokv.api.inspection import reports
+from dynamokv.api.max_stale.metrics import with_own_metrics
+from dynamokv.api.plumbing import calls, ring_level
+from dynamokv.api.plumbing.sessions.connection import RingConnection
+from dynamokv.api.plumbing.sessions.lazy import LazySession
 from dynamokv.config.parsing import member, region
 from dynamokv.config.parsing import name as zone_name
 from dynamokv.errors import UsageError, repr_of

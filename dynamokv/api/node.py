@@ -7,16 +7,17 @@ from collections.abc import Hashable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, cast
 
-from dynamokv.api import calls, reports
-from dynamokv.api.copies.metrics import with_own_metrics
-from dynamokv.api.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES, given
 from dynamokv.api.generics import StatusT
-from dynamokv.api.handles import AsyncClosing, ThreadHandle
+from dynamokv.api.inspection import reports
 from dynamokv.api.management import AsyncMemberRole, BlockingMemberRole, MemberRole
+from dynamokv.api.max_stale.metrics import with_own_metrics
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES, given
+from dynamokv.api.plumbing.handles import AsyncClosing, ThreadHandle
+from dynamokv.api.plumbing.sessions.connection import RingConnection
+from dynamokv.api.plumbing.sessions.lazy import LazySession
+from dynamokv.api.plumbing.sessions.policy import SharingPolicy
 from dynamokv.api.scopes import scope_of
-from dynamokv.api.sessions.connection import RingConnection
-from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.api.sessions.policy import SharingPolicy
 from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit

@@ -8,12 +8,20 @@ from __future__ import annotations
 
 from typing import Any
 
-from dynamokv.api.calls import PROCESS_COPIES, PROCESS_LOOKUPS, SYSTEM_CLOCK, Lookups, Scope
-from dynamokv.api.known_catalogs import Catalogs
-from dynamokv.api.pending_writes import PendingWrites
-from dynamokv.api.values import CBOR
+from dynamokv.api.plumbing.calls import (
+    PROCESS_COPIES,
+    PROCESS_LOOKUPS,
+    SYSTEM_CLOCK,
+    Lookups,
+    Scope,
+)
+from dynamokv.api.plumbing.known_catalogs import Catalogs
+from dynamokv.api.plumbing.pending_writes import PendingWrites
+from dynamokv.api.serializers.values import CBOR
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.ports import Clock
+
+_Catalogs = Catalogs  # its name in the pickles of release 0.8
 
 
 def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> Scope:
@@ -39,6 +47,6 @@ def keeping_indexes(scope: Scope) -> Scope:
 
 
 def _indexed_write(*arguments: Any) -> Any:
-    from dynamokv.api.atomic.indexed_writes import IndexedWrite  # few applications need it
+    from dynamokv.api.indexes.indexed_writes import IndexedWrite  # few applications need it
 
     return IndexedWrite(*arguments)

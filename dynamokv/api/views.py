@@ -17,8 +17,8 @@ from dynamokv.api.management import (
     BlockingManagement,
     BlockingMemberRole,
 )
-from dynamokv.api.sessions.view import for_threads
-from dynamokv.api.sessions.waiters import STUCK, VIEW_SECONDS
+from dynamokv.api.plumbing.sessions.view import for_threads
+from dynamokv.api.plumbing.sessions.waiters import STUCK, VIEW_SECONDS
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import ReadFailed
 from dynamokv.types import RateLimit

@@ -4,21 +4,13 @@ These functions use ordinary client requests. So a backup does not depend on the
 on their storage engines, or on their disks.
 """
 
-from dynamokv.backup.creation import Progress, Summary, create
-from dynamokv.backup.exchange import (
-    ADAPTERS,
-    FORMATS,
-    IMPORT_FORMATS,
-    Copied,
-    Moved,
-    export_for,
-    export_to,
-    import_for,
-    import_from,
-    import_redis,
-    preview,
-)
-from dynamokv.backup.restoration import Found, Restored, find, restore, verify
+from dynamokv.backup.creation import Summary, create
+from dynamokv.backup.restoration import Found, find, restore, verify
+from dynamokv.bulk.progress import Progress, Restored
+from dynamokv.import_export.exports import FORMATS, export_to
+from dynamokv.import_export.imports import IMPORT_FORMATS, import_from, preview
+from dynamokv.import_export.redis.redis_import import Copied, import_redis
+from dynamokv.import_export.redis.redis_moves import ADAPTERS, Moved, export_for, import_for
 
 __all__ = [
     "ADAPTERS",
@@ -41,3 +33,5 @@ __all__ = [
     "restore",
     "verify",
 ]
+
+__path__.append(__path__[0] + "/../_old_paths")  # for the pickles of release 0.8

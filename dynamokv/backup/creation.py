@@ -14,30 +14,27 @@ from __future__ import annotations
 
 import os
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from itertools import starmap
-from typing import Final
 
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.internals import Internals
-from dynamokv.backup.attempts import read_at_one_instant
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.backup.catalog import BackupManifest, Catalog
 from dynamokv.backup.earlier import Earlier
-from dynamokv.backup.hinted_writes import warn_of_hints
-from dynamokv.backup.pace import Pacer
-from dynamokv.backup.ring_rows import RingRows
-from dynamokv.backup.snapshot import SnapshotLost
-from dynamokv.backup.snapshot_rows import OrdinaryRows
 from dynamokv.backup.targets import Target, open_target
 from dynamokv.backup.writer import BackupWriter
+from dynamokv.bulk.attempts import read_at_one_instant
+from dynamokv.bulk.hinted_writes import warn_of_hints
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.progress import SHARE, Progress, Report
+from dynamokv.bulk.ring_rows import RingRows
+from dynamokv.bulk.snapshot import SnapshotLost
+from dynamokv.bulk.snapshot_rows import OrdinaryRows
 from dynamokv.errors import BackupDamaged, UsageError, repr_of
+from dynamokv.records import record as records
+from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_name, partition_of
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_name, partition_of
-
-SHARE: Final = 0.5
-"""Default part of the time in which a backup sends requests while the ring is busy."""
 
 
 class _SummaryFields(NamedTuple):
@@ -64,23 +61,6 @@ class Summary(_SummaryFields):
     """
 
     consistent: bool = False
-
-
-class Progress(NamedTuple):
-    """A progress report of a backup, restore, verification, export or import.
-
-    Attributes:
-        done: the completed fraction, from 0 to 1. Always 0 for an import whose size is unknown.
-        keys: the number of keys processed so far.
-        copied: the bytes written to the backup so far. 0 except in ``create``.
-    """
-
-    done: float
-    keys: int
-    copied: int
-
-
-Report = Callable[[Progress], object]
 
 
 def create(

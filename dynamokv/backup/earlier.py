@@ -29,12 +29,12 @@ from dynamokv.backup.catalog import BackupManifest, Catalog, damaged
 from dynamokv.backup.frames import BackupFileKind
 from dynamokv.backup.lists import ListedKey
 from dynamokv.backup.partitions import Extent, Partition
-from dynamokv.backup.ring_rows import UNSETTLED_HEAD
+from dynamokv.bulk.ring_rows import UNSETTLED_HEAD
 from dynamokv.causality.vector_clock import Dot
 from dynamokv.errors import BackupDamaged
+from dynamokv.records import record as records
+from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_name
 from dynamokv.util.logs import get_logger
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_name
 
 WORTH_KEEPING: Final = 1 / 4
 """The part of a data file that has to be needed for a new backup to refer to it."""

@@ -18,9 +18,9 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from typing import Any
 
+from dynamokv.records import record as records
+from dynamokv.records.keys import are_data_rows
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import are_data_rows
 
 
 class Frame(NamedTuple):

@@ -17,41 +17,23 @@ from typing import Final
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.backup import frames
-from dynamokv.backup.attempts import RISK
 from dynamokv.backup.catalog import BackupManifest, Catalog, damaged
-from dynamokv.backup.creation import Progress, Report
-from dynamokv.backup.definitions import CATALOGS
 from dynamokv.backup.lists import Frame, ListedKey
-from dynamokv.backup.pace import Pacer
-from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
+from dynamokv.bulk.attempts import RISK
+from dynamokv.bulk.definitions import CATALOGS
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.progress import KEYS_A_REPORT, Progress, Report, Restored
+from dynamokv.bulk.ring_writes import RingWrites
 from dynamokv.causality.vector_clock import KeyState
 from dynamokv.errors import BackupDamaged, BackupError
+from dynamokv.records import record as records
+from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_name
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_name
-
-KEYS_A_REPORT = 1024
 
 _log = get_logger("dynamokv.backup")
-
-
-class Restored(NamedTuple):
-    """The result of ``restore`` or ``import_from``: how many keys were written or skipped.
-
-    Attributes:
-        name: the name of the backup; empty for an import.
-        written: the number of keys written.
-        kept: the number of keys skipped because they already existed in the ring.
-        expired: the number of keys skipped because their time to live had run out.
-    """
-
-    name: str
-    written: int
-    kept: int
-    expired: int
 
 
 class _FoundFields(NamedTuple):

@@ -22,20 +22,20 @@ from itertools import groupby
 from typing import Any, Final
 
 from dynamokv.backup import frames, lists
-from dynamokv.backup.background import in_background
 from dynamokv.backup.catalog import MANIFEST, MARKS, BackupManifest
-from dynamokv.backup.definitions import CATALOGS
 from dynamokv.backup.frames import BackupFileKind
 from dynamokv.backup.lists import Frame, ListedKey
 from dynamokv.backup.partitions import Extent, Partition, table_of
-from dynamokv.backup.ring_rows import level_for
 from dynamokv.backup.targets import Target
+from dynamokv.bulk.background import in_background
+from dynamokv.bulk.definitions import CATALOGS
+from dynamokv.bulk.ring_rows import level_for
 from dynamokv.errors import BackupDamaged
 from dynamokv.limits import KiB, MiB
+from dynamokv.records import record as records
+from dynamokv.records.key_kinds import SEPARATOR
+from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of
 from dynamokv.wire import codec
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.key_kinds import SEPARATOR
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, partition_of
 
 FRAME_BYTES: Final = 512 * KiB
 """Bytes of records in a data frame. A restore decompresses the whole frame for one record."""

@@ -1,2 +1,2 @@
-"""Causality: hybrid logical clocks, and version vectors with dots. Pure functions; ``wire`` encodes
-their values."""
+"""Causality: hybrid logical clocks, and version vectors with dots. Pure functions; ``records``
+encodes their values."""

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Final, TextIO
 
 from dynamokv import backup
-from dynamokv.backup.creation import SHARE
+from dynamokv.bulk.progress import SHARE
 from dynamokv.cli import connection
 from dynamokv.cli.text import ProgressBar, duration, show, size, table
 

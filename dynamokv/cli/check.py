@@ -18,8 +18,8 @@ from typing import Final, cast
 
 import dynamokv
 from dynamokv.cli import connection
-from dynamokv.runtime.reports.copies import copies_now, differs_from_n, safe_n
 from dynamokv.runtime.reports.regions import region_notices
+from dynamokv.runtime.reports.replication_factor import copies_now, differs_from_n, safe_n
 from dynamokv.runtime.reports.status import health, member_faults, why_degraded, with_degraded
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.status import Status, StatusOfMember

@@ -9,6 +9,7 @@ from pathlib import Path
 from dynamokv import UsageError
 from dynamokv.cli.text import printable, show
 from dynamokv.config.engines import LSM
+from dynamokv.records import keys as row_keys
 from dynamokv.runtime.startup.boot import remembered
 from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.engine_mark import read_mark
@@ -16,7 +17,6 @@ from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import parse_name
 from dynamokv.storage.lsm.inspect import DAMAGE
 from dynamokv.storage.lsm.inspect import inspect as describe
-from dynamokv.wire.stored import keys as row_keys
 
 EXIT_DAMAGED = 1
 

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from dynamokv import Overloaded, QuorumError, UsageError, sort_key_parts
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.ordered.sort_keys import is_sort_key
 from dynamokv.cli.connection import Store
 from dynamokv.cli.other_buckets import PAGE_MS

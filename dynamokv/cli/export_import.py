@@ -19,15 +19,15 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from dynamokv import backup
-from dynamokv.backup.creation import SHARE
-from dynamokv.backup.exchange.imports import preview_by_key
-from dynamokv.backup.exchange.redis_server import is_redis_url
+from dynamokv.bulk.progress import SHARE
 from dynamokv.cli import connection
 from dynamokv.cli.backups import add_overwrite, add_require_snapshot, add_share, outcome, reporting
 from dynamokv.cli.demo.process import exit_on_sigterm
 from dynamokv.cli.export_files import STANDARD, written
 from dynamokv.cli.text import printable, show
 from dynamokv.errors import UsageError
+from dynamokv.import_export.imports import preview_by_key
+from dynamokv.import_export.redis.redis_server import is_redis_url
 
 GZIP_LEVEL: Final = 6
 """The default of the program gzip. That of the module, 9, is slower for little gain."""

@@ -27,15 +27,15 @@ from dynamokv import (
     UniqueViolation,
     UsageError,
 )
-from dynamokv.api.calls import Key
-from dynamokv.api.internals import Internals
-from dynamokv.api.replies import shown
-from dynamokv.backup.exchange.entries import bucket_scope
-from dynamokv.backup.plain_values import JSON_TYPES, plain
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.calls import Key
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
 from dynamokv.cli.declared_indexes import no_function
 from dynamokv.cli.other_buckets import PAGE_MS, SAMPLE_KEYS
 from dynamokv.cli.text import ProgressBar, printable, quoted, table
+from dynamokv.import_export.entries import bucket_scope
 
 EXIT_INCOMPLETE: Final = 4
 """Exit status for an index that lacks items, so that a script can tell it from an error."""

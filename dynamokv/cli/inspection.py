@@ -18,10 +18,10 @@ from collections.abc import Sequence
 from math import inf
 from typing import Any, Final
 
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.inspection.activity import RingActivity
 from dynamokv.api.inspection.census import SAMPLE_ROWS, census
-from dynamokv.api.internals import Internals
-from dynamokv.backup.plain_values import JSON_TYPES, plain
+from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
 from dynamokv.cli.declared_indexes import index_named
 from dynamokv.cli.keys import _add_key, _bucket, _count, _key

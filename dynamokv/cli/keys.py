@@ -26,22 +26,22 @@ from os import fsencode
 from typing import Any
 
 from dynamokv import InvalidKey, Overloaded, QuorumError, SerializationError, UsageError
-from dynamokv.api import calls
-from dynamokv.api.calls import is_shown
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.bucket import LargeBucket
-from dynamokv.api.listing import WILDCARD, not_a_pattern
-from dynamokv.api.replies import shown
-from dynamokv.api.resolvers import Resolver, keep_all
-from dynamokv.api.values import Undecoded
-from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
+from dynamokv.api.listings.listing import WILDCARD, not_a_pattern
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.calls import is_shown
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.api.serializers.values import Undecoded
+from dynamokv.api.siblings.resolvers import Resolver, keep_all
+from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.cli import connection
 from dynamokv.cli.declared_indexes import advice_on_functions, warn_of_declared_indexes
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.sort_keys import parse_sort_key
 from dynamokv.cli.text import printable, quoted
 from dynamokv.limits import VALUE_DEPTH_MAX
-from dynamokv.wire.stored.record import dots_of
+from dynamokv.records.record import dots_of
 
 EXIT_ABSENT = 3
 """Exit status for a missing key, so that a script can tell it from an error."""

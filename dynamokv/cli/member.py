@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import dynamokv
-from dynamokv.api.background import BackgroundAsyncNode
+from dynamokv.api.for_adapters.background import BackgroundAsyncNode
 from dynamokv.api.node import JOIN_SECONDS, refresh
 from dynamokv.cli.connection import add_consistency, seconds
 from dynamokv.cli.http import serving

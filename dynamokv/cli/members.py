@@ -17,7 +17,7 @@ from typing import Any, Final, TextIO
 
 import dynamokv
 from dynamokv import limits
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.cli import connection
 from dynamokv.cli.status import change_text, pace_text
 from dynamokv.cli.text import ProgressBar, show, size, table

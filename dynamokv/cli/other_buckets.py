@@ -14,12 +14,12 @@ from os import fsencode
 from typing import Final
 
 from dynamokv import Overloaded, QuorumError, SerializationError
-from dynamokv.api.internals import Internals
-from dynamokv.api.replies import shown
-from dynamokv.backup.exchange.entries import bucket_scope
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.serializers.key_names import shown
 from dynamokv.cli.connection import Store
 from dynamokv.cli.text import printable, quoted
-from dynamokv.wire.stored.keys import INDEX_BUCKET, atomic_name
+from dynamokv.import_export.entries import bucket_scope
+from dynamokv.records.keys import INDEX_BUCKET, atomic_name
 
 SAMPLE_KEYS: Final = 4096
 """Buckets are looked for among this many keys, so that a miss stays quick in a large ring."""

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from dynamokv import IndexMatch
 from dynamokv.api.ordered.sort_keys import SortKeyPart
-from dynamokv.backup.plain_values import JSON_TYPES, plain
+from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
 from dynamokv.cli.indexes import add_bucket, bucket_with_index, item_named
 from dynamokv.cli.keys import _count

@@ -27,12 +27,16 @@ from typing import Any, Final
 
 import dynamokv
 from dynamokv import backup
-from dynamokv.backup.ring_rows import described
+from dynamokv.bulk.ring_rows import described
 from dynamokv.cli.backups import TARGET, reporting
 from dynamokv.cli.data_files import open_store
 from dynamokv.cli.text import printable, show
 from dynamokv.ports import Row
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
+from dynamokv.records import keys as row_keys
+from dynamokv.records.intents import WriteIntent, intent_in
+from dynamokv.records.record import join_records
+from dynamokv.records.registers import latest
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.startup.boot import remembered
@@ -40,10 +44,6 @@ from dynamokv.runtime.startup.set_aside import KEEP, REMOVED
 from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import codec
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.intents import WriteIntent, intent_in
-from dynamokv.wire.stored.record import join_records
-from dynamokv.wire.stored.registers import latest
 
 BATCH_BYTES: Final = 1 << 20
 """Rows are copied in batches of about this size, so that a store of any size fits in memory."""

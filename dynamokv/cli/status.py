@@ -17,9 +17,9 @@ from dataclasses import replace
 from typing import Any
 
 import dynamokv
-from dynamokv.api.internals import Internals
-from dynamokv.api.replies import shown
-from dynamokv.api.reports import ask_status
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.inspection.reports import ask_status
+from dynamokv.api.serializers.key_names import shown
 from dynamokv.cli import connection
 from dynamokv.cli.check import check, health_with, verdict, with_reports
 from dynamokv.cli.http import serving
@@ -28,7 +28,7 @@ from dynamokv.cli.text import duration, milliseconds, printable, show, size, tab
 from dynamokv.config import client_of
 from dynamokv.contrib.ring_metrics import RingMetrics
 from dynamokv.ring.cures import ring_cure
-from dynamokv.runtime.reports.copies import copies_now
+from dynamokv.runtime.reports.replication_factor import copies_now
 from dynamokv.runtime.reports.rollback import rollback_text
 from dynamokv.wire.status import Status, StatusOfChange, StatusOfMember, StatusOfRegion
 

@@ -11,7 +11,7 @@ from collections import Counter
 from typing import Any
 
 from dynamokv.cli.text import duration, size, table
-from dynamokv.runtime.reports.copies import copies_now, differs_from_n
+from dynamokv.runtime.reports.replication_factor import copies_now, differs_from_n
 from dynamokv.wire.status import Status
 
 MetricsById = dict[str, dict[str, Any]]

@@ -19,8 +19,8 @@ from collections.abc import Generator, Iterator
 from typing import Any, Final
 
 from dynamokv import Overloaded, QuorumError, SerializationError
-from dynamokv.api.values import Undecoded
-from dynamokv.backup.plain_values import JSON_TYPES, plain, stored
+from dynamokv.api.serializers.values import Undecoded
+from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored
 from dynamokv.cli import connection
 from dynamokv.cli.keys import _ABSENT, _add_key, _bucket, _key, _read
 from dynamokv.cli.other_buckets import explain_miss

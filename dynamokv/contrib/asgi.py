@@ -19,8 +19,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mutabl
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
 from typing import Any, Final, TypeAlias, Unpack
 
-from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundAsyncNode, calls_wait_for_join
 from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.for_adapters.background import (
+    STARTUP_WAIT_SECONDS,
+    BackgroundAsyncNode,
+    calls_wait_for_join,
+)
 from dynamokv.api.node import AsyncNode, refresh
 from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web

@@ -17,7 +17,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 import dynamokv
-from dynamokv.api.internals import Internals, lazy_opening
+from dynamokv.api.for_adapters.internals import Internals, lazy_opening
 from dynamokv.config import NodeConfig
 from dynamokv.config.url import load
 from dynamokv.errors import DynamoKVError
@@ -37,7 +37,7 @@ def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
     config, timeout = load(url, settings)
     if not isinstance(config, NodeConfig) or config.shared is not True:
         return dynamokv.from_url(url, **settings)
-    from dynamokv.api.host import member_of_host  # a client does not load the store
+    from dynamokv.api.for_adapters.host import member_of_host  # a client does not load the store
     from dynamokv.api.node import JOIN_SECONDS
 
     store = member_of_host(config, timeout or JOIN_SECONDS, last_resort=True)
@@ -52,7 +52,7 @@ def start(store: Any) -> None:
         return
     if (role := detect(store.config.server).role) is Role.COMMAND:
         return
-    from dynamokv.api.host import HostPolicy, is_missed  # as above
+    from dynamokv.api.for_adapters.host import HostPolicy, is_missed  # as above
 
     with ignoring(DynamoKVError):  # the first call reports it
         if role is Role.SERVER or is_missed(store.config):

@@ -25,8 +25,8 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.tracing import is_background, traced
-from dynamokv.api.waiting import settle
+from dynamokv.api.plumbing.drivers import settle
+from dynamokv.api.plumbing.tracing import is_background, traced
 from dynamokv.errors import ClosedError, HandleError, Overloaded, SerializationError
 from dynamokv.util.logs import get_logger
 from dynamokv.util.threads import MaskedThread

@@ -25,7 +25,7 @@ from typing import Any, Final
 import dynamokv
 from dynamokv.api.large.bucket import LargeBucket, set_all, warn_uncached
 from dynamokv.api.large.encoding import by_any, by_pickle, encoded
-from dynamokv.api.tracing import traced
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.config.parsing import cache_timeout
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra

@@ -29,8 +29,8 @@ import dynamokv
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.large.encoding import encoded
 from dynamokv.api.large.heads import BYTES_MAX
-from dynamokv.api.tracing import traced
-from dynamokv.api.value_size import check_repeats, check_size
+from dynamokv.api.plumbing.tracing import traced
+from dynamokv.api.serializers.value_size import check_repeats, check_size
 from dynamokv.contrib.boot import is_late, serve, store_of
 from dynamokv.contrib.extras import extra
 from dynamokv.util.interrupts import raise_interrupt

@@ -18,8 +18,8 @@ from functools import partial
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.api.tracing import traced
-from dynamokv.api.values import CBOR, decode_value, encode_value
+from dynamokv.api.plumbing.tracing import traced
+from dynamokv.api.serializers.values import CBOR, decode_value, encode_value
 from dynamokv.contrib.broadcast import MISSED, Publisher
 from dynamokv.contrib.extras import extra
 from dynamokv.contrib.local_channels import (

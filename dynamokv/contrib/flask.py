@@ -32,8 +32,8 @@ from flask.sessions import (
 
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.internals import Internals
-from dynamokv.api.values import check_text
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.serializers.values import check_text
 from dynamokv.contrib import boot
 from dynamokv.contrib.flask_store import Edit, Entries, Record, SessionStore
 from dynamokv.util.interrupts import raise_interrupt

@@ -28,8 +28,8 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.internals import Internals
-from dynamokv.api.tracing import traced
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.util.logs import get_logger
 
 Entries: TypeAlias = dict[str, Any]

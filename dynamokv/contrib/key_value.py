@@ -22,7 +22,7 @@ from urllib.parse import quote
 
 import dynamokv
 from dynamokv.api.large.bucket import check_json, clear_prefix
-from dynamokv.api.tracing import traced
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
 from dynamokv.contrib.sharing import Adapters

@@ -25,7 +25,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 import dynamokv
-from dynamokv.api.tracing import traced
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.contrib.boot import store_of
 from dynamokv.contrib.extras import extra
 from dynamokv.contrib.sharing import Adapters

@@ -1,7 +1,7 @@
 """OpenTelemetry instrumentation: one client span for each call of the application.
 
-It attaches at ``api/tracing.py``, and imports no adapter: ``opentelemetry-instrument`` runs before
-Django has settings.
+It attaches at ``api/plumbing/tracing.py``, and imports no adapter: ``opentelemetry-instrument``
+runs before Django has settings.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any, Final
 
-from dynamokv.api.tracing import attach, detach
+from dynamokv.api.plumbing.tracing import attach, detach
 from dynamokv.contrib.extras import extra
 from dynamokv.version import VERSION
 

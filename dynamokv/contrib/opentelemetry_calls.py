@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from dynamokv.api.internals import Internals
-from dynamokv.api.tracing import TracedClass
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.tracing import TracedClass
 
 _OPERATIONS: Final = {
     "__contains__": "contains",

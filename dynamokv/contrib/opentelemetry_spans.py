@@ -21,11 +21,11 @@ from typing import Any, Final
 from opentelemetry import context, trace
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 
-from dynamokv.api.failed_batches import FailedBatch, unwatched
-from dynamokv.api.internals import Internals
-from dynamokv.api.iterators import AsyncPagedIterator, PagedIterator
+from dynamokv.api.batches.failed_batches import FailedBatch, unwatched
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.listings.iterators import AsyncPagedIterator, PagedIterator
+from dynamokv.api.plumbing.tracing import Function, TracedClass, is_background, traced_call
 from dynamokv.api.receipts import Entry, Receipt
-from dynamokv.api.tracing import Function, TracedClass, is_background, traced_call
 from dynamokv.contrib.opentelemetry_calls import (
     CALLBACKS,
     MISSES,

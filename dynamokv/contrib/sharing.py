@@ -12,7 +12,7 @@ from collections.abc import Hashable
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.util.addresses import is_auto, spelled, split_address
 from dynamokv.util.interrupts import ignoring
 from dynamokv.util.logs import warn_once

@@ -26,7 +26,7 @@ from typing import Any, Final, TypeAlias
 from dynamokv import limits
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.value_size import check_size
+from dynamokv.api.serializers.value_size import check_size
 from dynamokv.contrib import boot
 from dynamokv.contrib.broadcast import MISSED, Mailbox, Publisher, Receiver, StoreGetter, log
 from dynamokv.contrib.extras import extra

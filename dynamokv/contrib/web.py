@@ -24,9 +24,9 @@ from importlib.resources import files
 from typing import Any, Final, cast
 from urllib.parse import parse_qs, quote
 
-from dynamokv.api.background import join_error
-from dynamokv.api.handles import BaseStore
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.background import join_error
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.errors import UsageError
 from dynamokv.runtime.reports.status import with_degraded
 from dynamokv.types import Consistency

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from http import HTTPStatus
 from typing import Any, Unpack
 
-from dynamokv.api.background import STARTUP_WAIT_SECONDS, BackgroundNode
+from dynamokv.api.for_adapters.background import STARTUP_WAIT_SECONDS, BackgroundNode
 from dynamokv.api.node import Node
 from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web

@@ -15,7 +15,7 @@ Rules:
       leaf of a key depends on the key alone.
     - The low bits of a key's hash select its leaf. The high bits may have selected the partition,
       and would then be the same for all its keys.
-    - Digest 0 means "no record", as in ``wire.stored.record``.
+    - Digest 0 means "no record", as in ``records.record``.
     - All owners use the same seed, which is secret. Otherwise a client could choose keys that all
       fall into one leaf. The hash is not cryptographic, because members are trusted.
     - Hash, leaf and encoding never change, because members of different versions compare their

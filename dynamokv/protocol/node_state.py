@@ -29,6 +29,7 @@ from dynamokv.protocol.replica.horizons import HorizonTable
 from dynamokv.protocol.replica.saved_trees import SavedTrees
 from dynamokv.protocol.replica.store import ReplicaStore
 from dynamokv.protocol.replica.trees import MerkleTrees
+from dynamokv.records.key_kinds import ITEM_BYTE, hashed_part
 from dynamokv.ring.consistent_hashing import position_of
 from dynamokv.ring.extra_copies import placed_n
 from dynamokv.ring.record import RingRecord
@@ -36,7 +37,6 @@ from dynamokv.ring.record_plan import home_of
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire.messages import Message
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored.key_kinds import ITEM_BYTE, hashed_part
 
 MemberState = TypeVar("MemberState", bound="NodeState")
 """``NodeState``, or the subclass on which the member runs."""

@@ -38,7 +38,7 @@ from dynamokv.protocol.coordinator.delegated_get import DelegatedGet, may_delega
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.coordinator.put_special_cases import PutOp
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.range_listing import RangeOp, list_alone
 from dynamokv.protocol.coordinator.relay import RELAYS, pass_on
 from dynamokv.protocol.coordinator.retries import FailedCall

@@ -49,6 +49,7 @@ from dynamokv.protocol.coordinator.retries import NOT_SERVED, is_recent
 from dynamokv.protocol.extensions.feeds.channels.publisher import WorkerPublisher
 from dynamokv.protocol.extensions.feeds.client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.extensions.feeds.relay import PollRelay
+from dynamokv.records import counters
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import OVERLAPPING, NodeId
 from dynamokv.util.classes import NamedTuple
@@ -63,7 +64,6 @@ from dynamokv.wire.schema import (
     is_sloppy,
     is_write,
 )
-from dynamokv.wire.stored import counters
 
 MEMBER: Final = b"member"
 """The name of the link to the member."""

@@ -23,13 +23,13 @@ from dynamokv.config import NodeConfig
 from dynamokv.config.engines import EngineSetting
 from dynamokv.errors import CorruptionError, DataDirLocked, DiskFull, StorageError
 from dynamokv.ports import Quarantines, ReadsHeads, Row, StorageEngine
+from dynamokv.records.keys import HINTS, ROW_KEY_BYTES_MAX
 from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.startup.opening import create_engine
 from dynamokv.storage.walks import has_own, walk
 from dynamokv.testing.crash_images import crash_image, crash_images_during, files_limited_to
 from dynamokv.testing.simulation.memory import apply_to_dict
 from dynamokv.types import NODE_ID_BYTES
-from dynamokv.wire.stored.keys import HINTS, ROW_KEY_BYTES_MAX
 
 KEY_BYTES_MAX: Final = len(HINTS) + NODE_ID_BYTES + ROW_KEY_BYTES_MAX
 """The longest key of a store: that of a hint."""

@@ -11,11 +11,8 @@ from __future__ import annotations
 
 from typing import Any, Self, cast
 
-from dynamokv.api.calls import Scope
-from dynamokv.api.copies.metrics import with_own_metrics
+from dynamokv.api.for_adapters.internals import HandleWithSession, Internals
 from dynamokv.api.generics import StatusT
-from dynamokv.api.handles import AsyncClosing, Closing
-from dynamokv.api.internals import HandleWithSession, Internals
 from dynamokv.api.management import (
     AsyncClientRole,
     AsyncManagement,
@@ -25,6 +22,9 @@ from dynamokv.api.management import (
     BlockingMemberRole,
     MemberRole,
 )
+from dynamokv.api.max_stale.metrics import with_own_metrics
+from dynamokv.api.plumbing.calls import Scope
+from dynamokv.api.plumbing.handles import AsyncClosing, Closing
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.protocol.membership.health.judgement import phase_of

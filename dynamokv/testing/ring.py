@@ -20,12 +20,13 @@ from operator import attrgetter
 from typing import Any, Final, Literal, TypeAlias
 
 from dynamokv import limits
-from dynamokv.api import calls
-from dynamokv.api.handles import Closing
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.handles import Closing
 from dynamokv.api.scopes import scope_of
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError, repr_of
+from dynamokv.records.keys import partition_of
 from dynamokv.ring.record_plan import due_regions
 from dynamokv.ring.regions import Stage, stage_of
 from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS
@@ -38,7 +39,6 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.network import Place
 from dynamokv.util.durations import Duration, in_seconds
-from dynamokv.wire.stored.keys import partition_of
 
 HEAL_SECONDS: Final = 60.0
 """Timeout in virtual time. A member that is not up by then never will be."""

@@ -25,14 +25,14 @@ from contextlib import closing, contextmanager
 from threading import RLock
 from typing import Any, Final, TypeVar
 
-from dynamokv.api.replies import error_without_answer
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.sessions.application_loop import ON_THE_LOOP, running_loop
-from dynamokv.api.sessions.scheduler import Action, Scheduler, Task
-from dynamokv.api.sessions.turnstile import Turnstile
-from dynamokv.api.sessions.waiters import ANSWER_GRACE_SECONDS
-from dynamokv.api.tracing import traced_call
-from dynamokv.api.waiting import Future
+from dynamokv.api.plumbing.drivers import Future
+from dynamokv.api.plumbing.replies import error_without_answer
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.application_loop import ON_THE_LOOP, running_loop
+from dynamokv.api.plumbing.sessions.scheduler import Action, Scheduler, Task
+from dynamokv.api.plumbing.sessions.turnstile import Turnstile
+from dynamokv.api.plumbing.sessions.waiters import ANSWER_GRACE_SECONDS
+from dynamokv.api.plumbing.tracing import traced_call
 from dynamokv.errors import (
     ClosedDuringWrite,
     ClosedError,

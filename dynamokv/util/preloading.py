@@ -16,7 +16,9 @@ from typing import Final
 
 PACKAGE: Final = Path(__file__).parent.parent
 
-LEFT_OUT: Final = frozenset({"backup", "bench", "cli", "contrib", "testing", "typed"})
+LEFT_OUT: Final = frozenset(
+    {"backup", "bench", "bulk", "cli", "contrib", "import_export", "testing", "typed"}
+)
 """The folders that an application imports itself, or that need an optional package."""
 
 STANDARD_MODULES: Final = ("encodings.idna", "shutil", "tomllib", "uuid")

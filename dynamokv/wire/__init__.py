@@ -1,5 +1,7 @@
-"""Formats: what is sent and what is stored, as bytes. Input from outside is validated here, once.
+"""What processes send each other, as bytes. Input from outside is validated here, once.
 
-``messages/`` declares what processes send each other, and ``stored/`` encodes keys and records.
-The modules beside this file are the codec, which turns messages into frames and back.
+``messages/`` declares the messages. The modules beside this file are the codec, which turns them
+into frames and back.
 """
+
+__path__.append(__path__[0] + "/../_old_paths")  # for the pickles of release 0.8

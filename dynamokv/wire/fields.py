@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Annotated, Any, Final, TypeAlias
 
 from dynamokv import limits
+from dynamokv.records import keys
 from dynamokv.types import NODE_ID_BYTES, Consistency
 from dynamokv.wire.declaration import Bounds
-from dynamokv.wire.stored import keys
 
 ONE: Final = Bounds(1, 1)
 NOT_EMPTY: Final = Bounds(least=1)

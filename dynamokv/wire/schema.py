@@ -16,6 +16,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv.merkle import messages as trees  # noqa: F401
+from dynamokv.records.keys import is_lease_name
 from dynamokv.types import REGIONAL, SLOPPY
 from dynamokv.wire import messages as m
 from dynamokv.wire.declaration import TAG_OF as TAG_OF
@@ -36,7 +37,6 @@ from dynamokv.wire.messages import (  # noqa: F401
     vitals,
 )
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
-from dynamokv.wire.stored.keys import is_lease_name
 
 
 def having(trait: Trait) -> frozenset[type[Any]]:

@@ -11,7 +11,7 @@ import pytest
 
 import dynamokv
 from dynamokv import Index, backup
-from dynamokv.api.atomic.index_catalog import CATALOG_BUCKET
+from dynamokv.api.indexes.index_catalog import CATALOG_BUCKET
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.backup import lists
 from dynamokv.cli import main

@@ -17,7 +17,7 @@ from unittest.mock import patch
 import pytest
 
 import dynamokv
-from dynamokv.api.host import member_of_host
+from dynamokv.api.for_adapters.host import member_of_host
 from dynamokv.cli import main
 from dynamokv.config import NodeConfig
 from dynamokv.protocol.membership.joining import address_check

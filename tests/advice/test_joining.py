@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.wire.stored import keys as row_keys
+from dynamokv.records import keys as row_keys
 from tests.advice.following import named, refusal, said
 from tests.advice.simulated import line_with, listen
 from tests.protocol.cluster import plain_cluster

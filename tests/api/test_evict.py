@@ -10,15 +10,15 @@ import pytest
 import dynamokv
 from dynamokv import backup, limits
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.calls import Scope
 from dynamokv.api.large import heads
 from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.api.plumbing.calls import Scope
 from dynamokv.causality.vector_clock import KeyState
 from dynamokv.protocol.base.effects import Received
+from dynamokv.records import evictable
+from dynamokv.records import record as records
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored import record as records
 from tests.api.conftest import siblings
 from tests.api.simulated_stores import FACES, face_of
 from tests.documents import ROOT

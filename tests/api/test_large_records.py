@@ -6,7 +6,7 @@ import json
 import pytest
 
 from dynamokv import REPLACE_NOTHING, backup, limits
-from dynamokv.backup import ring_writes
+from dynamokv.bulk import ring_writes
 from dynamokv.protocol.base.effects import PartMerged, Send
 from dynamokv.protocol.overload import large_records
 from dynamokv.protocol.replica import requests

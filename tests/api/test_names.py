@@ -11,7 +11,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api import client as clients
-from dynamokv.api.host import member_of_host
+from dynamokv.api.for_adapters.host import member_of_host
 from dynamokv.config import url
 from dynamokv.testing import Ring
 

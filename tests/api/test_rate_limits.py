@@ -8,8 +8,8 @@ import pytest
 
 import dynamokv
 from dynamokv import ConfigError, DistributedKVStore, NodeConfig, RateLimit, RateLimited, UsageError
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name
 from tests.protocol.extensions.paxos.requests import delete, increment, write
 from tests.support.handles import session_of
 

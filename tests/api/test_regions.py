@@ -6,7 +6,7 @@ import pytest
 
 import dynamokv
 from dynamokv import Consistency
-from dynamokv.api import calls
+from dynamokv.api.plumbing import calls
 from dynamokv.config import NodeConfig
 from dynamokv.config.url import load
 from dynamokv.testing import Ring

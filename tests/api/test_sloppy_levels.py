@@ -6,7 +6,7 @@ from itertools import count, islice
 import pytest
 
 import dynamokv
-from dynamokv.api import waiting
+from dynamokv.api.plumbing import drivers
 from dynamokv.api.sets.calls import RETRIES_MAX, Change
 from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
@@ -151,10 +151,10 @@ def test_an_add_does_not_share_its_write_with_a_refused_discard(apart, level):
     [key], session = apart.keys(1), session_of(apart.kv)
     add, later = (change_of(apart, key, level, [item]) for item in ("tea", "milk"))
     discard = change_of(apart, key, level, removed=["bread"])
-    waiting.run(session, add.run(lambda: [discard]))
+    drivers.run(session, add.run(lambda: [discard]))
     with pytest.raises(dynamokv.Unavailable), discard:
-        waiting.run(session, discard.run(lambda: [later]))
-    waiting.run(session, later.run())
+        drivers.run(session, discard.run(lambda: [later]))
+    drivers.run(session, later.run())
     assert apart.kv.sets("b").get(key, consistency=level) == {"tea", "milk"}
 
 
@@ -182,7 +182,7 @@ def test_an_add_outlasts_a_split_between_its_read_and_its_write(split, level):
                 split.ring.partition(split.others, split.owners)
             reply = yield request
 
-    waiting.run(session_of(split.kv), cut_before_the_write())
+    drivers.run(session_of(split.kv), cut_before_the_write())
     assert split.kv.sets("b").get(key, consistency=level) == {"tea"}
 
 

@@ -16,8 +16,8 @@ import dynamokv
 from dynamokv import ClosedError, ConfigError, from_url
 from dynamokv.api import client as clients
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.sessions.connection import RingConnection
-from dynamokv.api.sessions.lifecycle import ConnectionState
+from dynamokv.api.plumbing.sessions.connection import RingConnection
+from dynamokv.api.plumbing.sessions.lifecycle import ConnectionState
 from dynamokv.config.url import parse
 from dynamokv.contrib.wsgi import join_in_background
 from tests import waiting

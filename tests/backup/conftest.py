@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from dynamokv.backup import ring_rows, writer
+from dynamokv.backup import writer
+from dynamokv.bulk import ring_rows
 from dynamokv.protocol.coordinator import scan
 from dynamokv.testing.handles import SimulatedClient
 from dynamokv.testing.ring import Ring

@@ -12,20 +12,21 @@ from typing import Any
 import pytest
 
 from dynamokv import BackupDamaged, BackupError, DiskFull, UsageError, backup
-from dynamokv.backup import earlier, restoration, ring_writes, targets
+from dynamokv.backup import earlier, restoration, targets
 from dynamokv.backup.catalog import Catalog
-from dynamokv.backup.pace import Pacer
-from dynamokv.backup.ring_rows import RingRows
-from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
+from dynamokv.bulk import ring_writes
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.ring_rows import RingRows
+from dynamokv.bulk.ring_writes import RingWrites
 from dynamokv.causality.vector_clock import KeyState, Version
 from dynamokv.protocol.base.effects import Received
 from dynamokv.protocol.coordinator import agreed_pages
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.storage.files import RealFiles
 from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 from tests.support.handles import scope_of
 
 KEYS = [f"key-{number}" for number in range(300)]

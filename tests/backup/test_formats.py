@@ -17,9 +17,9 @@ from dynamokv.backup.frames import BackupFileKind
 from dynamokv.backup.lists import Frame, ListedKey
 from dynamokv.backup.partitions import table_of
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of, row_key
 from dynamokv.types import Actor
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of, row_key
 
 GOLDEN: Final = Path(__file__).resolve().parents[1] / "golden"
 ACTOR: Final = Actor(b"an actor")

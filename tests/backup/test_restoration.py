@@ -21,13 +21,13 @@ from typing import Any, Final
 import pytest
 
 from dynamokv import BackupError, Overloaded, backup
-from dynamokv.backup import ring_rows, ring_writes, snapshot_rows
-from dynamokv.backup.exchange import FORMATS
-from dynamokv.backup.pace import Pacer
-from dynamokv.backup.ring_writes import RingWrites
+from dynamokv.bulk import ring_rows, ring_writes, snapshot_rows
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.ring_writes import RingWrites
+from dynamokv.import_export.exports import FORMATS
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name
 from tests.protocol.extensions.paxos.requests import delete, read, write
 from tests.support.handles import session_of
 from tests.support.soak import SOAK

@@ -11,19 +11,19 @@ from dynamokv import backup
 from dynamokv.api.blocking import Bucket
 from dynamokv.backup import earlier, lists
 from dynamokv.backup.catalog import Catalog
-from dynamokv.backup.pace import Pacer
 from dynamokv.backup.restoration import BackupReader
-from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.targets import open_target
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.ring_rows import RingRows
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.overload.background_rate import BackgroundRate
 from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of
 from dynamokv.runtime.commits import snapshots
 from dynamokv.testing.ring import Ring
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of
 from tests.support.handles import scope_of, session_of
 
 KEYS = {f"key-{number}": number for number in range(120)}

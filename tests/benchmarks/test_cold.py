@@ -13,7 +13,7 @@ from benchmarks.harness import stores
 from benchmarks.workloads.storage import cold
 from benchmarks.workloads.storage.cold.bulk_load import Dataset, sorted_runs
 from dynamokv.merkle.tree import Tree
-from dynamokv.wire.stored import keys, record
+from dynamokv.records import keys, record
 from tests.support.handles import runtime_of
 
 

@@ -12,13 +12,13 @@ from random import Random
 
 import pytest
 
-from dynamokv.api.calls import NO_SEAL, Scope
+from dynamokv.api.plumbing.calls import NO_SEAL, Scope
 from dynamokv.api.sets import calls
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, Add, SetState, merge
 from dynamokv.causality.vector_clock import EMPTY, Dot, KeyState, Version, join, update
+from dynamokv.records import record as records
+from dynamokv.records.context import context_in
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import context_in
 
 ITEMS = "abcd"
 SIBLING_CAP = 3

@@ -21,7 +21,7 @@ from dynamokv.causality.vector_clock import (
     raise_floor,
     update,
 )
-from dynamokv.wire.stored import record as records
+from dynamokv.records import record as records
 from tests.causality.oracle import actor
 
 A, B, C = sorted(actor(number) for number in range(1, 4))

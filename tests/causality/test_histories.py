@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynamokv.causality.vector_clock import EMPTY, KeyState, covers, dominates, join
-from dynamokv.wire.stored import record as records
+from dynamokv.records import record as records
 from tests.causality.oracle import OPERATIONS, World, worlds
 
 pytestmark = pytest.mark.unmeasured

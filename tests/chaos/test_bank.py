@@ -15,7 +15,7 @@ from typing import Final
 import pytest
 
 import dynamokv
-from dynamokv.api.atomic.commit import PATIENCE_MS
+from dynamokv.api.transactions.commit import PATIENCE_MS
 from tests import waiting
 from tests.chaos.ring import Ring, another, assert_no_internal_errors
 from tests.chaos.teller import ACCOUNTS, OPENING, TOTAL, after, books, main

@@ -9,7 +9,7 @@ import pytest
 
 import dynamokv
 from dynamokv.protocol.coordinator.batch import first_owner
-from dynamokv.wire.stored.keys import name_of
+from dynamokv.records.keys import name_of
 from tests.chaos.ring import Ring
 from tests.support.handles import runtime_of, session_of
 from tests.support.lines import lines_of, open_lines

@@ -13,7 +13,7 @@ import pytest
 
 import dynamokv
 from dynamokv.backup import Progress
-from dynamokv.backup.snapshot import RingSnapshot, SnapshotLost
+from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
 from dynamokv.cli import main
 from dynamokv.cli.backups import reporting
 from tests.cli.commands import Terminal, start

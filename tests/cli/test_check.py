@@ -15,7 +15,7 @@ from dynamokv.cli.status_summary import summary
 from dynamokv.contrib.prometheus import exposition
 from dynamokv.contrib.wsgi import join_in_background
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.runtime.reports.copies import adds_extra_copies
+from dynamokv.runtime.reports.replication_factor import adds_extra_copies
 from dynamokv.testing.ring import Ring
 from tests.support.handles import runtime_of, session_of
 from tests.support.ports import free_addresses

@@ -16,6 +16,14 @@ import dynamokv
 from dynamokv.cli import main
 from dynamokv.errors import CorruptionError
 from dynamokv.protocol.replica.identity import Identity
+from dynamokv.records.keys import (
+    IDENTITY_ROW,
+    TOPOLOGY_ROW,
+    name_of,
+    partition_range,
+    row_key,
+    tree_row,
+)
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -24,14 +32,6 @@ from dynamokv.storage.lsm.framing import HEADER_BYTES, FileKind
 from dynamokv.storage.lsm.options import Compression, LSMOptions
 from dynamokv.types import Actor
 from dynamokv.wire import codec
-from dynamokv.wire.stored.keys import (
-    IDENTITY_ROW,
-    TOPOLOGY_ROW,
-    name_of,
-    partition_range,
-    row_key,
-    tree_row,
-)
 from tests.ring import rings
 from tests.ring.records import ids, settled_record
 from tests.storage.lsm.sstable.tables import flip

@@ -6,12 +6,12 @@ import threading
 import pytest
 
 import dynamokv
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.inspection.questions import key_fields
-from dynamokv.api.internals import Internals
 from dynamokv.cli.commands import main
 from dynamokv.cli.declared_indexes import index_named
-from dynamokv.wire.stored.key_kinds import item_key
-from dynamokv.wire.stored.keys import INDEX_BUCKET, atomic_name
+from dynamokv.records.key_kinds import item_key
+from dynamokv.records.keys import INDEX_BUCKET, atomic_name
 
 pytestmark = [pytest.mark.usefixtures("without_settings"), pytest.mark.slow]
 

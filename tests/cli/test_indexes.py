@@ -9,8 +9,8 @@ import pytest
 
 import dynamokv
 from dynamokv import Index, limits
-from dynamokv.api.atomic import index_catalog
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.indexes import index_catalog
 from dynamokv.cli.commands import main
 from tests.cli.commands import Terminal
 

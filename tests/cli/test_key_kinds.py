@@ -9,9 +9,9 @@ import subprocess
 import pytest
 
 import dynamokv
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.inspection.activity import RingActivity
 from dynamokv.api.inspection.census import census
-from dynamokv.api.internals import Internals
 from dynamokv.cli import inspection
 from dynamokv.cli.commands import main
 from tests.cli.commands import start

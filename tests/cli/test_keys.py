@@ -14,7 +14,7 @@ import pytest
 
 import dynamokv
 from dynamokv.cli import main
-from tests.api.test_sets import Salted
+from tests.api.sets.test_sets import Salted
 from tests.cli.commands import start
 from tests.documents import clean_environment
 

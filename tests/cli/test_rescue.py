@@ -14,9 +14,9 @@ from dynamokv.cli import rescue
 from dynamokv.cli.commands import main
 from dynamokv.protocol.extensions.clearing.sweep import ClearSweep
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 from tests.support.dead_callers import AFTER, BEFORE, abandon_transfer, balances
 from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until

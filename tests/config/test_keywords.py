@@ -7,7 +7,7 @@ from typing import get_args
 import pytest
 
 import dynamokv
-from dynamokv.api.resolvers import RESOLVERS, ResolverName
+from dynamokv.api.siblings.resolvers import RESOLVERS, ResolverName
 from dynamokv.config import keywords
 
 

@@ -32,8 +32,8 @@ SHARED = {
     "dynamokv.config.parsing",
     "dynamokv.api.large.encoding",
     "dynamokv.api.large.heads",
-    "dynamokv.api.tracing",
-    "dynamokv.api.value_size",
+    "dynamokv.api.plumbing.tracing",
+    "dynamokv.api.serializers.value_size",
 }
 SHARED |= {f"dynamokv.contrib.{name}" for name in (*PARTS, "extras", "sharing")}
 """What adapters may import besides. None of it reads or writes a store."""
@@ -82,7 +82,7 @@ def test_an_adapter_uses_the_public_api_alone(name):
         "import dynamokv as d",
         "from dynamokv import limits",
         "from dynamokv.contrib import flask_store",
-        "from dynamokv.api.calls import Scope",
+        "from dynamokv.api.plumbing.calls import Scope",
         "dynamokv.api.url",
         "self._kv._session",
     ],

@@ -15,7 +15,7 @@ import pytest
 from celery import Celery
 
 import dynamokv
-from dynamokv.api.host import HostPolicy, member_of_host
+from dynamokv.api.for_adapters.host import HostPolicy, member_of_host
 from dynamokv.contrib import boot
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.flask import Sessions
@@ -195,7 +195,7 @@ def test_a_server_boots_without_its_ring_and_says_what_it_waits_for(program, url
 
 def test_a_server_retries_while_its_port_is_taken(program, url, tmp_path, monkeypatch):
     program("gunicorn")
-    monkeypatch.setattr("dynamokv.api.sessions.lifecycle.RETRY_SECONDS", 0.01)
+    monkeypatch.setattr("dynamokv.api.plumbing.sessions.lifecycle.RETRY_SECONDS", 0.01)
     [address] = free_addresses(1)
     with ExitStack() as stack:
         with socket.create_server(("127.0.0.1", int(address.split(":")[1]))):
@@ -210,7 +210,7 @@ def test_a_server_retries_while_its_port_is_taken(program, url, tmp_path, monkey
 async def test_a_short_program_does_not_join(program, line, url, stays, tmp_path, monkeypatch):
     program(line)
     monkeypatch.setattr(boot, "UNKNOWN_SECONDS", 60.0)
-    monkeypatch.setattr("dynamokv.api.host.GUEST_SECONDS", SECONDS)
+    monkeypatch.setattr("dynamokv.api.for_adapters.host.GUEST_SECONDS", SECONDS)
     with boot.store_of(url, seeds=[stays.address]) as kv:
         await kv.asyncio.put("k", 1)
         assert kv["k"] == stays["k"] == 1

@@ -15,7 +15,7 @@ from django.utils.asyncio import async_unsafe
 
 import dynamokv
 from dynamokv.api.large.bucket import HERE_BYTES_MAX
-from dynamokv.api.sessions.connection import HITS_IN_A_ROW
+from dynamokv.api.plumbing.sessions.connection import HITS_IN_A_ROW
 from dynamokv.contrib.django import DynamoCache
 from tests.runtime.read_table.test_reads import TERM, leased, warm
 from tests.support.handles import scope_of

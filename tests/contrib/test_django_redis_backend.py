@@ -21,8 +21,8 @@ from dynamokv.contrib.django import (
 )
 from dynamokv.contrib.django import cache as plain
 from dynamokv.contrib.django.redis_api import options, stored
+from dynamokv.records import evictable
 from dynamokv.wire.messages.atomic import Action
-from dynamokv.wire.stored import evictable
 from tests.documents import ROOT, run_python
 
 redis = pytest.importorskip("redis")

@@ -13,9 +13,9 @@ from dynamokv.api.large import heads
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache, sessions
 from dynamokv.contrib.prometheus import exposition
+from dynamokv.records import evictable
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import evictable
 from tests.support.handles import session_of
 from tests.support.marks import marked_keys
 

@@ -12,17 +12,17 @@ import pytest
 
 import dynamokv
 from dynamokv import BackupError, UsageError, backup
-from dynamokv.backup.exchange.layouts import (
+from dynamokv.cli import main
+from dynamokv.import_export.redis.layouts import (
     CHORD,
     HASHED_KEY,
     OTHER_PREFIX,
     UNKNOWN_VALUE,
     WINDOW,
 )
-from dynamokv.cli import main
-from tests.backup.test_django_redis import herd_pickle
 from tests.contrib.conftest import close_caches
 from tests.documents import run_python
+from tests.import_export.test_django_redis import herd_pickle
 from tests.support.redis_server import PASSWORD, redis_server
 
 LONG = "é" * 600

@@ -21,9 +21,9 @@ from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 from opentelemetry.trace import SpanKind, StatusCode
 
 import dynamokv
-from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.activity import RingActivity
-from dynamokv.api.tracing import declared
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.tracing import declared
 from dynamokv.contrib import channels
 from dynamokv.contrib.broadcast import Publisher
 from dynamokv.contrib.cachelib import DynamoKVCache

@@ -19,7 +19,7 @@ from dynamokv.contrib.django import DynamoCache, sessions
 from dynamokv.contrib.flask import Sessions
 from dynamokv.contrib.key_value import DynamoKVStore
 from dynamokv.contrib.socketio import DynamoManager
-from tests.api.test_value_size import PackedJson, doubled
+from tests.api.serializers.test_value_size import PackedJson, doubled
 
 HUGE = 40 << 20
 

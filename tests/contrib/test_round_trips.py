@@ -23,8 +23,8 @@ from django.core.cache.backends import redis as django_redis
 import dynamokv
 import dynamokv.contrib.limits
 from benchmarks.harness import servers
-from dynamokv.api.sessions.connection import RingConnection
-from dynamokv.api.sessions.scheduler import LoopScheduler
+from dynamokv.api.plumbing.sessions.connection import RingConnection
+from dynamokv.api.plumbing.sessions.scheduler import LoopScheduler
 from dynamokv.contrib import flask_store
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache

@@ -115,7 +115,7 @@ async def test_a_server_that_falls_behind_drops_events_and_says_so(
 
 
 def test_a_blocking_server_that_falls_behind_keeps_few_bytes(node, channel, monkeypatch):
-    monkeypatch.setattr("dynamokv.api.feeds.inbox.BYTES_MAX", 5000)
+    monkeypatch.setattr("dynamokv.api.channels.inbox.BYTES_MAX", 5000)
     manager = DynamoManager(node, channel)
     host, emitter = manager._host.get(), DynamoManager(node, channel, write_only=True)
     host.listener.start().result()

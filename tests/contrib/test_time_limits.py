@@ -5,8 +5,8 @@ import itertools
 import flask
 import pytest
 
-from dynamokv.api import turns
-from dynamokv.api.sessions.connection import RingConnection
+from dynamokv.api.plumbing import turns
+from dynamokv.api.plumbing.sessions.connection import RingConnection
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache
 from dynamokv.contrib.flask import Sessions

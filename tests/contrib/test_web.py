@@ -22,8 +22,8 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 import dynamokv
-from dynamokv.api.atomic import index_catalog
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.indexes import index_catalog
 from dynamokv.contrib import asgi, wsgi
 from dynamokv.contrib.prometheus import Collector, exposition
 from dynamokv.contrib.ring_metrics import RingMetrics

@@ -6,7 +6,7 @@ The rows of ``sizes.py`` follow, as ``[calls, frames]``. ``--requests`` leaves t
 import math
 import sys
 
-from dynamokv.api.sessions import waiters
+from dynamokv.api.plumbing.sessions import waiters
 from tests.cost.requests import REQUESTS
 from tests.cost.sizes import costs_by_size, show
 

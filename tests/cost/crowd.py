@@ -18,7 +18,7 @@ from itertools import cycle, islice
 from typing import NamedTuple
 
 from benchmarks.micro import samples
-from dynamokv.api.sessions import waiters
+from dynamokv.api.plumbing.sessions import waiters
 from dynamokv.bench.ycsb import RANKS, RECORD_BYTES, zipfian
 from dynamokv.runtime.commits.heads import reads_of
 from dynamokv.runtime.working_set.rows import DiskWorkingSet

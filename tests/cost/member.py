@@ -10,9 +10,9 @@ import pytest
 
 from benchmarks.micro import samples
 from dynamokv.api.asynchronous import AsyncStore
-from dynamokv.api.calls import Scope
+from dynamokv.api.plumbing.calls import Scope
+from dynamokv.api.plumbing.sessions.connection import RingConnection
 from dynamokv.api.scopes import keeping_indexes
-from dynamokv.api.sessions.connection import RingConnection
 from dynamokv.runtime.calls.observer import CallObserver
 from dynamokv.runtime.cold_reads.read_pool import ReadPool
 from dynamokv.runtime.commits.commit_queue import CommitQueue

@@ -18,6 +18,7 @@ import pytest
 
 from dynamokv.limits import PARTITIONS_DEFAULT
 from dynamokv.protocol.repair.range_transfer import streams
+from dynamokv.records.keys import partition_range
 from dynamokv.storage.lsm.compaction import jobs, run_job
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.memtable import Memtable
@@ -26,7 +27,6 @@ from dynamokv.storage.lsm.sstable import block, table
 from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.sstable.file import TableFile
 from dynamokv.testing import Ring
-from dynamokv.wire.stored.keys import partition_range
 
 SCALE = 16
 PARTITIONS = PARTITIONS_DEFAULT // SCALE

@@ -20,6 +20,9 @@ from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, partition_of, row_key
+from dynamokv.records.registers import Register
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -28,9 +31,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Action
 from dynamokv.wire.messages.features import FEATURE_LEVEL
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, partition_of, row_key
-from dynamokv.wire.stored.registers import Register
 from tests.cost.counting import Cost, cost_of
 from tests.cost.general_path import general_get, put_with_context
 from tests.cost.member import Loop, Member, Still, Writes

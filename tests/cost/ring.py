@@ -13,8 +13,8 @@ from typing import Any
 from benchmarks.micro import samples
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.calls import Scope
-from dynamokv.api.sessions.connection import RingConnection
+from dynamokv.api.plumbing.calls import Scope
+from dynamokv.api.plumbing.sessions.connection import RingConnection
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.runtime.shared.direct_server import DirectServer

@@ -16,7 +16,7 @@ from functools import partial
 from unittest.mock import patch
 
 from benchmarks.micro import samples
-from dynamokv.api.sessions import waiters
+from dynamokv.api.plumbing.sessions import waiters
 from dynamokv.bench.load import CALLERS
 from dynamokv.bench.ycsb import RANKS, zipfian
 from dynamokv.ring.planner import PlannedMember, plan

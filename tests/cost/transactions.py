@@ -10,7 +10,7 @@ from benchmarks.harness.calls import names
 from benchmarks.micro import samples
 from benchmarks.workloads.ring.transactions import calls_of
 from dynamokv import Index
-from dynamokv.api.atomic.index_catalog import IndexCatalog, change
+from dynamokv.api.indexes.index_catalog import IndexCatalog, change
 from tests.cost.counting import cost_of
 from tests.cost.crowd import Crowd
 from tests.cost.sizes import grown_ring

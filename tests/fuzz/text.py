@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Final
 
 from dynamokv import config
-from dynamokv.api.calls import Scope
-from dynamokv.backup.exchange import imports
-from dynamokv.backup.exchange.file_input import InvalidEntry, content_of
-from dynamokv.backup.exchange.siblings import rows_of
+from dynamokv.api.plumbing.calls import Scope
 from dynamokv.config.sources import decoded
 from dynamokv.errors import ConfigError, UsageError
+from dynamokv.import_export import imports
+from dynamokv.import_export.readers.file_input import InvalidEntry, content_of
+from dynamokv.import_export.siblings import rows_of
 from dynamokv.security.keyring import read_authorized
 from dynamokv.security.secret import Secret
 

@@ -7,10 +7,10 @@ from random import Random
 from typing import Final
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import record as records
+from dynamokv.records.context import open_token
 from dynamokv.ring import record_codec
 from dynamokv.wire import codec
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import open_token
 from tests.protocol.single_node import CLIENT, NAME, SingleNode
 from tests.ring import rings
 from tests.wire.samples import pack, unpack

@@ -20,8 +20,8 @@ from dynamokv.merkle.messages import (
     Differing,
 )
 from dynamokv.merkle.tree import FAN_OUT, LEAVES, SUM_BYTES
+from dynamokv.records import keys as row_keys
 from dynamokv.wire import codec
-from dynamokv.wire.stored import keys as row_keys
 from tests.merkle.stores import EPOCH, PARTITION, SEED, Store, digest_of, leaf_of
 
 KEY = b"key"

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from dynamokv import backup
-from dynamokv.api.atomic.commit import Commit
+from dynamokv.api.transactions.commit import Commit
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.schedule import SECOND
 from tests.promises.kinds import KINDS, Counter, Everything, Indexed, Ordinary

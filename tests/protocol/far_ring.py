@@ -3,10 +3,10 @@
 from collections import Counter
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import END_OF_DATA, name_of, partition_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import END_OF_DATA, name_of, partition_of
 from tests.protocol.single_node import put_request
 from tests.simulation.campaign.trees import differing_owners
 

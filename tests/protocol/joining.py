@@ -7,12 +7,12 @@ from typing import Any
 from dynamokv.limits import SEEK_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.single_node import Bench, of, only
 from tests.ring import rings
 

@@ -20,15 +20,15 @@ from collections.abc import Callable
 from typing import Any
 
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
+from dynamokv.records import record as records
+from dynamokv.records.context import token_of
+from dynamokv.records.keys import atomic_name, name_of
 from dynamokv.testing.simulation.committer import SimulatedCommitter
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import token_of
-from dynamokv.wire.stored.keys import atomic_name, name_of
 from tests.protocol.cluster import disk_of, plain_cluster
 from tests.protocol.extensions.paxos import requests as atomic
 from tests.simulation.campaign.trace import Trace

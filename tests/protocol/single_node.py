@@ -16,6 +16,9 @@ from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.node import MemberNode
+from dynamokv.records import record as records
+from dynamokv.records.context import seal_of, token_of
+from dynamokv.records.keys import RELEASES_ROW, name_of
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.commits.store_tasks import StoreTasks
@@ -27,9 +30,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, NAMES_LEVEL
 from dynamokv.wire.messages.probes import PROBES
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import seal_of, token_of
-from dynamokv.wire.stored.keys import RELEASES_ROW, name_of
 from tests.protocol.fakes import Store
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters

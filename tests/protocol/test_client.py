@@ -11,13 +11,13 @@ from dynamokv.protocol import client
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.client import FOLLOW_SECONDS, LINK_SECONDS
 from dynamokv.protocol.membership.agreeing.former_members import LINGER_SECONDS
+from dynamokv.records.keys import name_of
 from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import ClusterId, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.features import ASKS_FEATURES, NAMES_LEVEL, Feature
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.single_client import MEMBERS, OTHER_SEED, RING, SEED, Asking, shown
 from tests.protocol.single_node import (

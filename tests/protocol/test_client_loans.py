@@ -6,6 +6,7 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.borrower import borrower
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
@@ -19,7 +20,6 @@ from dynamokv.wire.messages.loans import (
     Recalled,
 )
 from dynamokv.wire.messages.polls import Feed
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.protocol.single_client import RING, Asking
 from tests.protocol.single_node import NAME, get_request, only, put_request, sent
 from tests.ring.records import renewed

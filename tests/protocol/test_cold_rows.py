@@ -10,9 +10,9 @@ from dynamokv.protocol.base.effects import InstallTable
 from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.protocol.coordinator.get import RETRY_SECONDS
 from dynamokv.protocol.extensions.paxos.partition_prepare import unused_key
+from dynamokv.records.keys import name_of
 from dynamokv.runtime.working_set import ranges
 from dynamokv.testing import Ring
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.cold import make_disks_cold
 from tests.protocol.extensions.clearing import test_sweep as clearing
 from tests.protocol.extensions.eviction import test_evictor as evictor

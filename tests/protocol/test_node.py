@@ -10,13 +10,13 @@ import pytest
 from dynamokv.limits import DURATION_MS_MAX, PARKED_MAX, UPKEEP_SECONDS
 from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of
 from dynamokv.ring.record_codec import encode
 from dynamokv.types import Consistency
 from dynamokv.wire import frame
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import NAMES_LEVEL
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.joining import seeking
 from tests.protocol.single_node import (
     ACTOR,

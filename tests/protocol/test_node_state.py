@@ -7,7 +7,7 @@ from random import Random
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.coordinator.get import GetOp
-from dynamokv.protocol.coordinator.put_special_cases import PutOp
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
 from tests.protocol.joining import seeking

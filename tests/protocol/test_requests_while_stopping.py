@@ -14,11 +14,11 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import keys as row_keys
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.repair.tombstone_gc.collecting_members import X
 from tests.protocol.single_node import (
     CLIENT,

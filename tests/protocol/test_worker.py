@@ -14,6 +14,7 @@ from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.protocol.coordinator.lost_write import LostPutLookup, Next
 from dynamokv.protocol.worker import MEMBER, PAUSE_SECONDS, LostRequest, WorkerNode
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.types import Consistency
@@ -21,7 +22,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.atomic import Action
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, NAMES_LEVEL, Feature
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.extensions.paxos.requests import increment, read
 from tests.protocol.single_client import naming, shown
 from tests.protocol.single_node import (

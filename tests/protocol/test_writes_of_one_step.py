@@ -2,9 +2,9 @@
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos.operation import RIVAL_SECONDS
+from dynamokv.records.registers import latest
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Nack
-from dynamokv.wire.stored.registers import latest
 from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, prepare_in
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.fakes import Store

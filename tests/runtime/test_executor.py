@@ -10,12 +10,12 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.records import keys as row_keys
 from dynamokv.runtime.commits.committer import Committer
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.single_node import put_request
 from tests.runtime.fake_executor import ME, OURS, PEER, ROUTE, TOPOLOGY, Core, FakeExecutor

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dynamokv.causality.vector_clock import EMPTY, Context, Dot, KeyState, Version, join, update
+from dynamokv.records import record as records
+from dynamokv.records.context import seal_of, token_after, token_of
+from dynamokv.records.keys import name_of, row_key
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import seal_of, token_after, token_of
-from dynamokv.wire.stored.keys import name_of, row_key
 from tests.simulation.campaign.checkers import all_checkers
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Asked, History

@@ -20,6 +20,8 @@ from dynamokv.causality.vector_clock import Context, join_contexts
 from dynamokv.protocol.base.effects import Effect, Received
 from dynamokv.protocol.coordinator.lost_write import _covered_by
 from dynamokv.protocol.extensions.leases.replies import reply_from
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
@@ -28,8 +30,6 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import AtomicDone, decode_outcome
 from dynamokv.wire.messages.probes import PROBES
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, name_of
 from tests.protocol.extensions.paxos import requests as atomic
 
 TERM: Final = 1.0

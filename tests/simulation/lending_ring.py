@@ -10,10 +10,10 @@ from typing import Any
 from dynamokv.protocol.base.effects import Tick
 from dynamokv.protocol.extensions.leases.borrower.demand import READS_MIN
 from dynamokv.protocol.extensions.leases.replies import reply_from
+from dynamokv.records.keys import partition_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import partition_of
 from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.inspection import local_copy
 from tests.simulation.leased_ring import MOMENT, TERM, Held, LeasedRing

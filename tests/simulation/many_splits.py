@@ -13,11 +13,11 @@ import sys
 from typing import Final, NamedTuple
 
 from dynamokv import limits
+from dynamokv.records.context import NOTHING_SEEN, context_in, token_of
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.context import NOTHING_SEEN, context_in, token_of
-from dynamokv.wire.stored.keys import name_of
 
 NAME: Final = name_of(b"", b"busy")
 LEVEL: Final = Consistency.SLOPPY_QUORUM

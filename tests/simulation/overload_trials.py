@@ -13,13 +13,13 @@ from typing import Any, Final, NamedTuple
 from dynamokv.limits import BACKGROUND_FLOOR, KiB, MiB
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import name_of
 
 KEYS: Final = 500
 SERVICE_NS: Final = 2 * MILLISECOND

@@ -7,10 +7,10 @@ repairs nothing.
 
 from __future__ import annotations
 
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import name_of
 
 NAME = name_of(b"", b"key")
 

@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
-from dynamokv.api import calls
-from dynamokv.api.sessions.scheduler import Task
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.sessions.scheduler import Task
 from dynamokv.protocol.extensions.feeds.channels.publisher import owners_in_order
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.chance import Delay

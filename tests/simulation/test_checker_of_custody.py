@@ -9,12 +9,12 @@ import pytest
 from dynamokv.causality.vector_clock import EMPTY, Dot, Version, update
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.checkers.survival import Survival
 from tests.simulation.campaign.history import Asked, History
 from tests.simulation.histories import NAME, ROW, token_of_read

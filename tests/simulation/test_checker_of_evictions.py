@@ -5,10 +5,10 @@ from math import inf
 import pytest
 
 from dynamokv.causality.vector_clock import KeyState, Version
+from dynamokv.records import record as records
+from dynamokv.records.evictable import HEADER
+from dynamokv.records.set_values import SET_HEADER
 from dynamokv.types import Consistency
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.evictable import HEADER
-from dynamokv.wire.stored.set_values import SET_HEADER
 from tests.simulation.campaign.checkers.evictions import Held, get, put, why_no_cache
 from tests.simulation.campaign.checkers.watches import OrdinaryKey, Shown
 from tests.simulation.campaign.findings import Rule

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynamokv.records import record as records
 from dynamokv.types import Consistency
-from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.checkers.watches import (
     AtomicKey,
     AtomicWrite,

@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
+from dynamokv.records import record as records
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.histories import (
     NODES,

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.cluster import plain_cluster
 
 GRACE = 2.0

@@ -10,15 +10,15 @@ from random import Random
 import pytest
 
 from dynamokv.causality.vector_clock import KeyState, covers
+from dynamokv.records import record as records
+from dynamokv.records.horizon_rules import collectable_at
+from dynamokv.records.keys import atomic_name, name_of, partition_range
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.horizon_rules import collectable_at
-from dynamokv.wire.stored.keys import atomic_name, name_of, partition_range
 from tests.protocol.cluster import plain_cluster
 
 GRACE = 0.5

@@ -10,10 +10,10 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import name_of
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.cluster import disk_of, plain_cluster
 from tests.testing.simulation.clusters import held, put
 

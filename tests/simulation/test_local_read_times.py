@@ -6,13 +6,13 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Send
+from dynamokv.records.keys import atomic_name, partition_of
 from dynamokv.runtime.calls.pacing import WAIT_SECONDS
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import loans, read_leases
-from dynamokv.wire.stored.keys import atomic_name, partition_of
 from tests.protocol.extensions.eviction.caching import BYTES_MAX, Cache
 from tests.protocol.extensions.paxos import requests as atomic
 from tests.simulation.campaign.inspection import local_copy

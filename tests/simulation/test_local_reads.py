@@ -3,9 +3,9 @@
 import pytest
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import LENDING_ROW, atomic_name, is_data_row
 from dynamokv.ring.record import JointOwners
 from dynamokv.testing.simulation.cluster import Cluster
-from dynamokv.wire.stored.keys import LENDING_ROW, atomic_name, is_data_row
 from tests.protocol.extensions.paxos import requests as atomic
 from tests.simulation.leased_ring import LeasedRing
 from tests.wire.test_golden import GOLDEN

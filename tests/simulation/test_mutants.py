@@ -6,10 +6,12 @@ from collections import Counter
 
 import pytest
 
+from tests.documents import ROOT
 from tests.simulation.kinds import KINDS, Kind, Result
 from tests.simulation.mutants import __main__ as command
+from tests.simulation.mutants.__main__ import MUTANTS
 from tests.simulation.mutants.hunt import hunt
-from tests.simulation.mutants.patch import Edit, Mutant
+from tests.simulation.mutants.patch import Edit, Misfit, Mutant
 
 
 class Toy:
@@ -65,3 +67,18 @@ def test_a_stale_mutant_fails_by_name_and_the_others_are_played(monkeypatch, cap
     assert command.main(["--jobs", "1", mutant().name]) == 0
     with pytest.raises(SystemExit, match="2"):
         command.main(["no such thing"])
+
+
+@pytest.mark.slow
+def test_each_mutant_fits_its_function_and_names_what_finds_it():
+    """So a change of the product shows a stale mutant at once, and not only in ``make mutants``."""
+    stale = []
+    for mutant in MUTANTS:
+        try:
+            mutant.edit.code()
+        except Misfit as error:
+            stale.append(f"{mutant.name}: {error}")
+        file, *tests = mutant.found_by.partition("[")[0].split("::")
+        if tests and tests[-1] not in (ROOT / "tests" / file).read_text():
+            stale.append(f"{mutant.name}: {mutant.found_by} is gone")
+    assert not stale, "\n".join(stale)

@@ -10,11 +10,11 @@ from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.coordinator import batch
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.cluster import disk_of, plain_cluster
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import replay

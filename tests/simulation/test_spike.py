@@ -11,14 +11,14 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import first_owner
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 from tests.simulation.local_socket import LocalSocket
 
 SHAPES = ("member", "client", "worker")

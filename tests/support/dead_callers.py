@@ -4,8 +4,8 @@ from unittest.mock import patch
 
 import pytest
 
-from dynamokv.api.atomic import commit
-from dynamokv.api.held_keys import HeldKeys
+from dynamokv.api.plumbing.held_keys import HeldKeys
+from dynamokv.api.transactions import commit
 from dynamokv.wire.messages.atomic import Action
 from tests.waiting import SECONDS
 

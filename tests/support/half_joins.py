@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
 from tests.support.handles import runtime_of
 from tests.waiting import until
 
 HALF_WAY = """
-from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
 
 def check_even(self, partition, *more, check=PartitionCopies._check_done):
     return partition % 2 == 0 and check(self, partition, *more)

@@ -1,8 +1,8 @@
 """Which atomic keys the ring may evict."""
 
 from dynamokv.api.atomic.calls import ask
+from dynamokv.records import evictable
 from dynamokv.wire.messages.atomic import Action
-from dynamokv.wire.stored import evictable
 from tests.support.handles import scope_of
 
 

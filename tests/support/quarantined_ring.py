@@ -7,11 +7,11 @@ from typing import Any
 
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import Range
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.protocol.fakes import Disk
 from tests.protocol.single_node import get_request, put_request
 

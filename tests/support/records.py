@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dynamokv.causality.vector_clock import Context, Dot, KeyState, Version
+from dynamokv.records import record as records
 from dynamokv.types import Actor
-from dynamokv.wire.stored import record as records
 
 
 def record(*versions: Version, knows: Context | None = None) -> bytes:

@@ -9,7 +9,7 @@ import pytest
 import dynamokv
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache
-from tests.api.test_large_entries import TEXT, A
+from tests.api.large.test_large_entries import TEXT, A
 from tests.support.small_rings import small_environment
 from tests.waiting import SECONDS, until
 

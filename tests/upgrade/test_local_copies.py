@@ -3,7 +3,7 @@
 import pytest
 
 import dynamokv
-from dynamokv.api.feeds.keys import WatchedKeys
+from dynamokv.api.plumbing.feeds.keys import WatchedKeys
 from tests.support.handles import session_of
 from tests.waiting import SECONDS, until
 

@@ -13,7 +13,7 @@ from dynamokv.causality.vector_clock import FLOOR
 from dynamokv.cli.commands import main
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
 from dynamokv.protocol.replica import saved_trees
-from dynamokv.wire.stored.record import SHORT_ENTRIES
+from dynamokv.records.record import SHORT_ENTRIES
 from tests.support.handles import runtime_of
 from tests.support.ports import free_addresses
 from tests.support.upgraded import founded_earlier

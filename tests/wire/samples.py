@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.merkle import messages as trees
+from dynamokv.records.keys import atomic_name, name_of, row_key
 from dynamokv.types import Actor
 from dynamokv.wire import codec, frame
 from dynamokv.wire import messages as m
@@ -37,7 +38,6 @@ from dynamokv.wire.messages.features import LevelWanted, RaiseLevel, WantLevel
 from dynamokv.wire.messages.fences import FenceReply, FenceRequest, WantFence
 from dynamokv.wire.messages.probes import BOOT_MS_MAX, COUNTER_MAX
 from dynamokv.wire.messages.snapshots import SnapshotReply, SnapshotRequest
-from dynamokv.wire.stored.keys import atomic_name, name_of, row_key
 
 U64 = 2**64
 TAG = bytes(range(8))

@@ -13,6 +13,7 @@ import pytest
 
 import dynamokv
 from dynamokv import limits
+from dynamokv.records import keys as row_keys
 from dynamokv.util import interrupts
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec, declaration, generated
@@ -23,7 +24,6 @@ from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
 from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.schema import TAG_OF
-from dynamokv.wire.stored import keys as row_keys
 from tests.wire.samples import HEAD_BYTES, MESSAGES, ROWS, pack, pack_body, unpack
 
 KINDS: Final = (m.Replicate, m.Replicated, m.Fetch, m.DigestMatch, m.Stamp, m.GetDone)

@@ -12,14 +12,14 @@ from pathlib import Path
 import pytest
 
 from dynamokv.causality.vector_clock import raise_floor
+from dynamokv.records import record as records
+from dynamokv.records.intents import Release
 from dynamokv.types import Consistency
 from dynamokv.wire import codec, frame
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic, introductions, pages, polls, rounds
 from dynamokv.wire.messages.probes import ProbedState
 from dynamokv.wire.schema import TAG_OF
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.intents import Release
 from tests.wire.samples import MESSAGES, SENDER, STATE, TAG, pack, unpack
 
 GOLDEN = Path(__file__).resolve().parents[1] / "golden"

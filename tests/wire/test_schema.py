@@ -8,6 +8,7 @@ from typing import Any, get_args
 import pytest
 
 from dynamokv import limits
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name, name_of, row_key
 from dynamokv.wire import messages as m
 from dynamokv.wire import schema
 from dynamokv.wire.generated import check_all
@@ -20,7 +21,6 @@ from dynamokv.wire.messages.probes import BOOT_MS_MAX, COUNTER_MAX
 from dynamokv.wire.messages.regions import Relay, RelayAccept
 from dynamokv.wire.messages.submissions import SubmittedAccept
 from dynamokv.wire.schema import TAG_OF, Trait, having
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of, row_key
 from tests.wire.samples import (
     BALLOT,
     CALL,

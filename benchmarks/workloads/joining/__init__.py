@@ -35,8 +35,8 @@ from dynamokv.bench.child import Child, Processes
 from dynamokv.bench.load import Load, merged
 from dynamokv.bench.ycsb import WrongValue
 from dynamokv.limits import MiB
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.consistent_hashing import partition_of
-from dynamokv.wire.stored import keys as row_keys
 
 MEMORY_SECONDS: Final = 0.5
 """Interval between two readings of the memory. Each takes some milliseconds of a core."""

@@ -275,7 +275,7 @@ def _die_in_pause(kv: Any, target: Path, paused: Path) -> None:
             signal.raise_signal(signal.SIGKILL)
         return request
 
-    with mock.patch("dynamokv.backup.snapshot.SnapshotRequest", request_or_die):
+    with mock.patch("dynamokv.bulk.snapshot.SnapshotRequest", request_or_die):
         backup.create(kv, target)
 
 

@@ -16,6 +16,7 @@ from typing import Final
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.workloads.scale import model
 from dynamokv.protocol.base.effects import BallotStored, Effect, Event, Write
+from dynamokv.records.keys import name_of
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import plan_moves
 from dynamokv.testing.simulation.cluster import Cluster
@@ -26,7 +27,6 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.frame import FrameReader
 from dynamokv.wire.messages import probes, votes
-from dynamokv.wire.stored.keys import name_of
 
 KILOBYTE: Final = 1e3
 MEGABYTE: Final = 1e6

@@ -18,11 +18,11 @@ from dynamokv.protocol.base.effects import Effect, Event, Received, Send
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.extensions.leases.holder.holder import RENEWALS
 from dynamokv.protocol.extensions.leases.lender.lender import BORROWERS_MAX, REFUSAL_MS
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.messages import loans, read_leases
 from dynamokv.wire.schema import TAG_OF
-from dynamokv.wire.stored.keys import name_of
 
 STEP_SECONDS: Final = 0.05
 

@@ -25,7 +25,7 @@ LAYERS: Final = {
     "asyncio": ("asyncio", "/asyncio/"),
     "api": ("API", "dynamokv/api/"),
     "batches": ("batching", "dynamokv/runtime/calls/"),
-    "records": ("records and versions", "dynamokv/wire/stored/", "dynamokv/causality/"),
+    "records": ("records and versions", "dynamokv/records/", "dynamokv/causality/"),
     "trees": ("Merkle trees", "dynamokv/merkle/", "/replica/tree", "/replica/saved_trees"),
     "protocol": ("quorums and the rest of the protocol", "dynamokv/protocol/"),
     "frames": ("frames and sockets", "dynamokv/wire/", "dynamokv/transport/"),

@@ -6,34 +6,35 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, cast, overload
 
-from dynamokv.api import listing, waiting
 from dynamokv.api.atomic import batches, calls, updates
 from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
 from dynamokv.api.atomic.calls import AsyncRun, AtomicEntry
 from dynamokv.api.atomic.ranges import AtomicRangePages
 from dynamokv.api.atomic.watcher import AtomicWatcher
-from dynamokv.api.calls import ITEM, Call, Items, Key, Scope, T
-from dynamokv.api.feeds.watch import AsyncWatch
 from dynamokv.api.generics import V
-from dynamokv.api.handles import BaseStore
-from dynamokv.api.iterators import AsyncPagedIterator
-from dynamokv.api.listing import Paged, Pages, PartitionKeys
+from dynamokv.api.listings import listing
+from dynamokv.api.listings.iterators import AsyncPagedIterator
+from dynamokv.api.listings.listing import Paged, Pages, PartitionKeys
+from dynamokv.api.plumbing import drivers
+from dynamokv.api.plumbing.calls import ITEM, Call, Items, Key, Scope, T
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.ring_level import gated_run
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.view import for_threads
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.replies import shown
-from dynamokv.api.ring_level import gated_run
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.sessions.view import for_threads
-from dynamokv.api.tracing import traced
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.api.watches.watch import AsyncWatch
+from dynamokv.records.key_kinds import split_item
 from dynamokv.util.durations import Duration
-from dynamokv.wire.stored.key_kinds import split_item
 
 if TYPE_CHECKING:
     from types import EllipsisType
 
-    from dynamokv.api.atomic.index_catalog import StoredIndex
-    from dynamokv.api.atomic.index_checks import IndexReport
-    from dynamokv.api.atomic.index_definitions import Index
-    from dynamokv.api.atomic.index_queries import IndexMatch
+    from dynamokv.api.indexes.index_catalog import StoredIndex
+    from dynamokv.api.indexes.index_checks import IndexReport
+    from dynamokv.api.indexes.index_definitions import Index
+    from dynamokv.api.indexes.index_queries import IndexMatch
     from dynamokv.api.ordered.sort_keys import SortKeyPart
 
 P = TypeVar("P", bound=Paged)
@@ -63,7 +64,7 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         view = for_threads(self._session)
         kind = OrderedAtomicBucket if self._scope.kind is ITEM else AtomicBucket
-        return kind(partial(waiting.run, view), self._scope, view)
+        return kind(partial(drivers.run, view), self._scope, view)
 
     @overload
     def keys(self, prefix: str = "", *, after: Key | None = None) -> AsyncIterator[str]: ...
@@ -147,7 +148,7 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
             UsageError: bounds contradict each other, the index is unknown, or this bucket object
                 lacks its function.
         """
-        from dynamokv.api.atomic.index_queries import QueryPages
+        from dynamokv.api.indexes.index_queries import QueryPages
 
         bounds = {"prefix": prefix, "start": start, "stop": stop, "through": through}
         options = after, limit, reverse, timeout
@@ -185,7 +186,7 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
             IndexNotReady: the timeout has passed. The text says why. Call again to go on.
             UpgradeRequired: a member runs a release before 0.8.
         """
-        from dynamokv.api.atomic.index_lifecycle import create_index
+        from dynamokv.api.indexes.index_lifecycle import create_index
 
         return await self._run(create_index(self._session, self._scope, index, timeout, progress))
 
@@ -203,14 +204,14 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         died, and a further call deletes what is left under the name. If the bucket has ever had a
         stored index, the call also ends one that is only declared.
         ``progress`` gets the number of deleted entries; ``timeout`` is that of ``create_index``."""
-        from dynamokv.api.atomic.index_lifecycle import drop_index
+        from dynamokv.api.indexes.index_lifecycle import drop_index
 
         return await self._run(drop_index(self._session, self._scope, name, timeout, progress))
 
     async def indexes(self, *, timeout: Duration | None = None) -> list[StoredIndex]:
         """Return the stored indexes of this bucket with their states, the oldest first. Those that
         are only declared are not among them. Errors are those of ``get``."""
-        from dynamokv.api.atomic.index_lifecycle import stored_indexes
+        from dynamokv.api.indexes.index_lifecycle import stored_indexes
 
         return await self._run(stored_indexes(self._scope, timeout))
 
@@ -226,7 +227,7 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         has changed, after an import or a restore, and after writes without it. Writers may go on
         meanwhile. After an error, call it again. The bucket's ``timeout`` applies to each item.
         ``progress`` is that of ``create_index``."""
-        from dynamokv.api.atomic.index_checks import check_index
+        from dynamokv.api.indexes.index_checks import check_index
 
         return await self._run(check_index(self._session, self._scope, index, repair, progress))
 

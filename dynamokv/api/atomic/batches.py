@@ -18,19 +18,19 @@ from math import inf
 from typing import Any, Final, TypeVar
 
 from dynamokv import errors, limits
-from dynamokv.api import batches
-from dynamokv.api.arguments import pairs_of
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.pacing import paced
-from dynamokv.api.atomic_request import TO_PREFIX_BYTES
-from dynamokv.api.batches import together
-from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
-from dynamokv.api.failed_batches import watched
-from dynamokv.api.key_errors import raise_for_page
-from dynamokv.api.listing import Pages, warn_of_other_partition_keys
-from dynamokv.api.markers import unshared
+from dynamokv.api.batches import batches
+from dynamokv.api.batches.failed_batches import watched
+from dynamokv.api.listings.listing import Pages, warn_of_other_partition_keys
+from dynamokv.api.plumbing.arguments import pairs_of
+from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES
+from dynamokv.api.plumbing.calls import Call, Items, Key, Scope, milliseconds
+from dynamokv.api.plumbing.concurrent_calls import NEXT_ROUND_SECONDS, together
+from dynamokv.api.plumbing.key_errors import raise_for_page
+from dynamokv.api.plumbing.markers import unshared
+from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.sessions.access import Access
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 
@@ -54,7 +54,7 @@ def batch_get(
     for key, name in names.items():
         if (step_bytes := step_bytes + batches.LOOKUP_BYTES) > batches.STEP_BYTES:
             step_bytes = 0
-            yield batches.NEXT_ROUND_SECONDS
+            yield NEXT_ROUND_SECONDS
         content = atomic_calls.content_here(session, scope, name)
         if content is None:
             missed.append(key)
@@ -94,7 +94,7 @@ def _read(
         part = [keys.popleft() for _ in range(min(at_once, len(keys)))]
         yield from together([_noted(key, get(key, left), result) for key in part])
         if keys:
-            yield batches.NEXT_ROUND_SECONDS  # a lone member answers without any wait
+            yield NEXT_ROUND_SECONDS  # a lone member answers without any wait
         if sizes:
             fitting = limits.CALLS_AT_ONCE_BYTES * len(sizes) // max(1, sum(sizes))
             at_once = min(limits.CALLS_AT_ONCE, max(1, fitting))

@@ -11,9 +11,9 @@ from contextlib import closing
 from math import inf
 from typing import Any, Final, TypeVar
 
-from dynamokv.api.batches import together
-from dynamokv.api.calls import Call, Scope
-from dynamokv.api.replies import error_of
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.plumbing.replies import error_of
 from dynamokv.errors import HandleError, IndexNotReady, Overloaded, QuorumError, RateLimited
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages import Failed

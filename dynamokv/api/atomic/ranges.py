@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from dynamokv.api.atomic import batches
-from dynamokv.api.calls import Call, Key, Scope
-from dynamokv.api.key_errors import raise_for_page
 from dynamokv.api.ordered.ranges import GONE, RangePages
-from dynamokv.api.sessions.access import Access
+from dynamokv.api.plumbing.calls import Call, Key, Scope
+from dynamokv.api.plumbing.key_errors import raise_for_page
+from dynamokv.api.plumbing.sessions.access import Access
 
 
 class AtomicRangePages(RangePages):

@@ -21,13 +21,13 @@ from random import Random
 from typing import Any, Final, TypeAlias
 
 from dynamokv import errors
-from dynamokv.api import updates
 from dynamokv.api.atomic import calls
-from dynamokv.api.calls import Call, Key, Scope, milliseconds
-from dynamokv.api.markers import apply_to_marker, changeable
-from dynamokv.api.replies import is_shed
-from dynamokv.api.turns import TURN_SECONDS, Seen, Turn, next_number
-from dynamokv.api.values import PLAIN
+from dynamokv.api.plumbing import updates
+from dynamokv.api.plumbing.calls import Call, Key, Scope, milliseconds
+from dynamokv.api.plumbing.markers import apply_to_marker, changeable
+from dynamokv.api.plumbing.replies import is_shed
+from dynamokv.api.plumbing.turns import TURN_SECONDS, Seen, Turn, next_number
+from dynamokv.api.serializers.values import PLAIN
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.atomic import Action, AtomicDone
 

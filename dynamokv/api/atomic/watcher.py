@@ -6,8 +6,8 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.api.atomic import calls
-from dynamokv.api.calls import Call
-from dynamokv.api.feeds.watcher import (
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.watches.watcher import (
     RECHECK_SECONDS,
     StateMark,
     WatchedState,
@@ -15,8 +15,8 @@ from dynamokv.api.feeds.watcher import (
     not_an_entry,
 )
 from dynamokv.errors import Overloaded, QuorumError, UsageError
+from dynamokv.records.registers import latest
 from dynamokv.wire.messages.atomic import Action, AtomicDone
-from dynamokv.wire.stored.registers import latest
 
 
 class AtomicWatcher(Watcher):

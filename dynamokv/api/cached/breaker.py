@@ -16,11 +16,11 @@ from weakref import WeakKeyDictionary
 
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.cached.claims import log
-from dynamokv.api.calls import Call, Scope
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.sessions.lifecycle import ConnectionState
-from dynamokv.api.sessions.scheduler import Scheduler, Task
-from dynamokv.api.tracing import traced_call
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.lifecycle import ConnectionState
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler, Task
+from dynamokv.api.plumbing.tracing import traced_call
 from dynamokv.errors import (
     DiskFull,
     DynamoKVError,

@@ -12,10 +12,10 @@ from functools import partial
 from typing import Final
 
 from dynamokv.api.atomic.watcher import AtomicWatcher
-from dynamokv.api.calls import Scope
-from dynamokv.api.feeds.watcher import StateMark
-from dynamokv.api.sessions.scheduler import Scheduler, Timer
-from dynamokv.api.waiting import Future, settle
+from dynamokv.api.plumbing.calls import Scope
+from dynamokv.api.plumbing.drivers import Future, settle
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler, Timer
+from dynamokv.api.watches.watcher import StateMark
 from dynamokv.errors import DynamoKVError
 
 SILENCE_MS_MAX: Final = 1000

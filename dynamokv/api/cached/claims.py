@@ -18,9 +18,9 @@ from collections.abc import Callable
 from typing import Final
 
 from dynamokv.api.atomic.calls import ask
-from dynamokv.api.calls import Call, Scope
-from dynamokv.api.replies import lacks_room
-from dynamokv.api.sessions.scheduler import Scheduler, Task
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.replies import lacks_room
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler, Task
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
 from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m

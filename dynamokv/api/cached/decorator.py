@@ -22,13 +22,13 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.cached.breaker import Breaker
 from dynamokv.api.cached.keys import DIGEST_BYTES, Keys, NoKey
 from dynamokv.api.cached.lookup import Lookup
-from dynamokv.api.calls import Call, milliseconds
-from dynamokv.api.handles import BaseStore
 from dynamokv.api.large.calls import LargeEntries
 from dynamokv.api.large.clearing import clear_cache
 from dynamokv.api.large.heads import BYTES_MAX
-from dynamokv.api.tracing import traced
-from dynamokv.api.values import decode_value, encode_value
+from dynamokv.api.plumbing.calls import Call, milliseconds
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.tracing import traced
+from dynamokv.api.serializers.values import decode_value, encode_value
 from dynamokv.errors import UsageError, ValueTooLarge, repr_of
 from dynamokv.util.durations import Duration
 

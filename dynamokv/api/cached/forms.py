@@ -27,7 +27,7 @@ from types import MemberDescriptorType
 from typing import Any, Final
 from uuid import UUID
 
-from dynamokv.api.value_size import check_repeats
+from dynamokv.api.serializers.value_size import check_repeats
 from dynamokv.errors import ValueTooLarge
 
 _ADDRESSES: Final = (IPv4Address, IPv4Network, IPv6Address, IPv6Network)

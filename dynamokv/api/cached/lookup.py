@@ -30,17 +30,17 @@ from dynamokv.api.atomic.calls import ask, content_here
 from dynamokv.api.cached.breaker import BACKOFF_SECONDS, Breaker
 from dynamokv.api.cached.changes import await_change
 from dynamokv.api.cached.claims import ResultClaim, is_claim, log
-from dynamokv.api.calls import Call, Scope
-from dynamokv.api.handles import BaseStore
 from dynamokv.api.large import heads
 from dynamokv.api.large.calls import LargeEntries
-from dynamokv.api.replies import lacks_room
-from dynamokv.api.tracing import traced
-from dynamokv.api.values import decode_value, encode_value
-from dynamokv.api.waiting import Until
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.drivers import Until
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.replies import lacks_room
+from dynamokv.api.plumbing.tracing import traced
+from dynamokv.api.serializers.values import decode_value, encode_value
 from dynamokv.errors import Overloaded, QuorumError, SerializationError, ValueTooLarge
+from dynamokv.records import evictable
 from dynamokv.wire.messages.atomic import VALUE, Action
-from dynamokv.wire.stored import evictable
 
 NESTED_WAIT: Final = 6
 """A cached function that calls another waits this many lifetimes of a claim for another caller, and

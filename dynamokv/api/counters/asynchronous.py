@@ -6,18 +6,18 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from functools import partial
 from typing import Any, overload
 
-from dynamokv.api import waiting
 from dynamokv.api.atomic.calls import AsyncRun
-from dynamokv.api.calls import Key, Level, Scope, writing
 from dynamokv.api.counters import calls
 from dynamokv.api.counters.blocking import CounterBucket
-from dynamokv.api.handles import BaseStore
-from dynamokv.api.iterators import AsyncPagedIterator
+from dynamokv.api.listings.iterators import AsyncPagedIterator
+from dynamokv.api.plumbing import drivers
+from dynamokv.api.plumbing.calls import Key, Level, Scope, writing
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.ring_level import gated
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.view import for_threads
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.ring_level import gated
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.sessions.view import for_threads
-from dynamokv.api.tracing import traced
 from dynamokv.util.durations import Duration
 
 
@@ -41,7 +41,7 @@ class AsyncCounterBucket(BaseStore):
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         view = for_threads(self._session)
-        return CounterBucket(partial(waiting.run, view), self._scope, view)
+        return CounterBucket(partial(drivers.run, view), self._scope, view)
 
     async def incr(
         self,

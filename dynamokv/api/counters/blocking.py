@@ -6,16 +6,16 @@ from collections.abc import Generator, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, overload
 
-from dynamokv.api import waiting
 from dynamokv.api.atomic.calls import Run
-from dynamokv.api.calls import Key, Level, Scope, writing
 from dynamokv.api.counters import calls
-from dynamokv.api.handles import BaseStore
-from dynamokv.api.iterators import PagedIterator
+from dynamokv.api.listings.iterators import PagedIterator
+from dynamokv.api.plumbing import drivers
+from dynamokv.api.plumbing.calls import Key, Level, Scope, writing
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.ring_level import gated
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.ring_level import gated
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.tracing import traced
 from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
@@ -42,10 +42,10 @@ class CounterBucket(BaseStore):
         """An asyncio version of this object, which shares its connection. Its calls can be awaited
         on any event loop, and never block that loop."""
         from dynamokv.api.counters.asynchronous import AsyncCounterBucket
-        from dynamokv.api.sessions.view import for_tasks
+        from dynamokv.api.plumbing.sessions.view import for_tasks
 
         view = for_tasks(self._session)
-        return AsyncCounterBucket(partial(waiting.run_async, view), self._scope, view)
+        return AsyncCounterBucket(partial(drivers.run_async, view), self._scope, view)
 
     # --- generated: edit asynchronous.py ----------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""The calls of counters that merge. ``wire/stored/counters.py`` explains their records.
+"""The calls of counters that merge. ``records/counters.py`` explains their records.
 
 An increment is one put, which is never repeated. A reset or a delete reads first, so that it also
 removes the increments that its coordinator has missed.
@@ -10,22 +10,25 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from dynamokv import errors
-from dynamokv.api import batches, calls, listing
-from dynamokv.api.calls import Call, Key, Level, Scope, Writing
-from dynamokv.api.key_errors import raise_for_page
+from dynamokv.api.batches import batches
+from dynamokv.api.listings import listing
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.calls import Call, Key, Level, Scope, Writing
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.plumbing.drivers import InTurn
+from dynamokv.api.plumbing.key_errors import raise_for_page
+from dynamokv.api.plumbing.replies import error_of, put_error
+from dynamokv.api.plumbing.ring_level import has_key_kinds, require_key_kinds
+from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.replies import error_of, put_error
-from dynamokv.api.resolvers import keep_all
-from dynamokv.api.ring_level import has_key_kinds, require_key_kinds
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.waiting import InTurn
+from dynamokv.api.siblings.resolvers import keep_all
+from dynamokv.records import counters
+from dynamokv.records.context import token_of
+from dynamokv.records.counters import Count, CounterParts
+from dynamokv.records.keys import partition_of, partition_range
 from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import INTEGER_MAX
-from dynamokv.wire.stored import counters
-from dynamokv.wire.stored.context import token_of
-from dynamokv.wire.stored.counters import Count, CounterParts
-from dynamokv.wire.stored.keys import partition_of, partition_range
 
 DELETES_AT_ONCE: Final = 64
 """Counters that ``clear`` deletes concurrently. Each needs a request of its own."""
@@ -182,7 +185,7 @@ def clear(session: Access, scope: Scope, prefix: Key) -> Call[int]:
         names = [*map(scope.name, (yield from listed.keys(session)))]
         for at in range(0, len(names), DELETES_AT_ONCE):
             some = [_clear_one(options, name) for name in names[at : at + DELETES_AT_ONCE]]
-            count += sum((yield from batches.together(some)))
+            count += sum((yield from together(some)))
     return count
 
 

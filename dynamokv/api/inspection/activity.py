@@ -14,10 +14,10 @@ import os
 from collections import defaultdict
 from typing import Any, Final
 
-from dynamokv.api.calls import Call
-from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.partition_keys import WidthSearch
 from dynamokv.api.inspection.questions import Inquiry, key_fields
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.runtime.calls.observer import cause_in_caller
 from dynamokv.runtime.calls.sampling import KeyCounts
 from dynamokv.wire.messages.inspection import InspectTopic, SlowCall

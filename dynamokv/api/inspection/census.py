@@ -19,17 +19,17 @@ from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import Any, Final
 
-from dynamokv.api.calls import Call
-from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.partition_keys import WidestKeys
 from dynamokv.api.inspection.questions import Inquiry, fields_in_bucket
 from dynamokv.api.inspection.row_sizes import page_of_sizes
-from dynamokv.api.replies import shown
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.serializers.key_names import shown
 from dynamokv.ports import Clock
+from dynamokv.records import keys as row_keys
+from dynamokv.records.key_kinds import KeyKind, kind_of, own_key
+from dynamokv.records.part_names import PARTS_BUCKET
 from dynamokv.wire.messages.inspection import InspectTopic, RowKind
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.key_kinds import KeyKind, kind_of, own_key
-from dynamokv.wire.stored.part_names import PARTS_BUCKET
 
 SAMPLE_ROWS: Final = 100_000
 """The default size of a sample. A bucket with 2 % of the keys is then off by about 2 %."""

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
-from dynamokv.api.calls import Call, Copies, Key
-from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.questions import ANSWER_MS, Inquiry, key_fields
+from dynamokv.api.plumbing.calls import Call, Copies, Key
+from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.extensions.leases.replies import overlaps_local_quorum
+from dynamokv.records.keys import is_atomic_name
 from dynamokv.runtime.reports.local_reads import borrowed_read_of
 from dynamokv.types import Consistency, replicas_needed
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.inspection import InspectTopic
-from dynamokv.wire.stored.keys import is_atomic_name
 
 
 def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[str, Any]]:

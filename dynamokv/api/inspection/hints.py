@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dynamokv.api.calls import Call
-from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.questions import ANSWER_MS, Inquiry
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.records.keys import name_of
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.inspection import InspectTopic
-from dynamokv.wire.stored.keys import name_of
 
 
 def hint_holders(store: BaseStore, patience: float) -> Call[tuple[list[str], list[str]]]:

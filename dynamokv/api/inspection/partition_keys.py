@@ -14,15 +14,15 @@ from collections import Counter, defaultdict
 from contextlib import suppress
 from typing import Any
 
-from dynamokv.api.calls import Call
 from dynamokv.api.inspection.questions import Inquiry, fields_in_bucket
 from dynamokv.api.inspection.row_sizes import page_of_sizes
-from dynamokv.api.replies import shown
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.serializers.key_names import shown
 from dynamokv.errors import RateLimited
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.records.key_kinds import SEPARATOR, hashed_part
+from dynamokv.records.keys import is_atomic_name, partition_range, split_name
 from dynamokv.wire.messages.inspection import InspectTopic, RowKind
-from dynamokv.wire.stored.key_kinds import SEPARATOR, hashed_part
-from dynamokv.wire.stored.keys import is_atomic_name, partition_range, split_name
 
 
 class WidestKeys:

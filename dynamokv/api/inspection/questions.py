@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
-from dynamokv.api.calls import Call
-from dynamokv.api.replies import shown
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.serializers.key_names import shown
 from dynamokv.errors import RateLimited, ReadFailed, UpgradeRequired
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.records.key_kinds import KeyKind, kind_of, own_key, split_item
+from dynamokv.records.keys import INDEX_BUCKET, is_atomic_name, split_name
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.inspection import Inspect, InspectTopic
-from dynamokv.wire.stored.key_kinds import KeyKind, kind_of, own_key, split_item
-from dynamokv.wire.stored.keys import INDEX_BUCKET, is_atomic_name, split_name
 
 ANSWER_MS: Final = 2000
 """The default wait for a member. No other can answer for it, so a frozen one costs all of it."""

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
-from dynamokv.api.calls import Call
 from dynamokv.api.inspection.questions import Inquiry
+from dynamokv.api.plumbing.calls import Call
 from dynamokv.ports import Clock
 from dynamokv.wire.messages.inspection import InspectTopic
 

@@ -17,8 +17,8 @@ from functools import partial
 from typing import Final
 
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.calls import Call, Scope
-from dynamokv.api.sessions.scheduler import Scheduler, Task
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler, Task
 from dynamokv.errors import DynamoKVError
 
 RETRY_SECONDS: Final = 1.0

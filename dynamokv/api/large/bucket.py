@@ -13,21 +13,21 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
 from typing import Any, Final
 
-from dynamokv.api.arguments import pairs_of
 from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 from dynamokv.api.atomic.batches import batch_get
 from dynamokv.api.atomic.blocking import AtomicBucket
-from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
-from dynamokv.api.failed_batches import watched
+from dynamokv.api.batches.failed_batches import watched
 from dynamokv.api.large import heads
 from dynamokv.api.large.calls import LargeEntries, log
 from dynamokv.api.large.clearing import clear_cache
 from dynamokv.api.large.heads import KINDS, NONE
-from dynamokv.api.listing import Pages
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing.arguments import pairs_of
+from dynamokv.api.plumbing.calls import Call, Items, Key, Scope, milliseconds
+from dynamokv.api.plumbing.replies import lacks_room
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.replies import lacks_room
-from dynamokv.api.values import CBOR, check_text, encode_value
+from dynamokv.api.serializers.values import CBOR, check_text, encode_value
 from dynamokv.errors import DynamoKVError, ValueTooLarge
 from dynamokv.util.durations import Duration
 from dynamokv.util.real_time import monotonic

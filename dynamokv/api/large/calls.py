@@ -36,15 +36,15 @@ from dynamokv import limits
 from dynamokv.api.atomic import batches
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.calls import ask
-from dynamokv.api.batches import together
-from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.large import heads
 from dynamokv.api.large.abandoned import AbandonedParts
 from dynamokv.api.large.heads import KINDS, PARTS_BUCKET, Head, head_in
-from dynamokv.api.listing import Pages
-from dynamokv.api.replies import lacks_room
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.values import CBOR
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing.calls import Call, Key, Scope
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.plumbing.replies import lacks_room
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.serializers.values import CBOR
 from dynamokv.errors import (
     DynamoKVError,
     Indeterminate,
@@ -53,12 +53,12 @@ from dynamokv.errors import (
     SerializationError,
     UsageError,
 )
+from dynamokv.records.part_names import part_names, sized_token
 from dynamokv.util import gil
 from dynamokv.util.durations import Duration
 from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import VALUE, Action
-from dynamokv.wire.stored.part_names import part_names, sized_token
 
 T = TypeVar("T")
 

@@ -18,12 +18,12 @@ from contextlib import suppress
 from typing import Any, Final
 
 from dynamokv.api.atomic.batches import batch_delete
-from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.large.calls import LargeEntries, log
-from dynamokv.api.listing import Pages
-from dynamokv.api.replies import error_of, error_without_answer
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.sessions.scheduler import Task
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing.calls import Call, Key, Scope
+from dynamokv.api.plumbing.replies import error_of, error_without_answer
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError, QuorumError, UpgradeRequired
 from dynamokv.wire.messages.clears import ClearReply, ClearRequest
 

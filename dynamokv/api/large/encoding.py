@@ -15,8 +15,8 @@ from pickle import HIGHEST_PROTOCOL, PickleBuffer, dump
 from typing import Any
 
 from dynamokv.api.large.heads import BYTES_MAX
-from dynamokv.api.value_size import check_size, out_of_memory, too_large
-from dynamokv.api.values import Unencoded, check_for
+from dynamokv.api.serializers.value_size import check_size, out_of_memory, too_large
+from dynamokv.api.serializers.values import Unencoded, check_for
 from dynamokv.errors import ValueTooLarge
 from dynamokv.ports import Serializer
 

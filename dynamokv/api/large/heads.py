@@ -16,11 +16,11 @@ from typing import Final
 from xxhash import xxh3_128_digest
 
 from dynamokv import limits
+from dynamokv.records import evictable
+from dynamokv.records.part_names import HEAD_FIELDS, HEAD_FORMAT, HEAD_KINDS, HEAD_TRAILER
+from dynamokv.records.part_names import PART_BYTES as PART_BYTES
+from dynamokv.records.part_names import PARTS_BUCKET as PARTS_BUCKET
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored.part_names import HEAD_FIELDS, HEAD_FORMAT, HEAD_KINDS, HEAD_TRAILER
-from dynamokv.wire.stored.part_names import PART_BYTES as PART_BYTES
-from dynamokv.wire.stored.part_names import PARTS_BUCKET as PARTS_BUCKET
 
 BYTES_MAX: Final = 32 * limits.MiB + 4096
 """An encoded value: 32 MiB, and room for what a serializer adds. A reader holds it in memory."""

@@ -13,10 +13,10 @@ from typing import Any, Final, TypeVar
 from dynamokv import limits
 from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.updates import Attempts
-from dynamokv.api.calls import Call, Key
 from dynamokv.api.large import heads
 from dynamokv.api.large.bucket import LargeBucket
-from dynamokv.api.values import encode_value
+from dynamokv.api.plumbing.calls import Call, Key
+from dynamokv.api.serializers.values import encode_value
 from dynamokv.errors import ValueTooLarge
 from dynamokv.wire.messages.atomic import VALUE, Action, AtomicDone
 

@@ -13,9 +13,9 @@ import math
 from contextlib import suppress
 from typing import Any, Final
 
-from dynamokv.api.handles import BaseStore
 from dynamokv.api.large.heads import PARTS_BUCKET
-from dynamokv.api.waiting import pause
+from dynamokv.api.plumbing.drivers import pause
+from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.errors import Overloaded, QuorumError, UpgradeRequired
 from dynamokv.wire.messages.features import Feature
 

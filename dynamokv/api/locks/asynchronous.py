@@ -10,10 +10,10 @@ from typing import Any
 
 from dynamokv.api.locks.holder import Holder, timeout_of
 from dynamokv.api.locks.lease import REPLY_SECONDS, Lease
-from dynamokv.api.sessions.application_loop import running_loop
-from dynamokv.api.sessions.scheduler import Action, Scheduler, log
-from dynamokv.api.tracing import traced
-from dynamokv.api.waiting import run_async
+from dynamokv.api.plumbing.drivers import run_async
+from dynamokv.api.plumbing.sessions.application_loop import running_loop
+from dynamokv.api.plumbing.sessions.scheduler import Action, Scheduler, log
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
 from dynamokv.util import real_time
 from dynamokv.util.durations import Duration

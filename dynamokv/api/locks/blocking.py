@@ -6,12 +6,12 @@ import inspect
 import threading
 from collections.abc import Callable
 
-from dynamokv.api.calls import Key
-from dynamokv.api.handles import BaseStore
 from dynamokv.api.locks.holder import Holder, timeout_of
 from dynamokv.api.locks.lease import Lease
-from dynamokv.api.tracing import traced
-from dynamokv.api.waiting import run
+from dynamokv.api.plumbing.calls import Key
+from dynamokv.api.plumbing.drivers import run
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.errors import ClosedError, UsageError
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.util.durations import Duration

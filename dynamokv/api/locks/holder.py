@@ -21,12 +21,12 @@ from typing import TypeVar
 from weakref import WeakSet
 
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.calls import Call, Key
-from dynamokv.api.handles import BaseStore, Handle
 from dynamokv.api.locks.lease import NOT_ACQUIRED, REPLY_SECONDS, Candidacy, Lease, terms_of
-from dynamokv.api.sessions.scheduler import Scheduler, log
-from dynamokv.api.sessions.waiters import ANSWER_GRACE_SECONDS, STUCK
-from dynamokv.api.waiting import Until, seconds_to_wait
+from dynamokv.api.plumbing.calls import Call, Key
+from dynamokv.api.plumbing.drivers import Until, seconds_to_wait
+from dynamokv.api.plumbing.handles import BaseStore, Handle
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler, log
+from dynamokv.api.plumbing.sessions.waiters import ANSWER_GRACE_SECONDS, STUCK
 from dynamokv.errors import DynamoKVError, UsageError, repr_of
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.atomic import Action

@@ -24,18 +24,18 @@ from collections.abc import Callable, Iterator
 from typing import Final, TypeVar
 
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.locks.waiters import Waiters
-from dynamokv.api.sessions.scheduler import Scheduler, Task, Timer, log
-from dynamokv.api.waiting import Future, settle
+from dynamokv.api.plumbing.calls import Call, Key, Scope, milliseconds
+from dynamokv.api.plumbing.drivers import Future, settle
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler, Task, Timer, log
 from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, InvalidKey, UsageError
+from dynamokv.records.keys import LEASE_BUCKET
 from dynamokv.runtime.threads.thread import CLOSED
 from dynamokv.util import forks
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Action
-from dynamokv.wire.stored.keys import LEASE_BUCKET
 
 T = TypeVar("T")
 

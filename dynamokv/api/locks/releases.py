@@ -9,13 +9,13 @@ from __future__ import annotations
 import threading
 from typing import Self
 
-from dynamokv.api.calls import Key
-from dynamokv.api.feeds.keys import WatchedKeys
-from dynamokv.api.feeds.subscriptions import FeedSubscription
-from dynamokv.api.handles import BaseStore
 from dynamokv.api.locks.waiters import pause_after
+from dynamokv.api.plumbing.calls import Key
+from dynamokv.api.plumbing.feeds.keys import WatchedKeys
+from dynamokv.api.plumbing.feeds.subscriptions import FeedSubscription
+from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.errors import DynamoKVError
-from dynamokv.wire.stored.registers import latest
+from dynamokv.records.registers import latest
 
 
 class Releases:

@@ -21,13 +21,13 @@ from typing import Final, Protocol
 
 from xxhash import xxh3_64_intdigest
 
-from dynamokv.api.feeds.keys import WatchedKeys
-from dynamokv.api.feeds.subscriptions import FeedSubscription
-from dynamokv.api.sessions.scheduler import Scheduler
+from dynamokv.api.plumbing.feeds.keys import WatchedKeys
+from dynamokv.api.plumbing.feeds.subscriptions import FeedSubscription
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler
 from dynamokv.errors import DynamoKVError
 from dynamokv.ports import Clock, Rng
 from dynamokv.protocol.extensions.paxos.lock_timers import ttl_ms_of
-from dynamokv.wire.stored.registers import latest
+from dynamokv.records.registers import latest
 
 OVERDUE: Final = 0.15
 """Share of its ``ttl`` after which a holder that has not renewed may be gone: three renewals."""

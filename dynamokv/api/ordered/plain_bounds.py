@@ -15,9 +15,9 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import Final
 
-from dynamokv.api.calls import Call, Scope
 from dynamokv.api.ordered.sort_keys import begins_like_sort_key, is_sort_key
-from dynamokv.api.replies import shown
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.serializers.key_names import shown
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages.ranges import ListRange, RangeListed
 

@@ -15,19 +15,20 @@ from copy import copy
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.api import batches
-from dynamokv.api.calls import Call, Key, Level, Scope, is_shown, writing
-from dynamokv.api.key_errors import raise_for_page
+from dynamokv.api.batches import batches
 from dynamokv.api.ordered.plain_bounds import warn_of_plain_bounds
 from dynamokv.api.ordered.sort_keys import is_sort_key
+from dynamokv.api.plumbing.calls import Call, Key, Level, Scope, is_shown, writing
+from dynamokv.api.plumbing.key_errors import raise_for_page
+from dynamokv.api.plumbing.record_reads import read_records
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.record_reads import read_records
-from dynamokv.api.replies import error_of, shown
-from dynamokv.api.sessions.access import Access
+from dynamokv.api.serializers.key_names import shown
 from dynamokv.errors import InvalidKey, UsageError, repr_of
+from dynamokv.records.keys import end_of_prefix
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.ranges import ListRange, RangeListed
-from dynamokv.wire.stored.keys import end_of_prefix
 
 FIRST_PAGE_ITEMS: Final = 32
 """Without a limit, pages begin at this size, and double. So ``next(bucket.items())`` is cheap."""

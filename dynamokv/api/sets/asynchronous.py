@@ -6,18 +6,18 @@ from collections.abc import AsyncGenerator, AsyncIterator, Hashable
 from functools import partial
 from typing import Any, overload
 
-from dynamokv.api import waiting
 from dynamokv.api.atomic.calls import AsyncRun
-from dynamokv.api.calls import Key, Level, Scope
-from dynamokv.api.handles import BaseStore
-from dynamokv.api.iterators import AsyncPagedIterator
-from dynamokv.api.listing import Pages
+from dynamokv.api.listings.iterators import AsyncPagedIterator
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing import drivers
+from dynamokv.api.plumbing.calls import Key, Level, Scope
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.view import for_threads
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.receipts import Entry
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.sessions.view import for_threads
 from dynamokv.api.sets import calls
 from dynamokv.api.sets.blocking import SetBucket
-from dynamokv.api.tracing import traced
 from dynamokv.causality.add_wins_set import SetState
 from dynamokv.util.durations import Duration
 
@@ -38,7 +38,7 @@ class AsyncSetBucket(BaseStore):
         """A blocking version of this object, for ``def`` handlers and other threads: call its
         methods without ``await``. They raise ``UsageError`` on the event loop's own thread."""
         view = for_threads(self._session)
-        return SetBucket(partial(waiting.run, view), self._scope, view)
+        return SetBucket(partial(drivers.run, view), self._scope, view)
 
     async def get(
         self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None

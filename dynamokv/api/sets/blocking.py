@@ -6,15 +6,15 @@ from collections.abc import Generator, Hashable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, overload
 
-from dynamokv.api import waiting
 from dynamokv.api.atomic.calls import Run
-from dynamokv.api.calls import Key, Level, Scope
-from dynamokv.api.handles import BaseStore
-from dynamokv.api.iterators import PagedIterator
-from dynamokv.api.listing import Pages
+from dynamokv.api.listings.iterators import PagedIterator
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing import drivers
+from dynamokv.api.plumbing.calls import Key, Level, Scope
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.receipts import Entry
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.tracing import traced
 from dynamokv.causality.add_wins_set import SetState
 from dynamokv.util.durations import Duration
 
@@ -38,11 +38,11 @@ class SetBucket(BaseStore):
     def asyncio(self) -> AsyncSetBucket:
         """An asyncio version of this object, which shares its connection. Its calls can be awaited
         on any event loop, and never block that loop."""
-        from dynamokv.api.sessions.view import for_tasks
+        from dynamokv.api.plumbing.sessions.view import for_tasks
         from dynamokv.api.sets.asynchronous import AsyncSetBucket
 
         view = for_tasks(self._session)
-        return AsyncSetBucket(partial(waiting.run_async, view), self._scope, view)
+        return AsyncSetBucket(partial(drivers.run_async, view), self._scope, view)
 
     # --- generated: edit asynchronous.py ----------------------------------------------------------
 

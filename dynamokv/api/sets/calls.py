@@ -39,27 +39,27 @@ from math import ceil
 from typing import Any, Final, Self
 
 from dynamokv import errors, limits
-from dynamokv.api import calls
-from dynamokv.api.calls import Call, Key, Level, Scope
-from dynamokv.api.listing import Pages
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.calls import Call, Key, Level, Scope
+from dynamokv.api.plumbing.record_reads import read_records
+from dynamokv.api.plumbing.replies import error_of, receipt_in
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.turns import TURN_SECONDS, ForTurn, Turn
 from dynamokv.api.receipts import Entry
-from dynamokv.api.record_reads import read_records
-from dynamokv.api.replies import error_of, receipt_in
-from dynamokv.api.sessions.access import Access
+from dynamokv.api.serializers.value_size import check_repeats
+from dynamokv.api.serializers.values import PLAIN, decode_value, encode_value
 from dynamokv.api.sets import stored
-from dynamokv.api.turns import TURN_SECONDS, ForTurn, Turn
-from dynamokv.api.value_size import check_repeats
-from dynamokv.api.values import PLAIN, decode_value, encode_value
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, SetState
 from dynamokv.ports import Serializer
+from dynamokv.records.context import NOTHING_SEEN, token_of
+from dynamokv.records.record import LONG_AGO_MS, ONE_VERSION, VERSION_COUNT
 from dynamokv.types import SLOPPY
 from dynamokv.util import forks
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.context import NOTHING_SEEN, token_of
-from dynamokv.wire.stored.record import LONG_AGO_MS, ONE_VERSION, VERSION_COUNT
 
 SET_BYTES_MAX: Final = 500 << 10
 """No add makes a set larger. It is under half of a value's limit, so that the merge of two full

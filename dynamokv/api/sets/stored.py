@@ -13,14 +13,14 @@ from typing import Any, Final
 
 import cbor2
 
-from dynamokv.api.values import SET_TRAILER
+from dynamokv.api.serializers.values import SET_TRAILER
 from dynamokv.causality.add_wins_set import Add, SetState, merge
 from dynamokv.causality.vector_clock import EMPTY, Dot, Version
 from dynamokv.errors import SerializationError
+from dynamokv.records import record as records
+from dynamokv.records.set_values import SET_HEADER
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.interrupts import raise_interrupt
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.set_values import SET_HEADER
 
 ID_BYTES: Final = 8
 """Of the random id of an add. It has to be unique only among the adds of one set."""

@@ -24,7 +24,7 @@ from typing import Any, Final
 from pydantic import BaseModel, Secret
 from pydantic_core import SchemaSerializer, SchemaValidator
 
-from dynamokv.api.merging import Change, Path, ValueMerger
+from dynamokv.api.siblings.merging import Change, Path, ValueMerger
 from dynamokv.api.typed.declared import DeclaredType
 from dynamokv.api.typed.differences import fields_of, origin_of
 from dynamokv.api.typed.value_type import ValueType

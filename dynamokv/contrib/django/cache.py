@@ -50,16 +50,16 @@ from django.utils.module_loading import import_string
 
 from dynamokv import limits
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.calls import Key
-from dynamokv.api.host import actual_handle
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.host import actual_handle
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large import encoding
 from dynamokv.api.large.bucket import NOT_HERE, LargeBucket, set_all, warn_uncached
 from dynamokv.api.large.upgrades import is_upgraded
+from dynamokv.api.plumbing.calls import Key
+from dynamokv.api.plumbing.sessions.connection import HITS_IN_A_ROW
+from dynamokv.api.plumbing.tracing import traced, traced_call, untraced
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.sessions.connection import HITS_IN_A_ROW
-from dynamokv.api.tracing import traced, traced_call, untraced
-from dynamokv.api.values import Unencoded
+from dynamokv.api.serializers.values import Unencoded
 from dynamokv.config.parsing import cache_timeout, flag
 from dynamokv.contrib.django import checks, mistakes, patterns, process, sessions
 from dynamokv.contrib.django.locks import CacheLock

@@ -21,7 +21,7 @@ from uuid import uuid4
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.atomic.calls import AtomicEntry
 from dynamokv.api.locks.releases import Releases
-from dynamokv.api.tracing import traced
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.errors import DynamoKVError
 from dynamokv.util.durations import saturated
 from dynamokv.util.real_time import monotonic

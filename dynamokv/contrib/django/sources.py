@@ -22,10 +22,10 @@ import dynamokv
 from dynamokv.api import url
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.client import CONNECT_SECONDS, Client
-from dynamokv.api.handles import ThreadHandle
-from dynamokv.api.host import member_of_host
-from dynamokv.api.internals import LazyOpening, lazy_opening
+from dynamokv.api.for_adapters.host import member_of_host
+from dynamokv.api.for_adapters.internals import LazyOpening, lazy_opening
 from dynamokv.api.node import Node
+from dynamokv.api.plumbing.handles import ThreadHandle
 from dynamokv.config import ClientConfig, NodeConfig, client_of
 from dynamokv.config.url import is_url, load, timeout_of, with_one_timeout
 from dynamokv.contrib import boot

@@ -23,14 +23,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from dynamokv.causality.vector_clock import KeyState, Version
+from dynamokv.records import record as records
+from dynamokv.records import registers
+from dynamokv.records.intents import without_values
+from dynamokv.records.keys import ROW_PREFIX_BYTES
+from dynamokv.records.registers import Register, latest
 from dynamokv.ring.record import ClearMark
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire.messages.clears import CLEARED_MS
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored import registers
-from dynamokv.wire.stored.intents import without_values
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
-from dynamokv.wire.stored.registers import Register, latest
 
 
 def _clearing(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[ClearMark]:

@@ -13,9 +13,9 @@ from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.overload.round_trips import RoundTrips
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import REPAIR, Replicate
-from dynamokv.wire.stored.keys import partition_of
 
 
 def is_far(ring: RingMap, round_trips: RoundTrips, peer: bytes) -> bool:

@@ -14,12 +14,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from operator import add
 
+from dynamokv.records import keys as row_keys
+from dynamokv.records.key_kinds import ITEM_BYTE, hashed_part
 from dynamokv.ring.consistent_hashing import partition_shift, position_of
 from dynamokv.ring.record import ClearMark, JointOwners, MemberState, RingRecord, replicas_of
 from dynamokv.types import REGIONAL, NodeId
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.key_kinds import ITEM_BYTE, hashed_part
 
 NO_OWNERS: tuple[NodeId, ...] = ()
 

@@ -17,8 +17,8 @@ from itertools import chain
 from typing import Final, TypeAlias
 
 from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
-from dynamokv.wire.stored.keys import partition_of
 
 OVERDUE_SECONDS: Final = 10.0
 """An acknowledgement is awaited for this long, as is the success of a comparison. Repairing sooner

@@ -1,8 +1,8 @@
 """The request coordinator: runs puts and gets against the *owners* of a key, the N members that
-store it (sections 4.5 and 4.6 of the Dynamo paper). Begin with ``put`` and ``get``.
+store it (sections 4.5 and 4.6 of the Dynamo paper). Begin with ``quorum_put`` and ``get``.
 
-- A put: ``put``, with ``new_versions``, ``counters``, ``write_set``, ``sloppy_quorum`` and
-  ``visibility``. What the paper leaves out is in ``put_special_cases``. ``write_path`` has the
+- A put: ``quorum_put``, with ``new_versions``, ``counters``, ``write_set``, ``sloppy_quorum`` and
+  ``visibility``. What the paper leaves out is in ``put``. ``write_path`` has the
   steps that it shares with other writes.
 - A get: ``get``, with ``read_order``, ``own_copy``, ``read_set`` and ``read_repair``. Both count
   answers with ``quorum``.

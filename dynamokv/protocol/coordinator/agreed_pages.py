@@ -26,10 +26,10 @@ from dynamokv.errors import StorageError
 from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.requests import read_partitions
+from dynamokv.records.keys import atomic_name, partition_range, prefix_range, row_key
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Scan, Scanned
 from dynamokv.wire.messages.pages import UNKNOWN, Content, fingerprint_of
-from dynamokv.wire.stored.keys import atomic_name, partition_range, prefix_range, row_key
 
 PAGES_AT_ONCE: Final = 4
 """A page from one replica is up to this many times as large as one that is merged from several:

@@ -18,8 +18,8 @@ from itertools import accumulate
 
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.records import keys as row_keys
 from dynamokv.types import NodeId
-from dynamokv.wire.stored import keys as row_keys
 
 
 def first_owner(state: ProcessState, name: bytes) -> NodeId:

@@ -65,16 +65,10 @@ from typing import Final
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, KeyState, Version, known_until, pruned
+from dynamokv.records.counters import CounterParts, FoldedShares, Share, ShareOffset, encode_reset
+from dynamokv.records.record import LONG_AGO_MS
 from dynamokv.types import Actor
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.stored.counters import (
-    CounterParts,
-    FoldedShares,
-    Share,
-    ShareOffset,
-    encode_reset,
-)
-from dynamokv.wire.stored.record import LONG_AGO_MS
 
 REST_MIN_MS: Final = 10_000
 """How long an actor's first share may rest. It is short, so that a crash leaves little behind."""

@@ -25,9 +25,9 @@ from dynamokv.protocol.coordinator.quorum import LOST, WON, QuorumOperation, quo
 from dynamokv.protocol.coordinator.read_repair import repair
 from dynamokv.protocol.coordinator.read_set import ReadSet, seals_of
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records import record as records
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import FailedCode, GetDone, GetRequest, Message
-from dynamokv.wire.stored import record as records
 
 RETRY_SECONDS: Final = 0.01
 """How long a get is postponed if the coordinator cannot read its own copy yet."""

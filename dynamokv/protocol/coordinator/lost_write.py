@@ -30,11 +30,11 @@ from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import FLOOR, Context, Dot, Version, covers, join_contexts
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.records import record as records
+from dynamokv.records.context import DOT_BYTES, READ_TOKEN, SEAL_BYTES, own_dot, token_of
+from dynamokv.records.keys import BARRIER_BUCKET, name_of, partition_of
 from dynamokv.types import MAJORITIES, SLOPPY, Consistency, NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import DOT_BYTES, READ_TOKEN, SEAL_BYTES, own_dot, token_of
-from dynamokv.wire.stored.keys import BARRIER_BUCKET, name_of, partition_of
 
 _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedCode.INDETERMINATE)
 """Failures of a read or a barrier for lack of owners. They may pass, so the search goes on."""

@@ -20,10 +20,10 @@ from math import inf
 
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.overload.round_trips import NEAR_SECONDS
+from dynamokv.records.keys import partition_of
 from dynamokv.ring.record import replicas_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored.keys import partition_of
 
 
 def atomic_route(state: ProcessState, name: bytes) -> list[NodeId]:

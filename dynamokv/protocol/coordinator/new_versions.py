@@ -47,13 +47,9 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.coordinator.counters import CounterWrite, SentIncrement
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.identity import new_fallback_actor
-from dynamokv.types import Actor
-from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.messages import PutError, PutRequest
-from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored import counters
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import (
+from dynamokv.records import counters
+from dynamokv.records import record as records
+from dynamokv.records.context import (
     NOTHING_SEEN,
     SEAL_BYTES,
     open_token,
@@ -62,8 +58,12 @@ from dynamokv.wire.stored.context import (
     token_after,
     token_of,
 )
-from dynamokv.wire.stored.keys import partition_of
-from dynamokv.wire.stored.record import ENTRY_COUNT, SHORT
+from dynamokv.records.keys import partition_of
+from dynamokv.records.record import ENTRY_COUNT, SHORT
+from dynamokv.types import Actor
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages import PutError, PutRequest
+from dynamokv.wire.messages.features import Feature
 
 CONTEXT_ENTRIES_MAX: Final = 4096
 """A longer context gets no entry for a fallback member's actor id, or for the write of a receipt.

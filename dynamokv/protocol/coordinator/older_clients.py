@@ -29,12 +29,12 @@ from dynamokv import limits
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records.key_kinds import SEPARATOR, KeyKind, kind_of
+from dynamokv.records.keys import ROW_PREFIX_BYTES
+from dynamokv.records.record import live_values
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import Failed, FailedCode, Page, ReadPage, Refresh, Scan, Scanned
 from dynamokv.wire.messages.features import ASKS_FEATURES, Feature
-from dynamokv.wire.stored.key_kinds import SEPARATOR, KeyKind, kind_of
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
-from dynamokv.wire.stored.record import live_values
 
 PageRequest: TypeAlias = Scan | ReadPage
 PageReply: TypeAlias = Scanned | Page

@@ -52,11 +52,11 @@ from dynamokv.protocol.coordinator.relay import note_writes, through_relays
 from dynamokv.protocol.coordinator.retries import Retries
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import HEAVY_ANSWERS
-from dynamokv.wire.stored.keys import partition_of
 
 LIGHT_LOAD_REQUESTS: Final = 16
 """With fewer requests in flight, a member refuses none for its long queue. That queue has another

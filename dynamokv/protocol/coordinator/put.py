@@ -1,206 +1,235 @@
-"""The quorum write: a put at its coordinator, as in sections 4.5 and 4.6 of the Dynamo paper.
+"""The special cases of a put: what ``PutOp`` adds to the quorum write of ``quorum_put.py``.
 
-1. The coordinator, one of the key's N owners, creates the new version. It writes the record
-   locally, and sends it to the other owners. For an owner that is down, it sends a hint to a
-   fallback member.
-2. It waits until its own write is durable, and W replicas have acknowledged, itself included. The
-   request's consistency *level* says what W is.
-3. It replies with the context of the new version.
+That write creates the new records (``writes``), sends them to the key's owners (``_replicate``),
+and counts their acknowledgements in ``quorum``: ``yes`` lists who has stored them. ``stored`` says
+that the local write is durable. At W acknowledgements it calls ``_reply``. If W is out of reach it
+calls ``_lose``, which fails.
 
-A put that fails before anything was sent ends as ``UNAVAILABLE``. Afterwards it ends as
-``INDETERMINATE``: some owner may hold it, and nothing is rolled back.
+==========================================  ==========================================
+what happens                                what the put does
+==========================================  ==========================================
+the coordinator may have lost writes        ``abstain``: it does not count its own copy
+the coordinator's disk stalls               ``on_withdrawn``: W other owners will do
+an owner has a write that the put missed    ``_reissue``: a later version replaces it
+the owners change                           ``_restart``: it writes to the new ones
+the key moves away from the coordinator     ``_invalidate``: owners recall cached copies
+too few owners are up for a moment          ``_lose``: it pauses, and tries again
+==========================================  ==========================================
 
-The table of pending requests calls ``start`` and the ``on_`` methods, and the runtime carries out
-the effects that they return. Members run the subclass ``PutOp`` (``put_special_cases.py``), which
-adds what the paper leaves out, such as owners that change during the put.
+The last four add a *round* of messages. Each round has a new request id, so that the answers to
+earlier ones do not count.
+
+An example of a reissue: ``x = 1`` is acknowledged by the owners B and C while A is down. A returns,
+and coordinates ``x = 2`` without a context. Its new version does not cover the one that it has
+missed, so B stores both, and answers ``Siblings``. ``writes`` notes that in ``missed``. At W
+acknowledgements, ``writes.reissue`` makes a later version of ``x = 2`` that covers both, and a
+second round stores it. The reports about an increment are collected in ``writes.counters`` instead,
+and count as ``missed`` only if they call for another expiry.
+
+A further round counts its quorum anew, so this node has to acknowledge again too. If the records
+are unchanged, ``writes.merge_locally`` returns the rows for that. If the keys of a batch have moved
+apart, ``writes.split`` notes in ``writes.parts`` which records each owner gets.
+
+``fallbacks`` has the ``unreachable`` owners, and for each fallback member the owner that it stands
+in for (``owner_of``). ``quorum.leave_out`` counts a member as failed without asking it.
+``health.writable`` says that the own disk takes writes.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from enum import Enum
+
 from dynamokv.ports import Row
-from dynamokv.protocol.base.effects import NO_RECORDS, AcknowledgedRecords, Coordinated, Effect
+from dynamokv.protocol.base.effects import Coordinated, Effect, Send
+from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator import visibility
-from dynamokv.protocol.coordinator.new_versions import count_refusals, make_all
-from dynamokv.protocol.coordinator.quorum import LOST, WON, QuorumOperation, quorum_of
-from dynamokv.protocol.coordinator.sloppy_quorum import NO_FALLBACKS, Fallbacks, prefer_owners_until
-from dynamokv.protocol.coordinator.write_path import replicate
-from dynamokv.protocol.coordinator.write_set import SPLIT_BATCH, WriteSet
+from dynamokv.protocol.coordinator.quorum import LOST, quorum_of
+from dynamokv.protocol.coordinator.quorum_put import QuorumPut
+from dynamokv.protocol.coordinator.retries import is_shared, next_attempt
+from dynamokv.protocol.coordinator.sloppy_quorum import Fallbacks
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import FailedCode, Message, PutDone, PutRequest, Replicate
+from dynamokv.wire.messages import Failed, Message, Siblings
+from dynamokv.wire.messages.read_leases import Invalidate
 
 
-class QuorumPut(QuorumOperation[NodeState]):
-    """One ``PutRequest``, which may be a batch of keys with the same owners.
+class PutStage(Enum):
+    """The progress of a put. An ordinary one goes through the first two stages."""
+
+    CREATE = "the new versions do not exist yet"
+    REPLICATE = "it waits for the local write, and for W acknowledgements"
+    PAUSE = "too few owners are up, and it waits for their return to replicate again"
+    INVALIDATE = "the key has moved away, and its owners invalidate cached copies before the reply"
+
+
+CREATE, REPLICATE, PAUSE, INVALIDATE = PutStage
+
+
+class PutOp(QuorumPut):
+    """A put as members run it.
 
     Attributes:
-        writes: the keys and their new records.
-        owner_sets: the owners of the keys. There are several sets only after a change of the ring.
-        quorum: who has acknowledged (``yes``) and who has ``failed``. Its ``result`` is ``WON`` at
-            W acknowledgements, and ``LOST`` once W is out of reach.
-        fallbacks: the unreachable owners, and the members that stand in for them.
-        stored: the local write is durable, or none is needed.
+        abstains: this node stores the records, but does not count towards W.
+        must_invalidate: the stage ``INVALIDATE`` is still to come.
+        has_waited: the put has paused before, so it keeps trying until its deadline.
     """
 
-    request: PutRequest
-    writes: WriteSet
-    owner_sets: visibility.OwnerSets
-    fallbacks = NO_FALLBACKS
-    stored = False
+    stage = CREATE
+    abstains = must_invalidate = has_waited = False
 
-    # --- 1. Create the new version, write it locally, and send it to the other owners -------------
+    # --- Where the special cases branch off the quorum write --------------------------------------
 
     def start(self, state: NodeState) -> list[Effect]:
-        """Begin the put, or refuse it before anything is written."""
-        keys, owners = state.ring.locate_all(self.request.names)
-        if owners is None:
-            # The ring has changed since the sender made this batch. It groups the names again.
-            return self._end(FailedCode.REGROUP, "the keys have different owners now")
-        if state.node_id not in owners:
-            # The sender took this node for a former member at its address. It tries the next owner.
-            text = "the put was sent to a member that does not own its keys: retry the call"
-            return self._end(FailedCode.UNAVAILABLE, text)
-        self.owner_sets = (owners,)
-        peers = self._choose_replicas(state, keys[0], self.request.level)
-        if self.quorum.result is LOST:
-            return self._end(*self.quorum.why_not(state))
-        self.writes = writes = self._create_versions(state, keys)
-        if not writes.keys:
-            return self._refuse(state)
-        return self._replicate(state, [*zip(writes.keys, writes.records, strict=True)], peers)
-
-    def _choose_replicas(self, state: NodeState, key: bytes, level: int) -> list[NodeId]:
-        """Return the other owners that can be reached, and find fallback members for the rest."""
-        self.epoch, self.quorum = state.ring.epoch, quorum_of(state, level, *self.owner_sets)
-        peers, unreachable = [], {}
-        for owner in self.quorum.owners:
-            if owner == state.node_id:
-                continue
-            if why_not := state.why_not(owner):
-                unreachable[owner] = why_not
-            else:
-                peers.append(owner)
-        self.fallbacks = NO_FALLBACKS
-        if unreachable:
-            self.fallbacks = Fallbacks.find(state, self.request, self.owner_sets, key, unreachable)
-            if self.fallbacks.stand_in(self.quorum):
-                # A sloppy quorum is possible. Until this timer fires, a strict one is preferred.
-                self.turn = min(self.deadline, prefer_owners_until(state, level, peers))
-        return peers
-
-    def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
-        """Give each key a new version, whose vector clock covers the versions that it replaces."""
-        if state.reader.working_set.may_retry:
-            # Read the hints' rows now: once versions exist, it is too late for ``WouldBlock``.
-            others = [it for it in self.owner_sets[0] if it != state.node_id]
-            state.hints.require(filter(state.why_not, others), keys)
-        writes = WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)
-        if writes.errors:
-            count_refusals(state, writes.errors)
-        if self.request.contexts:  # The records may keep siblings, whose memory is limited.
-            self.stored_bytes = sum(map(len, writes.records)) - sum(map(len, self.request.values))
-        return writes
-
-    def _refuse(self, state: NodeState) -> list[Effect]:
-        """End a put that has made no version: each key has its error, or the batch is too large."""
-        if self.writes.errors:
-            return self._reply(state)
-        return self._end(SPLIT_BATCH, "the keys keep too large siblings for one batch")
+        """Begin the put. It is called again after a pause, and when the owners have changed."""
+        if self.stage is CREATE:
+            return super().start(state)
+        # Send the same records again. A new version could become a sibling of the first one.
+        return self._restart(state, self.writes.merge_locally(state, abstained=self.abstains))
 
     def _replicate(self, state: NodeState, rows: list[Row], peers: list[NodeId]) -> list[Effect]:
-        """Write ``rows`` locally, and send the records to these owners and the fallback members."""
-        message, hints = self._message(state, self.writes.keys, self.writes.records), []
-        if self.fallbacks.unreachable:
-            # The coordinator keeps hints too, and writes them together with its own copy.
-            rows += (
-                [] if self.stored else self.fallbacks.local_hints(state, self.quorum, self.writes)
-            )
-            hints = self.fallbacks.send_hints(state.ring, self.quorum, message)
-        return replicate(state, self.id, None if self.stored else rows, message, peers) + hints
-
-    def _message(self, state: NodeState, keys: list[bytes], records: list[bytes]) -> Replicate:
-        """The message that asks an owner to store these records."""
-        purpose = visibility.purpose_of(state.ring, self.request.level, self.owner_sets)
-        return Replicate(*self._head(state), keys, records, purpose)
-
-    # --- 2. Wait for W acknowledgements -----------------------------------------------------------
+        """First decide whether this node stores the records, and whether that counts towards W."""
+        unfit = state.health.why_not(eligibility.COUNT, map(partition_of, self.writes.keys))
+        self.stage, self.abstains = REPLICATE, False
+        self.stored = state.node_id not in self.quorum.owners
+        if unfit is eligibility.UNPREPARED:
+            # This node is a new owner that has not begun to copy the partition, so stores nothing.
+            self.stored = True
+            self.quorum.leave_out(state.node_id, NotAsked.DOWN)
+        elif unfit is eligibility.IN_DOUBT:
+            self.abstain(state)
+        return super()._replicate(state, rows, peers)
 
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
-        """Count an acknowledgement. This node's own durable write arrives here as well."""
-        replica = NodeId(peer)
-        self.stored |= replica == state.node_id
-        if replica in self.fallbacks.owner_of:
-            self.fallbacks.on_acknowledged(self.quorum, replica)
-        else:
-            self.quorum.add(replica)
-        return self._advance(state)
-
-    def on_failure(
-        self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
-    ) -> list[Effect]:
-        """Note that a replica will not acknowledge. A fallback member fails for its owner."""
-        if owner := self.fallbacks.owner_of.get(NodeId(peer)):
-            reason = self.fallbacks.why_owner_failed(reason)
-        self.quorum.fail(owner or NodeId(peer), reason)
-        if peer == state.node_id:
-            return self._give_up(f"the coordinator's own disk failed: {reason}")
-        # Hints that the quorum did not seem to need may have been held back. Send them now.
-        return self.fallbacks.take_deferred() + self._advance(state)
+        """Sort out the answers that are no plain acknowledgement."""
+        if peer == state.node_id and self.abstains:
+            self.stored = True
+            return self._advance(state)
+        if peer in self.fallbacks.unreachable:
+            # This owner was not asked. It has restarted at another member's address, and has
+            # answered a message that was meant for that member.
+            return []
+        if type(message) is Failed:
+            return self.on_failure(state, peer, message.detail, untouched=False)
+        if type(message) is Siblings and peer not in self.fallbacks.owner_of:
+            # The owner has stored the records, beside versions that they do not replace.
+            try:
+                self.writes.note_siblings(NodeId(peer), message.contexts)
+            except ValueError as error:
+                state.counters["poison_records"] += 1
+                return self.on_failure(state, peer, str(error), untouched=False)
+        return super().on_reply(state, peer, message)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
-        """At the deadline, fail. Before it, the owners are late, so a sloppy quorum will do."""
-        if now >= self.deadline:
-            for owner in self.quorum.owners:
-                self.quorum.fail(owner, "no answer in time")
-            return self._give_up()
-        self.turn, self.quorum.prefer_owners = self.deadline, False
-        return self.fallbacks.take_deferred() + self._advance(state)
-
-    def waits_for(self, peer: bytes) -> bool:
-        """Whether this replica has neither acknowledged nor failed."""
-        return super().waits_for(self.fallbacks.owner_of.get(NodeId(peer), peer))
-
-    def _advance(self, state: NodeState) -> list[Effect]:
-        """End the wait, if the answers so far decide the put."""
-        if (result := self.quorum.result) is LOST:
-            return self._lose(state)
-        # Without the local write, a crash could make this node forget a version that it issued.
-        return self._reply(state) if result is WON and self.stored else []
-
-    def _lose(self, state: NodeState) -> list[Effect]:
-        """W is out of reach."""
-        return self._give_up()
-
-    # --- 3. Reply ---------------------------------------------------------------------------------
+        """At the end of a pause, try again or pause once more."""
+        if self.stage is not PAUSE or now >= self.deadline:
+            return super().on_timer(state, now)
+        self.turn = self.deadline
+        return self.start(state) if self._may_succeed(state) else self._lose(state)
 
     def _reply(self, state: NodeState) -> list[Effect]:
-        self.done = True
-        return self._acknowledge(state, self, self.writes)
+        """Reply, unless another round is needed."""
+        quorum = self.quorum
+        if self.writes.counters:  # An increment may have got its expiry from a stale copy.
+            self.writes.note_wrong_expiries(state, self.request)
+        # A put without a context must replace all writes that were acknowledged before it. Strict
+        # quorums overlap, so by now the owners have reported each one that this node had missed.
+        if self.writes.missed and not quorum.sloppy:
+            return self._reissue(state)
+        # If all owners have stored the write, none can serve an older copy.
+        if self.must_invalidate and len(quorum.yes) < len(quorum.owners):
+            return self._invalidate(state)
+        return QuorumPut._reply(self, state)
 
-    def _acknowledge(self, state: NodeState, call: Coordinated, writes: WriteSet) -> list[Effect]:
-        """Tell the origin of ``call`` that ``writes`` have their quorum."""
-        quorum, written = self.quorum, NO_RECORDS
-        if quorum.fallbacks and quorum.sloppy:  # W was reached only with fallback members.
-            state.counters["sloppy_writes"] += len(writes.keys)
-        elif visibility.meets_quorum_reads(state.ring, self.request.level, self.owner_sets):
-            # R + W > N, so quorum reads must see this write, even those that a read lease answers
-            # from a cache. ``acknowledge`` holds the reply back until no cached copy is older.
-            stored = [it for it in quorum.yes if it not in quorum.fallbacks]
-            asked = {*quorum.owners}.difference(quorum.failed, self.fallbacks.unreachable)
-            written = AcknowledgedRecords(writes.keys, writes.records, stored, asked, is_new=True)
-        return state.acknowledge(call, self._receipt(writes), written)
+    # --- The coordinator's own copy does not count ------------------------------------------------
 
-    def _receipt(self, writes: WriteSet) -> Message:
-        return PutDone(
-            id=self.origin.id,
-            epoch=self.epoch,
-            needed=self.quorum.needed,
-            replicas=self.quorum.replicas(),
-            sloppy=self.quorum.sloppy,
-            hinted=[*self.fallbacks.hinted],
-            contexts=writes.contexts,
-            errors=writes.errors,
+    def abstain(self, state: NodeState) -> None:
+        """Do not count this node, because it is *in doubt*: it may have lost earlier writes."""
+        self.abstains = True
+        self.quorum.leave_out(state.node_id, NotAsked.IN_DOUBT)
+
+    def on_withdrawn(self, state: NodeState, member: NodeId) -> list[Effect]:
+        """If the own disk has stalled, W other owners will do. The local write stays queued, and
+        later ones build on it. Only a crash or a refusal loses it, and after both this node takes a
+        new id in vector clocks."""
+        if member != state.node_id or self.stage is not REPLICATE:
+            return []
+        self.stored = True
+        return self._advance(state)
+
+    # --- Further rounds ---------------------------------------------------------------------------
+
+    def _restart(
+        self, state: NodeState, rows: list[Row], parts: Iterable[tuple[NodeId, list[int]]] = ()
+    ) -> list[Effect]:
+        """Replicate again, to the present owners. Each set of owners has to reach the level.
+        ``parts``: owners that lack only the records at these positions."""
+        writes, level = self.writes, self.request.level
+        self.id, self.owner_sets = state.new_id(), state.ring.owner_sets(writes.keys)
+        # Only owners know who holds read leases. So if this node has ceased to be one, the owners
+        # have to recall cached copies. If one's release cannot, the level becomes ``ALL``.
+        self.must_invalidate = visibility.must_invalidate(state.ring, level, self.owner_sets)
+        level = visibility.level_for(state, level, self.owner_sets)
+        peers = self._choose_replicas(state, writes.keys[0], level)
+        writes.split(state.ring, self.quorum.owners if len(self.owner_sets) > 1 else ())
+        writes.parts.update(parts)
+        # Owners that need only some of the keys get a message each. The others share one, which
+        # crosses to another region only once.
+        effects = self._replicate(state, rows, [it for it in peers if it not in writes.parts])
+        for owner in filter(writes.parts.__contains__, peers):
+            effects.append(Send(owner, self._message(state, *writes.part(owner))))
+        return effects + self._advance(state)
+
+    def _reissue(self, state: NodeState) -> list[Effect]:
+        """Replicate later versions of the values that have ``missed`` writes, to replace those too.
+
+        The other keys of the batch have their quorum. If it combines several calls of this process,
+        they are answered now. Otherwise only owners that have yet to confirm get them again.
+        """
+        writes, quorum = self.writes, self.quorum
+        effects, parts = list[Effect](), dict[NodeId, list[int]]()
+        is_unmoved = self.epoch == state.ring.epoch and not self.must_invalidate
+        if is_unmoved and not writes.parts and len(writes.missed) < len(writes.keys):
+            if is_shared(self.origin):
+                # The reply may wait for holders of read leases, who answer to this round's id.
+                this_round = Coordinated(self.id, self.origin, self.request, self.began)
+                effects = self._acknowledge(state, this_round, writes.take_finished())
+            else:
+                parts = {it: [*writes.missed] for it in quorum.yes if it not in quorum.fallbacks}
+        if why_not := writes.why_not_reissue(state):
+            return effects + self._give_up(why_not)
+        return effects + self._restart(state, writes.reissue(state, self.request), parts.items())
+
+    def _invalidate(self, state: NodeState) -> list[Effect]:
+        """Ask the owners that have acknowledged to wait for the holders of read leases, whom a
+        former owner does not know. W of them have to confirm that."""
+        self.id, self.stage, self.must_invalidate = state.new_id(), INVALIDATE, False
+        self.fallbacks.take_deferred()  # Drop the hints that were held back: W is reached.
+        asked, head = self.quorum.count_again(state.node_id), self._head(state)
+        return [Send(owner, Invalidate(*head, *self.writes.part(owner))) for owner in asked]
+
+    def _lose(self, state: NodeState) -> list[Effect]:
+        """W is out of reach. Pause if the missing owners are probably restarting, or else fail."""
+        # The time of the next attempt; 0 if the owners are not expected back before the deadline.
+        turn = next_attempt(state, self.request, self.deadline, has_waited=self.has_waited)
+        is_overload = self.quorum.has_failed_for(NotAsked.NO_CREDIT, NotAsked.FALLBACK_NO_CREDIT)
+        # Do not pause for overloaded owners, or if this node could not store the next round.
+        if not turn or is_overload or not state.health.writable:
+            return super()._lose(state)
+        self.stage, self.turn, self.has_waited = PAUSE, turn, True
+        return []
+
+    def _may_succeed(self, state: NodeState) -> bool:
+        """Whether another attempt could reach W, with owners or with fallback members."""
+        if self.epoch != state.ring.epoch:
+            return True  # The ring has changed, so the owners may be others.
+        request, owner_sets = self.request, self.owner_sets
+        quorum = quorum_of(
+            state, visibility.level_for(state, request.level, owner_sets), *owner_sets
         )
-
-    def _give_up(self, detail: str = "") -> list[Effect]:
-        return self._end(FailedCode.INDETERMINATE, detail)
+        # A trial on a new quorum: it fails the owners that are down and have no fallback member.
+        down = {it: NotAsked.DOWN for it in quorum.owners if it not in state.peers.up}
+        Fallbacks.find(state, request, owner_sets, self.writes.keys[0], down).stand_in(quorum)
+        return quorum.result is not LOST

@@ -21,11 +21,11 @@ from dynamokv.protocol.base.ring_map import NO_OWNERS, RingMap
 from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.node_state import MemberState, NodeState
 from dynamokv.protocol.replica import eligibility
+from dynamokv.records.keys import partition_of
 from dynamokv.ring.record import JointOwners, replicas_of
 from dynamokv.ring.regions import CUT_OFF, Group, no_copies_in
 from dynamokv.types import NodeId, replicas_needed
 from dynamokv.wire.messages import Failed, FailedCode
-from dynamokv.wire.stored.keys import partition_of
 
 
 class QuorumResult(Enum):

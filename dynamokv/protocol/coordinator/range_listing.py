@@ -30,6 +30,7 @@ from dynamokv.protocol.coordinator.quorum import Quorum, quorum_of
 from dynamokv.protocol.coordinator.read_set import ReadSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.ranges import read_range
+from dynamokv.records.keys import is_atomic_row
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.messages.ranges import (
@@ -39,7 +40,6 @@ from dynamokv.wire.messages.ranges import (
     RangeFetched,
     RangeListed,
 )
-from dynamokv.wire.stored.keys import is_atomic_row
 
 
 class RangeAnswers(ReadSet):

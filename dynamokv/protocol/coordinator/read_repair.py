@@ -10,10 +10,10 @@ from collections.abc import Mapping, Sequence
 from dynamokv.protocol.base.effects import Effect, Send, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.store import ClockDrift
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import REPAIR, Replicate
-from dynamokv.wire.stored.keys import partition_of
 
 
 def repair(

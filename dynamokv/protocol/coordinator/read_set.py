@@ -23,11 +23,11 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.coordinator.quorum import Quorum, is_replica
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records import record as records
+from dynamokv.records.context import seal_of
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Fetch, Fetched, Message
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import seal_of
-from dynamokv.wire.stored.keys import partition_of
 
 
 class ReadSet:

@@ -24,6 +24,7 @@ from dynamokv.errors import recover_advice
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Reply, Request, Requeue, Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.operation import PendingOperation
+from dynamokv.records.keys import partition_of
 from dynamokv.ring.regions import Group
 from dynamokv.types import Consistency
 from dynamokv.util.classes import NamedTuple
@@ -31,7 +32,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.features import RaiseLevel
 from dynamokv.wire.messages.fences import FenceRequest
-from dynamokv.wire.stored.keys import partition_of
 
 PAUSE_SECONDS: Final = 0.05
 """Time between two attempts. One that finds its owners down sends nothing."""

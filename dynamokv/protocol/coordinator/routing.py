@@ -21,11 +21,11 @@ from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.nearest_owner import atomic_route
+from dynamokv.records.keys import partition_of
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import LOCAL_MAJORITIES, OVERLAPPING, SINGLES, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import Trait, having
-from dynamokv.wire.stored.keys import partition_of
 
 PUT_LAG_SECONDS: Final = 0.002
 """A put stays with the first owner up to this lag. Concurrent puts at one coordinator replace each

@@ -75,11 +75,11 @@ from dynamokv.protocol.replica.requests import (
     read_rows,
     serve_scan,
 )
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of, partition_range
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import FailedCode, Message, Page, ReadPage, Scan, Scanned, scan_of
 from dynamokv.wire.messages.pages import UNKNOWN, Content
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of, partition_range
 
 PAGE_BYTES: Final = limits.SCAN_PAGE_BYTES // 4
 """The tokens that a full page takes from the background rate. That rate is in bytes, so this

@@ -43,11 +43,11 @@ from dynamokv.protocol.coordinator.routing import within_region
 from dynamokv.protocol.coordinator.sloppy_quorum import SILENT, first_reachable, silent_at, too_few
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.hinted_handoff.delivery import read_hints
+from dynamokv.records import record as records
 from dynamokv.ring.record import replicas_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import record as records
 
 UNKNOWN_KEY: Final = (
     "no owner of the key can be reached, and no fallback member has it, so it may exist or not: "

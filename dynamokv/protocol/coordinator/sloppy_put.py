@@ -50,7 +50,7 @@ from dynamokv.protocol.coordinator.new_versions import (
     make_as_fallback,
     unless_too_large,
 )
-from dynamokv.protocol.coordinator.put_special_cases import CREATE, REPLICATE, PutOp
+from dynamokv.protocol.coordinator.put import CREATE, REPLICATE, PutOp
 from dynamokv.protocol.coordinator.quorum import LOST, WON, why_not_here
 from dynamokv.protocol.coordinator.routing import within_region
 from dynamokv.protocol.coordinator.sloppy_quorum import (
@@ -66,13 +66,13 @@ from dynamokv.protocol.coordinator.write_set import SPLIT_BATCH, WriteSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.hinted_handoff.delivery import DEPARTING, HINTS_FULL
 from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
+from dynamokv.records import record as records
+from dynamokv.records.context import NOTHING_SEEN, open_token, own_dot
 from dynamokv.ring.record import replicas_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.calls import ONE_BY_ONE
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import NOTHING_SEEN, open_token, own_dot
 
 UNSAFE_DELETE: Final = (
     "no owner of the key can be reached, so its value could show again after this delete: pass the "

@@ -22,11 +22,12 @@ from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Reply, Send, a
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.new_versions import NewVersion
 from dynamokv.protocol.coordinator.operation import PendingOperation
-from dynamokv.protocol.coordinator.put_special_cases import REPLICATE, PutOp
+from dynamokv.protocol.coordinator.put import REPLICATE, PutOp
 from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
 from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records import record as records
 from dynamokv.types import SLOPPY, NodeId
 from dynamokv.wire.messages import (
     Failed,
@@ -39,7 +40,6 @@ from dynamokv.wire.messages import (
     Touch,
 )
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored import record as records
 
 _HERE: Final = Origin(LOCAL, 0)
 """The origin of the read: its answer comes here as a ``Reply`` effect."""

@@ -4,8 +4,8 @@ The coordinator of a key listing or a backup (``scan.py``) merges the rows of a 
 and calls ``marked`` before it replies. For an atomic key, such a merge shows the latest proposal,
 which may be on one owner only and never take effect. So a row on which the owners differ gets a
 further, made-up sibling: the *mark*. The caller makes a Paxos read of each atomic key that is
-listed with siblings, and that read decides it (``api/listing.py``). Stored siblings need the same
-read, because their ballots rank them, and a listing shows no ballots.
+listed with siblings, and that read decides it (``api/listings/listing.py``). Stored siblings need
+the same read, because their ballots rank them, and a listing shows no ballots.
 
 Rules:
     - Clients up to 0.6.0 make no such read for a listing of keys. There, the mark is the oldest
@@ -23,10 +23,10 @@ from typing import Final
 
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records import record as records
+from dynamokv.records.keys import is_atomic_row, partition_of
 from dynamokv.types import ACTOR_BYTES, Actor, NodeId
 from dynamokv.wire.messages import Scanned
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import is_atomic_row, partition_of
 
 _NOBODY: Final = Actor(bytes(ACTOR_BYTES))
 """The mark's writer in the vector clock. It sorts before all real ones."""

@@ -20,9 +20,9 @@ from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.node_state import MemberState, NodeState
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES, LargeRecords
+from dynamokv.records.keys import is_barrier_row
+from dynamokv.records.record import size_of
 from dynamokv.wire.messages import PutRequest, RefusedReason, Replicate
-from dynamokv.wire.stored.keys import is_barrier_row
-from dynamokv.wire.stored.record import size_of
 
 
 def start_in_turn(

@@ -19,9 +19,9 @@ from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.node_state import MemberState, NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import grows
+from dynamokv.records.keys import partition_of
 from dynamokv.util.classes import constructor
 from dynamokv.wire.messages import Message
-from dynamokv.wire.stored.keys import partition_of
 
 _new_send = constructor(Send)
 _new_write = constructor(Write)

@@ -40,11 +40,11 @@ from dynamokv.protocol.coordinator.new_versions import (
 from dynamokv.protocol.coordinator.quorum import is_replica
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
+from dynamokv.records import record as records
+from dynamokv.records.counters import INCREMENT
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import FailedCode, PutError, PutRequest
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.counters import INCREMENT
-from dynamokv.wire.stored.keys import partition_of
 
 SPLIT_BATCH: Final = FailedCode.NO_COPY
 """The failure of a batch that is not applied, but whose keys may succeed one by one. It has no code

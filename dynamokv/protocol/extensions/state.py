@@ -26,11 +26,11 @@ from dynamokv.protocol.extensions.leases.facade import Leases
 from dynamokv.protocol.extensions.paxos.acceptor import Acceptor
 from dynamokv.protocol.extensions.paxos.proposer import Proposer
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records.keys import partition_of
+from dynamokv.records.record import size_of
+from dynamokv.records.registers import latest
 from dynamokv.wire.messages import Message
 from dynamokv.wire.messages.atomic import READ, AtomicDone
-from dynamokv.wire.stored.keys import partition_of
-from dynamokv.wire.stored.record import size_of
-from dynamokv.wire.stored.registers import latest
 
 
 class ExtendedState(NodeState):

@@ -27,10 +27,10 @@ from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import FastRead, Owners
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.protocol.replica import eligibility
+from dynamokv.records.keys import is_lock_row, partition_of
+from dynamokv.records.record import ABSENT, digest
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.atomic import Prepare, PrepareAll
-from dynamokv.wire.stored.keys import is_lock_row, partition_of
-from dynamokv.wire.stored.record import ABSENT, digest
 
 
 class FastAtomicRead(FastRead):

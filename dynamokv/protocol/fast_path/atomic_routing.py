@@ -21,12 +21,12 @@ from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path import atomic_read, atomic_write, submitted
 from dynamokv.protocol.fast_path.quorum_of_two import FastQuorums, Owners
 from dynamokv.protocol.replica import eligibility
+from dynamokv.records.keys import is_lock_row, partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
 from dynamokv.wire.messages.atomic import READ, AtomicBatch, AtomicRequest
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.submissions import Submit, request_of
-from dynamokv.wire.stored.keys import is_lock_row, partition_of
 
 _ONE_ROUND_TRIP: Final = int(Feature.ONE_ROUND_TRIP)
 

@@ -31,11 +31,11 @@ from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import FastWrite, Owners
 from dynamokv.protocol.replica.requests import DISK_REFUSED
+from dynamokv.records.keys import is_lock_row
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, calls_of, encode_outcome
 from dynamokv.wire.messages.submissions import SubmittedAccept, brief
-from dynamokv.wire.stored.keys import is_lock_row
 
 _WRITE_FAILED: Final = e.WriteFailed(id=0, reason="")  # of no request; the runtime adds the reason
 

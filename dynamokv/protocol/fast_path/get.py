@@ -25,11 +25,11 @@ from dynamokv.protocol.coordinator.read_set import ReadSet, seals_of
 from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastRead
+from dynamokv.records.record import digests, fitting
 from dynamokv.types import SLOPPY
 from dynamokv.util.classes import constructor
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import Fetch, GetDone, GetRequest
-from dynamokv.wire.stored.record import digests, fitting
 
 # Quicker constructors of these named tuples.
 _new_fetch = constructor(Fetch)

@@ -37,7 +37,7 @@ from dynamokv.protocol.coordinator.new_versions import (
     make_all,
     make_plain,
 )
-from dynamokv.protocol.coordinator.put_special_cases import REPLICATE, PutOp
+from dynamokv.protocol.coordinator.put import REPLICATE, PutOp
 from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.sloppy_quorum import silent_at
 from dynamokv.protocol.coordinator.write_path import replicate
@@ -46,13 +46,13 @@ from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastWrite
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES
 from dynamokv.protocol.replica import eligibility
+from dynamokv.records.counters import INCREMENT
+from dynamokv.records.keys import partition_of
 from dynamokv.types import SLOPPY
 from dynamokv.util.classes import constructor
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import PutDone, PutError, PutRequest, Replicate
 from dynamokv.wire.schema import needs_no_owner
-from dynamokv.wire.stored.counters import INCREMENT
-from dynamokv.wire.stored.keys import partition_of
 
 _RECORD, _CONTEXT = attrgetter("record"), attrgetter("token")
 

@@ -30,12 +30,12 @@ from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import MAJORITY, FastQuorums, FastWrite, Owners
+from dynamokv.records.keys import is_lock_row
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import FailedCode, Message, Replicated, Siblings
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack
 from dynamokv.wire.messages.submissions import SubmittedAccept, answer_to, submit_of
-from dynamokv.wire.stored.keys import is_lock_row
 
 OWN_DISK_SECONDS: Final = 0.02
 """How long a decided write waits for this member's disk, if this member holds read leases. Once the

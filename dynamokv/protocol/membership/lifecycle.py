@@ -99,10 +99,11 @@ from dynamokv.protocol.membership.own_rows import OwnRowRepair
 from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.protocol.membership.replies import AS_NEW, no, turn_away
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
 from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
 from dynamokv.protocol.repair.recovery.survivors import doubt_after_loss
 from dynamokv.protocol.replica.identity import Identity
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_codec import decode, encode, has_secret, is_known
 from dynamokv.ring.record_plan import has_share, newcomers, stepped_aside
@@ -114,7 +115,6 @@ from dynamokv.wire.messages.features import ASKS_FEATURES, level_named_by
 from dynamokv.wire.messages.introductions import ASKS_INTRODUCTION, Intent, Introduction
 from dynamokv.wire.messages.regions import DropRegion
 from dynamokv.wire.messages.votes import VoteAnswer
-from dynamokv.wire.stored import keys as row_keys
 
 
 class IdentityRows:

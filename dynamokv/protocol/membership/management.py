@@ -57,7 +57,7 @@ from dynamokv.protocol.membership.replies import (
     unknown_member,
 )
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
 from dynamokv.ring.record import MemberState, RingMember, named
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m

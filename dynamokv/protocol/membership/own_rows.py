@@ -37,10 +37,10 @@ from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.leftovers import Leftovers
 from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
-from dynamokv.wire.stored import keys as row_keys
 
 RETRY_SECONDS: Final = 5.0
 """If the quarantine is still there after this time, the repair is repeated."""

@@ -41,12 +41,12 @@ from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.abstention import abstain
 from dynamokv.protocol.replica import eligibility
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NODE_ID_BYTES
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.messages.read_leases import Invalidate
 from dynamokv.wire.schema import Trait, having
-from dynamokv.wire.stored.keys import partition_of
 
 Parked: TypeAlias = list[tuple[bytes, Any, float]]
 """For each request: its sender, the message, and when it expires."""

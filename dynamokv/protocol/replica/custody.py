@@ -42,10 +42,10 @@ from dynamokv.ports import Reader, WouldBlock
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.base.rpc import RpcResult
 from dynamokv.protocol.replica.hint_store import HintStore
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
 
 NOTED_KEYS_MAX: Final = 100_000
 """Keys that are noted for all partitions together, in about 15 MB. A partition whose write exceeds

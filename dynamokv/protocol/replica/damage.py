@@ -14,8 +14,8 @@ from typing import Final
 
 from dynamokv.merkle.tree import SUM_BYTES, Tree
 from dynamokv.ports import Range, Reader
+from dynamokv.records import keys as row_keys
 from dynamokv.types import NodeId
-from dynamokv.wire.stored import keys as row_keys
 
 UNREADABLE: Final = b"\xff" * SUM_BYTES
 """The Merkle root that an owner sends if it cannot read its whole partition. It equals no real

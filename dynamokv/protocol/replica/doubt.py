@@ -18,8 +18,8 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import Reader, Row
+from dynamokv.records.keys import DOUBT_ROW
 from dynamokv.types import NodeId
-from dynamokv.wire.stored.keys import DOUBT_ROW
 
 DOUBT_VERSION: Final = 1
 

@@ -32,8 +32,8 @@ from xxhash import xxh3_64_intdigest
 from dynamokv.causality.hlc import time_at
 from dynamokv.limits import COLLECT_STEP_ROWS, KiB, MiB
 from dynamokv.ports import Range
+from dynamokv.records.keys import END_OF_DATA, bucket_prefix, partition_range
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.stored.keys import END_OF_DATA, bucket_prefix, partition_range
 
 MEMBER_BYTES: Final = 16 * MiB
 """Memory for the lists of all partitions of a member: some 100,000 keys."""

@@ -55,10 +55,10 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Clock, Reader, Row, WouldBlock
 from dynamokv.protocol.base.read_budget import ReadBudget
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.types import Actor, NodeId
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 
 _HEAD = Struct(">BQ")
 """The start of a hint's value: its kind, and ``since``."""

@@ -40,10 +40,10 @@ from dynamokv.causality.vector_clock import Context
 from dynamokv.errors import StorageError
 from dynamokv.ports import Clock, Reader, Row
 from dynamokv.protocol.base.effects import Effect, HorizonsGone, Write
+from dynamokv.records import horizon_rules
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.stored import horizon_rules
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 
 HORIZON_VERSION: Final = 1
 _HORIZON: Final = Struct(">BQQ")

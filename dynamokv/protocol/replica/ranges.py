@@ -28,10 +28,8 @@ from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect, Send, refuse
 from dynamokv.protocol.base.read_budget import STEP_BYTES
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.wire.messages import RefusedReason
-from dynamokv.wire.messages.ranges import DIGEST_BYTES, FetchRange, ListRange, RangeFetched
-from dynamokv.wire.stored.keys import end_of_prefix, is_atomic_row, partition_of
-from dynamokv.wire.stored.record import (
+from dynamokv.records.keys import end_of_prefix, is_atomic_row, partition_of
+from dynamokv.records.record import (
     ONE_VERSION,
     VERSION_COUNT,
     digest,
@@ -39,6 +37,8 @@ from dynamokv.wire.stored.record import (
     last_expiry_ms,
     size_of,
 )
+from dynamokv.wire.messages import RefusedReason
+from dynamokv.wire.messages.ranges import DIGEST_BYTES, FetchRange, ListRange, RangeFetched
 
 STEP_SECONDS: Final = 0.001
 """How long one answer may read. A get can wait for such a step at each member that it passes."""

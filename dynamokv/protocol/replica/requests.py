@@ -72,6 +72,17 @@ from dynamokv.protocol.overload.memory import any_grows, atomic_grows, put_grows
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
+from dynamokv.records import record as records
+from dynamokv.records.counters import is_counter_row, may_change_expiry
+from dynamokv.records.keys import (
+    atomic_name,
+    is_atomic_row,
+    partition_of,
+    partition_range,
+    prefix_range,
+)
+from dynamokv.records.record import is_passing, last_expiry_ms, time_over
+from dynamokv.records.registers import EMPTIED_BYTES_MAX, is_emptied
 from dynamokv.util.classes import constructor
 from dynamokv.wire.messages import (
     NO_ROOM,
@@ -91,17 +102,6 @@ from dynamokv.wire.messages import (
 )
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.counters import is_counter_row, may_change_expiry
-from dynamokv.wire.stored.keys import (
-    atomic_name,
-    is_atomic_row,
-    partition_of,
-    partition_range,
-    prefix_range,
-)
-from dynamokv.wire.stored.record import is_passing, last_expiry_ms, time_over
-from dynamokv.wire.stored.registers import EMPTIED_BYTES_MAX, is_emptied
 
 DISK_REFUSED = "the disk refused the write"
 

@@ -56,8 +56,7 @@ from dynamokv.ports import Bounded, Changes, Range, Reader, Rng, Row, WouldBlock
 from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS, ExpiryIndex
 from dynamokv.protocol.replica.tree_journal import CHANGE_HEADER, POSITION_BYTES, TreeJournal
 from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
-from dynamokv.types import Actor
-from dynamokv.wire.stored.keys import (
+from dynamokv.records.keys import (
     END_OF_TREES,
     IDENTITY_ROW,
     TREE_ROWS,
@@ -66,6 +65,7 @@ from dynamokv.wire.stored.keys import (
     partition_range,
     tree_row,
 )
+from dynamokv.types import Actor
 
 JOURNAL_BYTES: Final = 16 * MiB
 """Each tree is saved once while the journal grows by this much: some 130,000 changes. A shorter

@@ -40,10 +40,10 @@ from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.replica.dots import DotSource
 from dynamokv.protocol.replica.health import ReplicaHealth
 from dynamokv.protocol.replica.horizons import HorizonTable, KeptOut, has_ended
+from dynamokv.records import record as records
+from dynamokv.records.counters import is_counter_row
+from dynamokv.records.keys import partition_of
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.counters import is_counter_row
-from dynamokv.wire.stored.keys import partition_of
 
 LAG_SAMPLES = 1024
 """Number of applied writes from which the replication lag is computed."""

@@ -27,7 +27,7 @@ from typing import Final, TypeAlias
 
 from dynamokv.limits import KiB
 from dynamokv.ports import Reader, Row
-from dynamokv.wire.stored.keys import END_OF_TREES, JOURNAL_PAGES, JOURNAL_TAIL
+from dynamokv.records.keys import END_OF_TREES, JOURNAL_PAGES, JOURNAL_TAIL
 
 PAGE_BYTES: Final = 16 * KiB
 """A tail of this size becomes a page. That takes some 150 changes."""

@@ -38,13 +38,13 @@ from dynamokv.protocol.replica.expiry_index import (
     UNKNOWN_ROWS,
     ExpiryIndex,
 )
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
+from dynamokv.records.horizon_rules import collectable_at
+from dynamokv.records.keys import is_data_row, partition_of
+from dynamokv.records.record import cut_to_heads, lasting_digest
 from dynamokv.ring.record import RingRecord
 from dynamokv.wire.messages.blocks import BlockSummary
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.horizon_rules import collectable_at
-from dynamokv.wire.stored.keys import is_data_row, partition_of
-from dynamokv.wire.stored.record import cut_to_heads, lasting_digest
 
 QUEUED_MAX: Final = 8
 """The most changes that a tree queues before it hashes them. It is small, because counting the rows

@@ -35,6 +35,8 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import common_owners
+from dynamokv.records import counters
+from dynamokv.records.keys import partition_of
 from dynamokv.runtime.calls.followers import Followers
 from dynamokv.runtime.calls.pacing import REQUESTS_MAX, SMOOTHING, WAIT_SECONDS, Kind, Pacing
 from dynamokv.runtime.calls.shared_put import SharedPut
@@ -42,8 +44,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.messages.atomic import Action
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored import counters
-from dynamokv.wire.stored.keys import partition_of
 
 CALLS_MAX: Final = 64
 ATOMIC_CALLS_MAX: Final = 32

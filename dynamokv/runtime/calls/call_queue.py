@@ -47,13 +47,13 @@ from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import common_owners, first_owner
 from dynamokv.protocol.coordinator.routing import LOCAL_LEVELS
 from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.records.context import NOTHING_SEEN
 from dynamokv.runtime.calls.queue_order import DEFER_SECONDS, TARGET_SECONDS, QueueOrder
 from dynamokv.types import Consistency, replicas_needed
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.schema import is_of_lease_holder, is_write
-from dynamokv.wire.stored.context import NOTHING_SEEN
 
 LARGE_BYTES: Final = limits.CALLS_AT_ONCE_BYTES // limits.CALLS_AT_ONCE
 """Weight of a large call. If no call weighs more, ``CALLS_AT_ONCE`` of them fit into the byte

@@ -18,6 +18,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from dynamokv.ports import CopyReader
+from dynamokv.records import counters
+from dynamokv.records.keys import is_lease_name
 from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.runtime.calls.sampling import KeySample, Taps
 from dynamokv.runtime.latency import KEY_CALLS, Latencies
@@ -27,8 +29,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import INCREMENT, READ, WRITE, Action
 from dynamokv.wire.messages.inspection import SlowCall
 from dynamokv.wire.schema import is_of_lease_holder, is_write
-from dynamokv.wire.stored import counters
-from dynamokv.wire.stored.keys import is_lease_name
 
 SLOW_SECONDS: Final = 0.05
 """A call is slow from here on: ten times a synced write. In this time, a member looks twice at what

@@ -10,9 +10,9 @@ Writes of one key keep their order, in one of three ways:
 
 from __future__ import annotations
 
+from dynamokv.records import counters
+from dynamokv.records.context import NOTHING_SEEN
 from dynamokv.wire.messages import PutDone, PutError, PutRequest
-from dynamokv.wire.stored import counters
-from dynamokv.wire.stored.context import NOTHING_SEEN
 
 Call = tuple[int, PutRequest]
 """The ticket of a call, and its own request."""

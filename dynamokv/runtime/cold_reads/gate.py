@@ -10,12 +10,12 @@ from typing import Any, Final
 from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records.keys import END_OF_DATA, hint_row, split_hint_row
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.waiting import needs
 from dynamokv.runtime.waiting.line import WaitingLine, WaitingMessage
 from dynamokv.runtime.working_set.fetches import DiskFetch
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
-from dynamokv.wire.stored.keys import END_OF_DATA, hint_row, split_hint_row
 
 EXPIRY_SECONDS: Final = 1.0
 """Time between two expiries of the working set."""

@@ -38,13 +38,13 @@ from dynamokv.ports import (
     WouldBlock,
 )
 from dynamokv.protocol.base.effects import After, Changed, Send, Write, WriteFailed, Written
+from dynamokv.records.keys import END_OF_DATA
+from dynamokv.records.record import head_of
 from dynamokv.runtime.commits.images import Images
 from dynamokv.runtime.commits.store_view import StoreView
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.types import Durability
 from dynamokv.util.logs import get_logger
-from dynamokv.wire.stored.keys import END_OF_DATA
-from dynamokv.wire.stored.record import head_of
 
 log = get_logger("dynamokv.storage")
 

@@ -16,9 +16,9 @@ from typing import cast
 
 from dynamokv.limits import ROW_HEAD_BYTES
 from dynamokv.ports import ReadsHeads, Row, StorageEngine
+from dynamokv.records.record import head_bytes
 from dynamokv.runtime.working_set.rows import StoreReads
 from dynamokv.storage.walks import has_own, walk
-from dynamokv.wire.stored.record import head_bytes
 
 
 class WholeRows:

@@ -29,14 +29,14 @@ from dynamokv.errors import DiskFull, StorageError
 from dynamokv.limits import MiB
 from dynamokv.ports import Bounded, Range, Row, StorageEngine
 from dynamokv.protocol.base.cleared import as_listed, as_saved
+from dynamokv.records import keys as row_keys
+from dynamokv.records.record import without_values
 from dynamokv.ring.record import ClearMark
 from dynamokv.runtime.commits.heads import heads_of
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.walks import walk
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages.snapshots import SnapshotLoss
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.record import without_values
 
 log = get_logger("dynamokv.storage")
 

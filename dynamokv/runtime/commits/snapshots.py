@@ -31,6 +31,7 @@ from dynamokv.protocol.base.effects import Effect, Origin, answer
 from dynamokv.protocol.coordinator.agreed_pages import Comparison, roots_of
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
+from dynamokv.records.keys import END_OF_IMAGES, IMAGES, SNAPSHOT_ID_BYTES, end_of_prefix
 from dynamokv.runtime.commits.commit_queue import CommitQueue, lacks_space, log
 from dynamokv.runtime.commits.images import Images, PageBudget, rows_in
 from dynamokv.wire.messages.pages import UNKNOWN
@@ -42,7 +43,6 @@ from dynamokv.wire.messages.snapshots import (
     SnapshotRequest,
     SnapshotStep,
 )
-from dynamokv.wire.stored.keys import END_OF_IMAGES, IMAGES, SNAPSHOT_ID_BYTES, end_of_prefix
 
 Later: TypeAlias = Callable[[float, Callable[[], None]], None]
 """Runs an action on the loop after some seconds, and then sends messages and commits."""

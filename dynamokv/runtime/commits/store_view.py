@@ -23,12 +23,12 @@ from operator import itemgetter
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import Quarantines, Range, Row, Staged, StorageEngine, WholeStore, WorkingSet
+from dynamokv.records.keys import END_OF_DATA
+from dynamokv.records.record import head_of
 from dynamokv.runtime.commits.gaps import Gaps
 from dynamokv.runtime.commits.heads import heads_of
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.wire.stored.keys import END_OF_DATA
-from dynamokv.wire.stored.record import head_of
 
 KEPT_ROW_BYTES = 4096
 """Of a larger row that a write builds on, only the head is kept. A batch of deletes would otherwise

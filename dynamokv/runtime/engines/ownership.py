@@ -26,11 +26,11 @@ from dynamokv.config.engines import LSM, ROCKSDB, short_name
 from dynamokv.errors import CorruptionError, StorageError
 from dynamokv.limits import MiB
 from dynamokv.ports import StorageEngine
+from dynamokv.records.keys import IDENTITY_ROW
 from dynamokv.runtime.read_table.files import STAMP
 from dynamokv.storage.engine_mark import ENGINE_MARK, read_mark, write_mark
 from dynamokv.storage.files import LOCK_NAME, owner_of
 from dynamokv.util.logs import get_logger
-from dynamokv.wire.stored.keys import IDENTITY_ROW
 
 log = get_logger("dynamokv.storage")
 

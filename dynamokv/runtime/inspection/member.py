@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any, Final
 
 from dynamokv.protocol.base.effects import Observe, Send
+from dynamokv.records.keys import partition_of
 from dynamokv.runtime.calls.observer import SLOW_CALLS_MAX, CallObserver, cause_in_caller, names_of
 from dynamokv.runtime.calls.sampling import KeyCounts, KeySample
 from dynamokv.runtime.inspection import stored
@@ -27,7 +28,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import inspection as wire
 from dynamokv.wire.messages.atomic import READ
 from dynamokv.wire.schema import is_write
-from dynamokv.wire.stored.keys import partition_of
 
 LOOK_SECONDS = 5.0
 """Sampling lasts this long after a question: longer than an asker waits for a silent member."""

@@ -23,20 +23,20 @@ from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.hint_store import StoredHint
+from dynamokv.records import evictable
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
+from dynamokv.records.counters import BASE, RESET, SHARE, CounterParts
+from dynamokv.records.intents import intent_in
+from dynamokv.records.key_kinds import ITEMS, KeyKind, kind_of
+from dynamokv.records.part_names import HEAD_KINDS, PART_BYTES, parts_beside, parts_of
+from dynamokv.records.registers import latest
+from dynamokv.records.set_values import SET_HEADER
 from dynamokv.ring.record import replicas_of
 from dynamokv.runtime.reports.local_reads import local_read_of
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.inspection import Inspect, InspectTopic, RowKind
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.counters import BASE, RESET, SHARE, CounterParts
-from dynamokv.wire.stored.intents import intent_in
-from dynamokv.wire.stored.key_kinds import ITEMS, KeyKind, kind_of
-from dynamokv.wire.stored.part_names import HEAD_KINDS, PART_BYTES, parts_beside, parts_of
-from dynamokv.wire.stored.registers import latest
-from dynamokv.wire.stored.set_values import SET_HEADER
 
 PAGE_ROWS: Final = 128
 PAGE_BYTES: Final = MiB // 2

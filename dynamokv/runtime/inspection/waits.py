@@ -23,12 +23,12 @@ from zlib import crc32
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records.keys import ROW_PREFIX_BYTES
 from dynamokv.ring.record import replicas_of
 from dynamokv.runtime.calls.observer import SHARE_MIN, SLOW_SECONDS, names_of
 from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.gil import HAS_GIL
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 
 SAMPLE_SECONDS: Final = SLOW_SECONDS / 2
 

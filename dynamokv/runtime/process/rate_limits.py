@@ -41,6 +41,7 @@ from dynamokv.errors import UsageError
 from dynamokv.ports import ROUTE_BYTES
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.records.keys import is_lease_name
 from dynamokv.runtime.executor import Core, Executor
 from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.types import RateLimit
@@ -51,7 +52,6 @@ from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.inspection import InspectTopic
 from dynamokv.wire.messages.snapshots import SnapshotStep
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_of_lease_holder
-from dynamokv.wire.stored.keys import is_lease_name
 
 CLIENTS_MAX: Final = 10_000
 """Clients whose use is remembered. The one that called least recently is forgotten first."""

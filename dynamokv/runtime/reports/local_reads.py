@@ -14,8 +14,8 @@ from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.extensions.leases.borrower.borrower import Borrower
 from dynamokv.protocol.extensions.leases.lender.loans import NEWCOMERS
 from dynamokv.protocol.extensions.leases.replies import MISS_CAUSES
+from dynamokv.records.keys import END_OF_DATA, is_lock_row, partition_of
 from dynamokv.runtime.reports.owners import RunningProcess
-from dynamokv.wire.stored.keys import END_OF_DATA, is_lock_row, partition_of
 
 if TYPE_CHECKING:
     from dynamokv.protocol.extensions.state import ExtendedState

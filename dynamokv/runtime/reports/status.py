@@ -30,9 +30,13 @@ from dynamokv.ring.record_plan import newcomers
 from dynamokv.ring.service import GroupService
 from dynamokv.runtime.commits.commit_queue import CommitQueue, EngineFailure, lacks_space
 from dynamokv.runtime.reports.advice import advice
-from dynamokv.runtime.reports.copies import adds_extra_copies, copies_wanted, replicas_max
 from dynamokv.runtime.reports.local_reads import local_reads, read_leases
 from dynamokv.runtime.reports.regions import regions
+from dynamokv.runtime.reports.replication_factor import (
+    adds_extra_copies,
+    copies_wanted,
+    replicas_max,
+)
 from dynamokv.runtime.reports.rollback import rollback
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.types import NodeId

@@ -19,6 +19,7 @@ import zmq
 from dynamokv.errors import StorageError
 from dynamokv.protocol.coordinator.older_clients import PageRequest, page_for
 from dynamokv.protocol.coordinator.retries import NOT_SERVED
+from dynamokv.records.record import fitting
 from dynamokv.runtime.process.rate_limits import apply_limits, changed
 from dynamokv.runtime.shared.direct_server import DirectServer, listen_privately
 from dynamokv.runtime.shared.directory import SharedDirectory
@@ -37,7 +38,6 @@ from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, level_
 from dynamokv.wire.messages.fences import FenceReply
 from dynamokv.wire.messages.inspection import ReadSample, SlowCall
 from dynamokv.wire.schema import Trait, having
-from dynamokv.wire.stored.record import fitting
 
 if TYPE_CHECKING:
     from dynamokv.runtime.inspection.member import MemberObserver

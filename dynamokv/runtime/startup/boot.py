@@ -15,12 +15,12 @@ from dynamokv.protocol.membership.agreeing.ballots import read_votes
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.replica.identity import Identity, next_identity
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.legacy.conversion import ConversionError, read_stored
 from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec
-from dynamokv.wire.stored import keys as row_keys
 
 
 class Remembered(NamedTuple):

@@ -9,6 +9,8 @@ from dynamokv.config import NodeConfig
 from dynamokv.config.engines import LSM, MEMORY, ROCKSDB, name_of
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol.extensions.eviction.candidates import is_evictable
+from dynamokv.records import keys as row_keys
+from dynamokv.records.intents import is_hold_without_growth
 from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.engines.ownership import EngineClaim, check_mark
 from dynamokv.runtime.startup.access import close_to_others
@@ -19,8 +21,6 @@ from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.space import SMALL_DISK_BYTES, Room, volume_bytes_at
 from dynamokv.storage.memory import BoundedMemoryEngine, MemoryEngine
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.intents import is_hold_without_growth
 
 
 def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine:

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records.keys import hint_row, is_barrier_row
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import blocks, marks, read_leases, regions, rounds
 from dynamokv.wire.schema import Trait, having, is_write
-from dynamokv.wire.stored.keys import hint_row, is_barrier_row
 
 _BY_NAMES: Final = having(Trait.BY_NAMES) - {m.Publish}
 _BY_KEYS: Final = having(Trait.BY_KEYS)

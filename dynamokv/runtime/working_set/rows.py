@@ -28,12 +28,12 @@ from typing import Any, Final, TypeVar
 from dynamokv.errors import StorageError
 from dynamokv.limits import ROW_HEAD_BYTES, MiB
 from dynamokv.ports import Range, Row, WouldBlock
+from dynamokv.records import keys as row_keys
 from dynamokv.runtime.working_set.fetches import DiskFetch, Fetches, Soon, StartJob, outcome_of
 from dynamokv.runtime.working_set.ranges import FetchedRanges, OpenScan, SnapshotScan
 from dynamokv.runtime.working_set.row_fetch import RowFetch
 from dynamokv.storage.page_cache import this_thread
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.stored import keys as row_keys
 
 T = TypeVar("T")
 

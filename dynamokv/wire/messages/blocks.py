@@ -21,11 +21,11 @@ from typing import Final
 
 from xxhash import xxh3_64_digest
 
+from dynamokv.records.keys import are_data_rows
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec
 from dynamokv.wire.declaration import Parallel, Trait, message
 from dynamokv.wire.fields import Cursor, PartitionNumber, Position, RowKeys
-from dynamokv.wire.stored.keys import are_data_rows
 
 _CHECKSUM_BYTES: Final = 8
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Annotated, Final, TypeAlias
 
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NODE_ID_BYTES
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Parallel, ParallelOrEmpty, Trait, message
@@ -36,7 +37,6 @@ from dynamokv.wire.messages.pages import ReadPage
 from dynamokv.wire.messages.polls import Poll
 from dynamokv.wire.messages.ranges import ListRange
 from dynamokv.wire.messages.snapshots import SnapshotRequest
-from dynamokv.wire.stored.keys import partition_of
 
 
 @message(8, Trait.OWNER_WRITE)

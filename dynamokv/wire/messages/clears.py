@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import Annotated, Final, TypeAlias
 
 from dynamokv import limits
+from dynamokv.records.keys import is_atomic_name, is_lease_name
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Trait, message
 from dynamokv.wire.fields import Duration, MemberId
-from dynamokv.wire.stored.keys import is_atomic_name, is_lease_name
 
 CLEARED_MS: Final = 1
 """The expiry that a cleared value is shown with until it is swept: long ago by any clock."""

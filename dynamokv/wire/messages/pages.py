@@ -13,10 +13,10 @@ from enum import IntEnum
 from hashlib import blake2b
 from typing import Annotated, Final, TypeAlias
 
+from dynamokv.records.keys import partition_of
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
 from dynamokv.wire.fields import Cursor, Duration, Label, PartitionNumber, Position, RowKeys
-from dynamokv.wire.stored.keys import partition_of
 
 FINGERPRINT_BYTES: Final = 16
 

@@ -15,6 +15,7 @@ from enum import IntEnum
 from typing import Annotated, Final, TypeAlias
 
 from dynamokv import limits
+from dynamokv.records.keys import SNAPSHOT_ID_BYTES, is_atomic_row
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
 from dynamokv.wire.fields import (
@@ -26,7 +27,6 @@ from dynamokv.wire.fields import (
     PartitionNumber,
     RowKeys,
 )
-from dynamokv.wire.stored.keys import SNAPSHOT_ID_BYTES, is_atomic_row
 
 PAUSE_MS_MAX: Final = 1000
 """The longest time for which backups can hold up the writes of a member."""

@@ -2,8 +2,8 @@
 
 from contextvars import Context
 
-from dynamokv.api import waiting
-from dynamokv.api.atomic.transactions import transact
+from dynamokv.api.plumbing import drivers
+from dynamokv.api.transactions.transactions import transact
 from dynamokv.wire.messages.atomic import AtomicRequest
 from tests.support.handles import session_of
 
@@ -39,7 +39,7 @@ class SteppedCaller:
         def call():
             return (yield step)
 
-        return waiting.run(self._session, call())
+        return drivers.run(self._session, call())
 
     def resume(self, outcome):
         """Tell the transaction the outcome of its step."""

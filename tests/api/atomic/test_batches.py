@@ -7,7 +7,7 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api.atomic import batches as atomic_batches
-from dynamokv.api.batches import together
+from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.testing import Ring
 from tests.api.simulated_stores import FACES, Face, face_of
 

@@ -2,10 +2,10 @@
 
 from dynamokv import Index
 from dynamokv.api.atomic import calls
-from dynamokv.api.atomic.indexes import IndexEntries
-from dynamokv.api.atomic.workspace import KeyCopy
-from dynamokv.api.calls import Scope
-from dynamokv.wire.stored.intents import WriteIntent, intent_in
+from dynamokv.api.indexes.index_entries import IndexEntries
+from dynamokv.api.plumbing.calls import Scope
+from dynamokv.api.transactions.workspace import KeyCopy
+from dynamokv.records.intents import WriteIntent, intent_in
 from tests.documents import ROOT
 
 USERS = Scope().atomic("users", None, None)

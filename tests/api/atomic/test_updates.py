@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import dynamokv
-from dynamokv.api import turns
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic import updates as atomic_updates
+from dynamokv.api.plumbing import turns
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.atomic import Action
 from tests import waiting

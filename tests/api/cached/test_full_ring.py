@@ -4,7 +4,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.cached.claims import ResultClaim
-from dynamokv.api.replies import error_of, lacks_room
+from dynamokv.api.plumbing.replies import error_of, lacks_room
 from dynamokv.testing import Ring
 from dynamokv.wire.messages import NO_ROOM, Failed, FailedCode
 

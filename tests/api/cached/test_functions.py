@@ -19,7 +19,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.cached import breaker, lookup
-from dynamokv.api.sessions.connection import RingConnection
+from dynamokv.api.plumbing.sessions.connection import RingConnection
 from tests.support.handles import session_of
 from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until, until_async

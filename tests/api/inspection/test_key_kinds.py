@@ -5,14 +5,14 @@ from random import Random
 
 import pytest
 
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.inspection.census import census
 from dynamokv.api.inspection.partition_keys import WidthSearch
 from dynamokv.api.inspection.questions import Inquiry
-from dynamokv.api.internals import Internals
+from dynamokv.records.keys import name_of
 from dynamokv.runtime.inspection import stored
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.inspection import InspectTopic
-from dynamokv.wire.stored.keys import name_of
 
 pytestmark = pytest.mark.slow
 

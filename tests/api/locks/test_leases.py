@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from dynamokv import ClosedError, UsageError
+from dynamokv.records.keys import LEASE_BUCKET
 from dynamokv.testing import Ring, session
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import LEASE_BUCKET
 
 UNCERTAIN = m.Failed(0, m.FailedCode.INDETERMINATE, 2, 1, [], "")
 

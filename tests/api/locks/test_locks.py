@@ -18,8 +18,8 @@ import pytest
 import dynamokv
 from dynamokv import ClosedError, ForkedError, InvalidKey, JoinTimeout, UsageError
 from dynamokv.api.locks import holder, lease
+from dynamokv.records.keys import LEASE_BUCKET
 from dynamokv.runtime.threads.thread import ThreadFuture
-from dynamokv.wire.stored.keys import LEASE_BUCKET
 from tests import waiting
 from tests.support.ports import free_addresses
 
@@ -253,7 +253,9 @@ async def test_tasks_that_share_a_lock_take_turns(node, key):
 async def test_a_cancelled_acquire_leaves_nothing_held_though_the_handle_closes(
     node, key, rounds, monkeypatch
 ):
-    monkeypatch.setattr("dynamokv.api.sessions.scheduler.DRAIN_SECONDS", 5.0)  # outlasts a stall
+    monkeypatch.setattr(
+        "dynamokv.api.plumbing.sessions.scheduler.DRAIN_SECONDS", 5.0
+    )  # outlasts a stall
     async with dynamokv.DistributedKVStore([node.address]) as kv:
         lock = kv.lock(key, ttl=3600)
         task = asyncio.create_task(lock.acquire())

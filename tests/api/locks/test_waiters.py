@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from dynamokv.api.feeds.keys import WatchedKeys
+from dynamokv.api.plumbing.feeds.keys import WatchedKeys
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m

@@ -8,12 +8,12 @@ import pytest
 
 import dynamokv
 from dynamokv import Consistency, InvalidKey, KeyTooLarge, UsageError, limits, sort_key
-from dynamokv.api import listing
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.listings import listing
 from dynamokv.api.ordered.plain_bounds import warn_of_plain_bounds
+from dynamokv.records.key_kinds import COUNTERS, SEPARATOR, item_key
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.ranges import ListRange
-from dynamokv.wire.stored.key_kinds import COUNTERS, SEPARATOR, item_key
 from tests.api.shared_workers import sharing
 from tests.support.upgraded import founded_earlier
 

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 from typing import ClassVar
 
-from dynamokv.wire.stored.context import context_in
+from dynamokv.records.context import context_in
 from tests.nemesis.caller import FAILED
 from tests.nemesis.history import grouped
 from tests.nemesis.workloads.states import Writes, change

@@ -1,11 +1,11 @@
 """A backup sees no cleared value, but every commit."""
 
 from dynamokv.protocol.base.cleared import as_saved
+from dynamokv.records import record as records
+from dynamokv.records.intents import WriteIntent, intent_in
+from dynamokv.records.keys import atomic_name, row_key
+from dynamokv.records.registers import Register, latest
 from dynamokv.ring.record import ClearMark
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.intents import WriteIntent, intent_in
-from dynamokv.wire.stored.keys import atomic_name, row_key
-from dynamokv.wire.stored.registers import Register, latest
 
 NAME = atomic_name(b"cache", b"page")
 MARKS = [ClearMark(atomic_name(b"cache", b""), (), 7)]

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from dynamokv.protocol.base.unacknowledged import OVERDUE_SECONDS, UnacknowledgedWrites
+from dynamokv.records.keys import row_key
 from dynamokv.testing import Ring
-from dynamokv.wire.stored.keys import row_key
 from tests.protocol.far_ring import FarRing
 from tests.protocol.repair.anti_entropy.test_abroad import KEY, lag_of, lose_messages
 

@@ -10,13 +10,13 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS
 from dynamokv.protocol.replica.requests import SKIPPED_PER_ROW
+from dynamokv.records.keys import atomic_name, name_of, partition_of, partition_range, row_key
+from dynamokv.records.record import LONG_AGO_MS
+from dynamokv.records.registers import Register
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import ballot_of
 from dynamokv.wire.messages.pages import UNKNOWN, Content
-from dynamokv.wire.stored.keys import atomic_name, name_of, partition_of, partition_range, row_key
-from dynamokv.wire.stored.record import LONG_AGO_MS
-from dynamokv.wire.stored.registers import Register
 from tests.protocol.coordinator.test_scan import FIRST, NAMES, NEW, OLD, answered, ask, bare
 from tests.protocol.single_node import CLIENT, SingleNode, no_reply, only, reply, sent
 from tests.ring.records import ids, joint_with, owned_by, ring_record, with_all_voters

@@ -9,10 +9,10 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import common_owners, first_owner, group
+from dynamokv.records.keys import name_of
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import SingleNode, no_reply, of, reply, request_id, sent
 from tests.ring.records import newcomer, renewed
 

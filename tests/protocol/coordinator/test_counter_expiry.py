@@ -7,9 +7,9 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import EMPTY, join
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.counters import REST_MIN_MS, SentIncrement
+from dynamokv.records import record as records
+from dynamokv.records.counters import CounterParts
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.counters import CounterParts
 from tests.protocol.coordinator.test_counters import NAME, A, B, change, incr, reset, writer
 from tests.protocol.single_node import NOW, SingleNode, no_reply, reply, request_id, sent
 

@@ -11,13 +11,13 @@ from dynamokv.protocol.coordinator import new_versions
 from dynamokv.protocol.coordinator.counters import REST_MIN_MS, CounterWrite
 from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.protocol.overload.memory import put_grows
+from dynamokv.records import counters
+from dynamokv.records import record as records
+from dynamokv.records.counters import ASSIGN, DELETE, INCREMENT, CounterParts, Share
+from dynamokv.records.horizon_rules import collectable_at
+from dynamokv.records.key_kinds import COUNTERS
+from dynamokv.records.keys import name_of, partition_of, row_key
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import counters
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.counters import ASSIGN, DELETE, INCREMENT, CounterParts, Share
-from dynamokv.wire.stored.horizon_rules import collectable_at
-from dynamokv.wire.stored.key_kinds import COUNTERS
-from dynamokv.wire.stored.keys import name_of, partition_of, row_key
 from tests.protocol.replica.test_damaged_store import damaged
 from tests.protocol.single_node import ACTOR, NOW, SingleNode, failed, put_request, record, reply
 from tests.protocol.test_worker import Worker, sent

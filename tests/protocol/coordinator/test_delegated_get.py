@@ -3,9 +3,9 @@
 import pytest
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import name_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import (
     ELSE,
     NOW,

@@ -9,12 +9,12 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.sloppy_quorum import prefer_owners_until
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.ring.preference_list import fallback_order
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 from tests.protocol.single_node import (
     NAME,
     SingleNode,

@@ -14,12 +14,12 @@ from dynamokv.protocol.base.effects import Origin
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.records import record as records
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import record as records
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.single_node import (
     SingleNode,

@@ -6,12 +6,12 @@ import pytest
 
 from dynamokv.limits import ANSWER_LOST_SECONDS, RETURNED_PEER_SECONDS
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import record as records
+from dynamokv.records.context import open_token, token_of
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import open_token, token_of
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,

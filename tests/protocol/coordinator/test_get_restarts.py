@@ -7,10 +7,10 @@ from itertools import combinations_with_replacement
 
 import pytest
 
+from dynamokv.records import record as records
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import record as records
 from tests.protocol.single_node import (
     ELSE,
     NOW,

@@ -8,13 +8,13 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.fast_path.put import FastPut
 from dynamokv.protocol.replica.requests import grows
+from dynamokv.records import record as records
+from dynamokv.records.context import NOTHING_SEEN
+from dynamokv.records.keys import name_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, PutError
 from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES, Feature
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import NOTHING_SEEN
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.coordinator.test_put_reissue import ELSEWHERE, shown, siblings
 from tests.protocol.coordinator.test_sloppy_levels import Listed
 from tests.protocol.extensions.leases.leasing import Leasing

@@ -9,10 +9,10 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,

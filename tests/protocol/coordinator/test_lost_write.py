@@ -8,13 +8,13 @@ from dynamokv.causality.hlc import time_at
 from dynamokv.causality.vector_clock import FLOOR, Dot, KeyState, Version
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.worker import LostRequest
+from dynamokv.records import record as records
+from dynamokv.records.context import token_after, token_of
+from dynamokv.records.keys import BARRIER_BUCKET, partition_of
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import token_after, token_of
-from dynamokv.wire.stored.keys import BARRIER_BUCKET, partition_of
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.single_node import ACTOR, ELSE, of, put_request, record, reply
 from tests.protocol.test_worker import RING, A, B, Worker, sent

@@ -5,11 +5,11 @@ import pytest
 from dynamokv.protocol.coordinator import older_clients
 from dynamokv.protocol.coordinator.older_clients import DEAF_SECONDS, PROMPT_SECONDS
 from dynamokv.protocol.coordinator.scan import PAGES_MAX
+from dynamokv.records.key_kinds import COUNTERS, item_key
+from dynamokv.records.keys import name_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import ASKS_FEATURES, RELEASES, Feature
 from dynamokv.wire.messages.pages import Content
-from dynamokv.wire.stored.key_kinds import COUNTERS, item_key
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.coordinator.test_agreed_pages import agree, filled, write
 from tests.protocol.coordinator.test_scan import FIRST, answered, request, rows_of
 from tests.protocol.coordinator.test_undecided_rows import DELETED

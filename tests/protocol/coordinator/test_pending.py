@@ -13,11 +13,11 @@ from dynamokv.protocol.base.effects import Effect, Origin
 from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records.keys import partition_of
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, Message
-from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,

@@ -7,13 +7,13 @@ import pytest
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import record as records
+from dynamokv.records.context import open_token
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import open_token
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import (
     CLIENT,
     NOW,

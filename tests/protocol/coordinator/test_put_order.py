@@ -4,9 +4,9 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.batch import first_owner
+from dynamokv.records.context import NOTHING_SEEN
+from dynamokv.records.keys import name_of
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.context import NOTHING_SEEN
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_client import Asking
 from tests.protocol.single_node import put_request, sent
 

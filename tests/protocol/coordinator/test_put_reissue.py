@@ -7,11 +7,11 @@ import pytest
 
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import (
     ACTOR,
     CLIENT,

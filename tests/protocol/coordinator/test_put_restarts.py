@@ -9,13 +9,13 @@ from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.retries import PAUSE_SECONDS
+from dynamokv.records import record as records
+from dynamokv.records.keys import HINTS, name_of, partition_of, split_hint_row
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
 from dynamokv.wire.messages.read_leases import Invalidate
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import HINTS, name_of, partition_of, split_hint_row
 from tests.protocol.single_node import (
     ELSE,
     NOW,

@@ -8,12 +8,12 @@ from dynamokv import limits
 from dynamokv.causality.vector_clock import Dot, KeyState, join
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.new_versions import CONTEXT_ENTRIES_MAX
+from dynamokv.records import record as records
+from dynamokv.records.context import token_after, token_of
+from dynamokv.records.keys import name_of
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import PutError
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import token_after, token_of
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.cluster import disk_of, plain_cluster
 from tests.protocol.single_node import (
     ACTOR,

@@ -11,13 +11,13 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import ranges
 from dynamokv.protocol.replica.doubt import DoubtCause
+from dynamokv.records.key_kinds import item_key
+from dynamokv.records.keys import atomic_name, name_of, partition_of
+from dynamokv.records.registers import Register
 from dynamokv.testing import Ring
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.ranges import FetchRange, ListRange, RangeFetched, RangeListed
-from dynamokv.wire.stored.key_kinds import item_key
-from dynamokv.wire.stored.keys import atomic_name, name_of, partition_of
-from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.leases.leasing import TERM, holding
 from tests.protocol.single_node import ELSE, SingleNode, no_reply, only, reply, sent
 from tests.support.records import record

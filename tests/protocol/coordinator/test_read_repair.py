@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import (
     ELSE,
     NAME,

@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv import Consistency, Unavailable
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.coordinator.put_special_cases import PutOp
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.routing import route
 from dynamokv.protocol.extensions.leases.replies import is_nearer
 from dynamokv.testing import Ring

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from dynamokv.protocol.coordinator.request_drain import QUIET_POLLS
+from dynamokv.records.keys import atomic_name
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import AtomicRequest
-from dynamokv.wire.stored.keys import atomic_name
 from tests.protocol.extensions.paxos.requests import read
 from tests.protocol.single_node import (
     CLIENT,

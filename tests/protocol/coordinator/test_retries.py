@@ -8,13 +8,13 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
+from dynamokv.records.keys import partition_range
+from dynamokv.records.record import context_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored.keys import partition_range
-from dynamokv.wire.stored.record import context_of
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.extensions.paxos.requests import increment, read
 from tests.protocol.single_client import MEMBERS, RING, Asking

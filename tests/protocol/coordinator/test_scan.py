@@ -11,10 +11,10 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS, PAGES_MAX
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of, partition_of, partition_range, row_key
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of, partition_of, partition_range, row_key
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,

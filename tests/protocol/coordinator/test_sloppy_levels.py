@@ -7,15 +7,15 @@ from dynamokv.errors import StorageError, Unavailable
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator.new_versions import CONTEXT_ENTRIES_MAX
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
+from dynamokv.records.context import NOTHING_SEEN
 from dynamokv.ring.preference_list import preference_list
 from dynamokv.testing import Ring
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import NOTHING_SEEN
 from tests.protocol.single_client import Asking
 from tests.protocol.single_node import (
     CLIENT,

@@ -11,12 +11,12 @@ from dynamokv.causality.vector_clock import Context, Dot, KeyState, Version
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.replica.horizons import KeptOut, has_ended
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,

@@ -2,10 +2,10 @@
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.pages import Content
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name
 from tests.protocol.coordinator.test_agreed_pages import FIVE, filled, write
 from tests.protocol.coordinator.test_scan import FIRST, NEW, OLD, request, scanned
 from tests.protocol.single_node import SingleNode, failed, no_reply, only, reply, sent

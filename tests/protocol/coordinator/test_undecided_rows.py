@@ -3,9 +3,9 @@
 import pytest
 
 from dynamokv.protocol.coordinator.undecided_rows import marked
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, name_of, partition_of, partition_range
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, name_of, partition_of, partition_range
 from tests.protocol.coordinator.test_agreed_pages import END, X, agree, filled, write
 from tests.protocol.coordinator.test_scan import NEW, ask, bare
 from tests.protocol.single_node import SingleNode, reply, sent

@@ -3,13 +3,13 @@
 import pytest
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.context import NOTHING_SEEN
+from dynamokv.records.keys import BARRIER_BUCKET, atomic_name, name_of
 from dynamokv.runtime.waiting.line import POLL_SECONDS
 from dynamokv.testing import Ring
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.stored.context import NOTHING_SEEN
-from dynamokv.wire.stored.keys import BARRIER_BUCKET, atomic_name, name_of
 from tests.protocol.lined_node import LinedNode
 from tests.protocol.single_node import CLIENT, ELSE, NOW, failed, only, put_request, record, sent
 

@@ -10,13 +10,13 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.fast_path.atomic_read import FastAtomicRead
 from dynamokv.protocol.fast_path.atomic_write import FastAtomicWrite
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name, partition_of, partition_range
+from dynamokv.records.registers import latest
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, LeaseRequest
 from dynamokv.wire.messages.submissions import Submit
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, partition_of, partition_range
-from dynamokv.wire.stored.registers import latest
 from tests.protocol.extensions.paxos import requests
 from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, elsewhere
 from tests.protocol.fast_path.test_ordinary_keys import CLIENT, Twins

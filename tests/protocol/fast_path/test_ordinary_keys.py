@@ -13,10 +13,10 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import LOCAL, Effect
 from dynamokv.protocol.fast_path.get import FastGet
 from dynamokv.protocol.fast_path.put import FastPut
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.protocol.single_node import ELSE, NOW, SingleNode, get_request, of, put_request, record
 
 NAMES: Final = [name_of(b"", b"%d" % number) for number in range(3)]

@@ -11,14 +11,14 @@ import pytest
 from dynamokv.limits import UPKEEP_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.fast_path.submitted import OWN_DISK_SECONDS, FastSubmission
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name, partition_of
+from dynamokv.records.registers import latest
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Accept, AtomicBatch, Nack, decode_outcome, encode_call
 from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 from dynamokv.wire.messages.read_leases import DropCopies, LeaseRequest, PartialLeaseRequest
 from dynamokv.wire.messages.submissions import Submit, SubmittedAccept
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, partition_of
-from dynamokv.wire.stored.registers import latest
 from tests.protocol.extensions.paxos import requests
 from tests.protocol.single_node import SingleNode
 

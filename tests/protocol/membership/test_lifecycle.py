@@ -12,12 +12,12 @@ from dynamokv.limits import CLOCK_CEILING_STEP_MS, GOSSIP_SECONDS, UPKEEP_SECOND
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing.former_members import LINGER_SECONDS
 from dynamokv.protocol.replica.identity import Identity
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.types import ClusterId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import NAMES_LEVEL
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.cluster import disk_of
 from tests.protocol.joining import TICK, request, seeking
 from tests.protocol.membership.changing_ring import ChangingRing, record_of

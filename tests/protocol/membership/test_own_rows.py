@@ -6,13 +6,13 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.own_rows import RETRY_SECONDS
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.votes import RingAccept, RingAccepted, RingPrepare, RingPromise
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.fakes import Store
 from tests.protocol.single_node import ELSE, NOW, Bench, SingleNode, of, sent
 from tests.ring import rings

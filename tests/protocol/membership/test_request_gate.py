@@ -21,6 +21,7 @@ from dynamokv.protocol.membership.request_gate import (
     take_due,
 )
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records.keys import name_of, partition_of, row_key
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.process import Process
@@ -28,7 +29,6 @@ from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import NAMES_LEVEL
 from dynamokv.wire.messages.votes import RingPrepare
-from dynamokv.wire.stored.keys import name_of, partition_of, row_key
 from tests.protocol.membership.changing_ring import (
     SECONDS,
     ChangingRing,

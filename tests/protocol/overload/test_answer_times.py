@@ -9,9 +9,9 @@ from dynamokv.limits import HEDGE_BURST
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.overload.answer_times import LAG_SECONDS_MAX, SAMPLES
+from dynamokv.records.keys import name_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.single_client import MEMBERS, Asking
 from tests.protocol.single_node import (

@@ -7,6 +7,10 @@ from dynamokv.ports import Bound
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.protocol.overload.memory import any_grows, memory_full
+from dynamokv.records.intents import INTENT, Release
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name, row_key
+from dynamokv.records.registers import Register
+from dynamokv.records.set_values import SET_HEADER
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import (
     BALLOT_BYTES,
@@ -17,10 +21,6 @@ from dynamokv.wire.messages.atomic import (
     encode_call,
     increment,
 )
-from dynamokv.wire.stored.intents import INTENT, Release
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, row_key
-from dynamokv.wire.stored.registers import Register
-from dynamokv.wire.stored.set_values import SET_HEADER
 from tests.protocol.extensions.paxos.requests import commit, hold, release
 from tests.protocol.repair.range_transfer.copying import NEW, Copying
 from tests.protocol.single_node import (

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from dynamokv.ports import Range
 from dynamokv.protocol.replica.damage import DamagedPartitions
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.keys import row_key
+from dynamokv.records import keys as row_keys
+from dynamokv.records.keys import row_key
 from tests.protocol.fakes import Store
 
 A, B, C, D = (row_key(3, bytes([name])) for name in b"abcd")

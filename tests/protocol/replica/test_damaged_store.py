@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from dynamokv.errors import CorruptionError
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import record as records
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
 from tests.protocol.fakes import Store
 from tests.protocol.single_node import ACTOR, ELSE, NOW, SingleNode, record, reply, request_id, sent
 

@@ -5,8 +5,8 @@ import pytest
 from dynamokv import limits
 from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import IDENTITY_ROW
 from dynamokv.testing import Ring
-from dynamokv.wire.stored.keys import IDENTITY_ROW
 from tests.protocol.single_node import NOW, SingleNode, of
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.doubt import DoubtCause
-from dynamokv.wire.stored.keys import partition_of
+from dynamokv.records.keys import partition_of
 from tests.protocol.single_node import SingleNode
 
 EVENTS = {

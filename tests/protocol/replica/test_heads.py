@@ -8,12 +8,12 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.anti_entropy.exchange import PartitionReader
 from dynamokv.protocol.replica import saved_trees
 from dynamokv.protocol.replica.requests import read_rows
+from dynamokv.records import record as records
+from dynamokv.records.context import NOTHING_SEEN
+from dynamokv.records.keys import END_OF_DATA, atomic_name, name_of, partition_of
+from dynamokv.records.registers import Register
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import NOTHING_SEEN
-from dynamokv.wire.stored.keys import END_OF_DATA, atomic_name, name_of, partition_of
-from dynamokv.wire.stored.registers import Register
 from tests.protocol.fakes import Disk, Store
 from tests.protocol.single_node import ELSE, NOW, OTHER, SingleNode, only, record, reply, sent
 from tests.support.records import record as record_of

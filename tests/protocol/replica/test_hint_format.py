@@ -2,8 +2,8 @@
 
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import hint_row
+from dynamokv.records import record as records
+from dynamokv.records.keys import hint_row
 from tests.documents import ROOT
 
 

@@ -21,12 +21,12 @@ from dynamokv.protocol.replica.hint_store import (
     HintStore,
     StoredHint,
 )
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
+from dynamokv.records.keys import hint_row, name_of, row_key
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import SECOND, Schedule
 from dynamokv.types import NodeId
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import hint_row, name_of, row_key
 from tests.protocol.single_node import ELSE, NOW, OTHER, record
 from tests.ring.rings import node_id
 

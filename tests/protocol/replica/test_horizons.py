@@ -10,9 +10,9 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records import keys as row_keys
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.fakes import Store
 from tests.protocol.repair.tombstone_gc.collecting_members import NOW
 from tests.protocol.single_node import (

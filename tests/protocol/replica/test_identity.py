@@ -11,13 +11,13 @@ import pytest
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.protocol.replica.identity import Identity, next_identity
+from dynamokv.records import keys as row_keys
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_loss import Kill, Loss, PowerCut
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire import codec
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.extensions.paxos import requests as atomic
 from tests.protocol.single_node import ACTOR, NOW

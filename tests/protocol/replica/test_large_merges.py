@@ -7,9 +7,9 @@ import pytest
 from dynamokv.causality.vector_clock import EMPTY, Dot, Version, update
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.replica import requests
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, name_of
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, name_of
 from tests.protocol.fakes import Store
 from tests.protocol.replica.test_heads import LARGE, VALUE, CuttingDisk
 from tests.protocol.single_node import ELSE, NOW, OTHER, SingleNode, of, only, put_request, record

@@ -13,6 +13,9 @@ from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.replica import requests as replica
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.testing import Ring
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.cluster import Cluster
@@ -21,9 +24,6 @@ from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import RefusedReason
 from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import (
     ACTOR,
     ELSE,

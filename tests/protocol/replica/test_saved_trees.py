@@ -17,14 +17,14 @@ from dynamokv.protocol.replica import saved_trees, tree_journal
 from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS, KeySpan
 from dynamokv.protocol.replica.saved_trees import SavedTrees
 from dynamokv.protocol.replica.trees import MerkleTrees
+from dynamokv.records import keys as row_keys
+from dynamokv.records.horizon_rules import collectable_at
+from dynamokv.records.keys import IDENTITY_ROW, TREE_SEAL_ROW, partition_range, tree_row
 from dynamokv.ring.record import RingRecord
 from dynamokv.runtime.commits.store_tasks import StoreTasks
 from dynamokv.testing.disk_loss import PowerCut
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.horizon_rules import collectable_at
-from dynamokv.wire.stored.keys import IDENTITY_ROW, TREE_SEAL_ROW, partition_range, tree_row
 from tests.protocol.fakes import Disk, Store
 from tests.protocol.repair.tombstone_gc import test_sweeper as swept
 from tests.protocol.repair.tombstone_gc.collecting_members import NOW, X

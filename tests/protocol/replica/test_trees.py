@@ -13,15 +13,15 @@ from dynamokv.errors import CorruptionError
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.replica.trees import QUEUED_MAX, MerkleTrees, PartitionTree
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of, row_key
+from dynamokv.records.record import encode, is_passing
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of, row_key
-from dynamokv.wire.stored.record import encode, is_passing
 from tests.protocol.fakes import Store
 from tests.protocol.single_node import ELSE, NOW, record
 from tests.ring.records import ring_record

@@ -9,6 +9,9 @@ import pytest
 
 from dynamokv.ports import Bound
 from dynamokv.protocol.coordinator.batch import first_owner
+from dynamokv.records.context import NOTHING_SEEN
+from dynamokv.records.counters import DELETE, INCREMENT, encode_amount
+from dynamokv.records.keys import atomic_name, name_of
 from dynamokv.runtime.calls import batcher as batching
 from dynamokv.runtime.calls.batcher import CALLS_MAX, Batcher
 from dynamokv.types import Consistency
@@ -24,9 +27,6 @@ from dynamokv.wire.messages.atomic import (
     encode_outcome,
 )
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored.context import NOTHING_SEEN
-from dynamokv.wire.stored.counters import DELETE, INCREMENT, encode_amount
-from dynamokv.wire.stored.keys import atomic_name, name_of
 from tests.protocol.extensions.paxos.requests import delete, increment, read
 from tests.protocol.single_node import SingleNode, get_request, put_request
 

@@ -11,6 +11,8 @@ import pytest
 from dynamokv import limits
 from dynamokv.limits import KiB, MiB
 from dynamokv.protocol.base.process_state import Settings
+from dynamokv.records.context import NOTHING_SEEN
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name
 from dynamokv.runtime.calls.call_queue import CallQueue
 from dynamokv.runtime.startup.client import client_core
 from dynamokv.testing.simulation.clocks import NodeClock
@@ -19,8 +21,6 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import ANY_VERSION, WRITE, AtomicRequest
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored.context import NOTHING_SEEN
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name
 
 AT_ONCE = 3
 NUMBERS = count()

@@ -6,12 +6,12 @@ from random import Random
 import pytest
 
 from dynamokv import ClosedError, limits
+from dynamokv.records.keys import atomic_name
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.calls.write_order import CANCELLED_SECONDS, WRITES_MAX
 from dynamokv.testing.simulation.process import SimulatedTimer
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.stored.keys import atomic_name
 from tests.protocol.extensions.paxos.requests import delete, increment
 from tests.protocol.single_node import SingleNode
 

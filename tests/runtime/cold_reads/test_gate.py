@@ -6,13 +6,13 @@ from types import SimpleNamespace
 import pytest
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import BARRIER_BUCKET, atomic_name, name_of
 from dynamokv.runtime.cold_reads import gate
 from dynamokv.runtime.waiting import line, needs
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic, marks
-from dynamokv.wire.stored.keys import BARRIER_BUCKET, atomic_name, name_of
 from tests.protocol.cold import ColdStore, make_disks_cold
 
 A, B, C = (name_of(b"", key) for key in (b"a", b"b", b"c"))

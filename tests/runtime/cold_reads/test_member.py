@@ -10,7 +10,7 @@ from itertools import cycle
 import pytest
 
 import dynamokv
-from dynamokv.api.sessions.connection import POLLS_MAX
+from dynamokv.api.plumbing.sessions.connection import POLLS_MAX
 from dynamokv.runtime.cold_reads import read_pool
 from dynamokv.util import libc
 from dynamokv.util.busy_poll import busy_poll

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import pytest
 
 from dynamokv.limits import MiB
+from dynamokv.records.keys import atomic_name, row_key
 from dynamokv.runtime.commits import images as module
 from dynamokv.runtime.commits.images import PAGE_SECONDS, Images
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import BoundedMemoryEngine, MemoryEngine
 from dynamokv.wire.messages.snapshots import SnapshotLoss
-from dynamokv.wire.stored.keys import atomic_name, row_key
 from tests.waiting import until
 
 

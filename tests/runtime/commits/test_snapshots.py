@@ -6,9 +6,11 @@ from unittest.mock import Mock
 import pytest
 
 import dynamokv
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.cli.status_summary import summary
 from dynamokv.errors import DiskFull, StorageError
+from dynamokv.records.keys import END_OF_DATA, END_OF_IMAGES, IMAGES, partition_range, split_name
+from dynamokv.records.registers import latest
 from dynamokv.runtime.commits import snapshots
 from dynamokv.runtime.commits.snapshots import OPEN_MAX
 from dynamokv.testing import Ring
@@ -16,14 +18,6 @@ from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.snapshots import IDLE_SECONDS, SnapshotRequest
 from dynamokv.wire.messages.snapshots import SnapshotLoss as Loss
 from dynamokv.wire.messages.snapshots import SnapshotStep as Step
-from dynamokv.wire.stored.keys import (
-    END_OF_DATA,
-    END_OF_IMAGES,
-    IMAGES,
-    partition_range,
-    split_name,
-)
-from dynamokv.wire.stored.registers import latest
 from tests.support.handles import runtime_of
 from tests.waiting import until
 

@@ -15,12 +15,12 @@ import pytest
 
 from dynamokv import NodeConfig, StorageError
 from dynamokv.cli import main
+from dynamokv.records.keys import IDENTITY_ROW
 from dynamokv.runtime.engines import ownership
 from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.startup.set_aside import prepare_replacement, set_aside
 from dynamokv.storage.engine_mark import read_mark
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.wire.stored.keys import IDENTITY_ROW
 from examples.sqlite_engine import SQLiteEngine
 from tests.runtime.engines.custom import FileEngine, ZipEngine, balance, fill, member
 

@@ -19,8 +19,8 @@ from dynamokv import limits
 from dynamokv.errors import ClosedDuringWrite, ClosedError, Indeterminate, RateLimited
 from dynamokv.protocol.overload.hedging import Hedging
 from dynamokv.transport import lines, zeromq
-from tests.api.sessions.test_interrupts import interrupt_at_call
-from tests.api.sessions.test_reentry import interrupted
+from tests.api.plumbing.sessions.test_interrupts import interrupt_at_call
+from tests.api.plumbing.sessions.test_reentry import interrupted
 from tests.api.test_secrets import secret_file
 from tests.support.handles import runtime_of
 from tests.support.lines import (

@@ -12,7 +12,7 @@ import anyio
 import pytest
 
 import dynamokv
-from dynamokv.api.sessions.connection import HITS_IN_A_ROW
+from dynamokv.api.plumbing.sessions.connection import HITS_IN_A_ROW
 from dynamokv.limits import CALLS_AT_ONCE
 from dynamokv.runtime.process import long_rounds
 from dynamokv.util.logs import get_logger

@@ -22,6 +22,7 @@ from dynamokv.errors import (
 )
 from dynamokv.ports import Row, StorageEngine
 from dynamokv.protocol.replica.identity import Identity
+from dynamokv.records import keys as row_keys
 from dynamokv.runtime.process import readiness
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.startup.client import open_client
@@ -30,7 +31,6 @@ from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
 from tests.waiting import pass_time, threads_from_now, until_async
 
 UNUSED = "127.0.0.1:1"

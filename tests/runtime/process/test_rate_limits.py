@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name, name_of
 from dynamokv.runtime.process.rate_limits import RateLimits
 from dynamokv.types import Consistency, RateLimit
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import ANY_VERSION, encode_call
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of
 from tests.protocol.extensions.paxos.requests import delete, write
 from tests.runtime.fake_executor import PEER, ROUTE, Core
 

@@ -15,7 +15,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.atomic.calls import content_here
-from dynamokv.api.sessions.connection import HITS_IN_A_ROW, QUIET_RUNS_MAX
+from dynamokv.api.plumbing.sessions.connection import HITS_IN_A_ROW, QUIET_RUNS_MAX
 from dynamokv.runtime.read_table import files
 from dynamokv.runtime.read_table.table import shown_clock
 from dynamokv.runtime.shared import table_link

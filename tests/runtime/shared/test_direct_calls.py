@@ -13,7 +13,7 @@ from contextlib import contextmanager
 import pytest
 
 import dynamokv
-from dynamokv.protocol.coordinator.put_special_cases import PutOp
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.runtime.shared import direct_server, pool, unix_stream
 from dynamokv.wire import messages as m
 from tests.api.shared_workers import sharing, sockets_of

@@ -11,9 +11,9 @@ from contextlib import contextmanager
 import pytest
 
 import dynamokv
-from dynamokv.api.background import BackgroundAsyncNode
+from dynamokv.api.for_adapters.background import BackgroundAsyncNode
 from dynamokv.protocol.membership.agreeing.changes import Changes
-from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
 from tests.support.half_joins import HALF_WAY, await_alone, await_owners, join_half_way, owners
 from tests.support.small_rings import small_environment
 from tests.waiting import until_async

@@ -11,6 +11,7 @@ import pytest
 from dynamokv.errors import CorruptionError, StorageError
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.records.keys import IDENTITY_ROW, name_of
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.startup.boot import remembered
 from dynamokv.testing.disk import SimulatedDisk
@@ -18,7 +19,6 @@ from dynamokv.testing.disk_faults import READS, Fault
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import IDENTITY_ROW, name_of
 from tests.runtime.fake_executor import PEER, TOPOLOGY, Core, FakeExecutor
 from tests.storage.lsm.stores import open_store
 

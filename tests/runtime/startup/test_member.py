@@ -13,6 +13,7 @@ import pytest
 
 import dynamokv
 from dynamokv.config import NodeConfig
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode, encode
 from dynamokv.runtime.process.member import MemberRuntime
@@ -21,7 +22,6 @@ from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
-from dynamokv.wire.stored import keys as row_keys
 from tests.support.ports import free_addresses
 from tests.waiting import until_async
 

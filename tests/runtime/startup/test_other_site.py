@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 import dynamokv
-from dynamokv.api.host import member_of_host
+from dynamokv.api.for_adapters.host import member_of_host
 from dynamokv.cli import main
 from dynamokv.runtime.startup import other_site
 from dynamokv.runtime.system.directory_guard import DirectoryGuard

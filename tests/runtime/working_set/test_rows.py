@@ -9,9 +9,9 @@ from dynamokv.errors import CorruptionError
 from dynamokv.limits import MiB
 from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Write
+from dynamokv.records.keys import END_OF_HINTS, HINTS, IDENTITY_ROW, hint_row
 from dynamokv.runtime.commits.store_tasks import StoreTasks
 from dynamokv.runtime.working_set import fetches, ranges, rows
-from dynamokv.wire.stored.keys import END_OF_HINTS, HINTS, IDENTITY_ROW, hint_row
 from tests.protocol.cold import ColdStore
 
 KEYS = [b"\0\0\1%02d" % it for it in range(20)]

@@ -16,9 +16,9 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from dynamokv.api.calls import Call, Lookups, Scope
+from dynamokv.api.plumbing.calls import Call, Lookups, Scope
+from dynamokv.api.plumbing.sessions.scheduler import Task
 from dynamokv.api.scopes import keeping_indexes
-from dynamokv.api.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError
 from dynamokv.testing.session import LockedCluster
 from dynamokv.testing.simulation.clocks import START_MS

@@ -14,8 +14,8 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Any
 
-from dynamokv.api import waiting
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing import drivers
 from dynamokv.testing.handles import SimulatedClient
 from tests.simulation.campaign.tasks import TaskSession
 
@@ -40,7 +40,7 @@ class BlockingClient(SimulatedClient):
         try:
             while (call := self._calls.get()) is not None:
                 try:
-                    self._outcomes.put(await waiting.run_async(self.session, call))
+                    self._outcomes.put(await drivers.run_async(self.session, call))
                 except Exception as error:
                     self._outcomes.put(error)
         finally:

@@ -11,16 +11,16 @@ from typing import Final
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
-from dynamokv.protocol.coordinator.put_special_cases import PutOp
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.membership.request_gate import version_of
+from dynamokv.records import record as records
+from dynamokv.records.keys import HINTS, is_data_row, partition_of
 from dynamokv.ring.record import MovePhase, RingRecord
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import ClusterId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import BEFORE_THE_RING
 from dynamokv.wire.messages.loans import LoanGranted
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import HINTS, is_data_row, partition_of
 from tests.simulation.campaign.inspection import NEW_PLACE, hints_of
 
 SEEDS_ENOUGH: Final = 1_000

@@ -18,12 +18,12 @@ from itertools import product
 from typing import NamedTuple
 
 from dynamokv.causality.vector_clock import FLOOR, covers
+from dynamokv.records import record as records
+from dynamokv.records.context import SEAL_BYTES, own_dot, token_of
+from dynamokv.records.keys import ROW_PREFIX_BYTES
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import LOCAL_MAJORITIES, SLOPPY, Consistency, NodeId, replicas_needed
 from dynamokv.wire.messages import GetDone, PutDone, PutRequest
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import SEAL_BYTES, own_dot, token_of
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.key_history import KeyHistory, Minted, Seen
 

@@ -16,14 +16,14 @@ from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
+from dynamokv.records.record import size_of, without_values
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.record import size_of, without_values
 
 T = TypeVar("T")
 

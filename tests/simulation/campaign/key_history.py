@@ -17,10 +17,10 @@ from operator import or_
 from typing import NamedTuple
 
 from dynamokv.causality.vector_clock import FLOOR, Context, Dot, Version
+from dynamokv.records import evictable
+from dynamokv.records import record as records
+from dynamokv.records.context import DOT_BYTES, SEAL_BYTES, own_dot
 from dynamokv.types import Actor, NodeId
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import DOT_BYTES, SEAL_BYTES, own_dot
 
 _TOKEN_HEAD = 1 + SEAL_BYTES
 

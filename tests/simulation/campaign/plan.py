@@ -16,9 +16,9 @@ from typing import Any, Final
 
 from dynamokv.limits import RANGE_ROWS_MAX, SCAN_PAGE_ITEMS, MiB
 from dynamokv.protocol.coordinator.counters import REST_MAX_MS, REST_MIN_MS
+from dynamokv.records.record import SHORT_ENTRIES
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.types import Durability
-from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
 

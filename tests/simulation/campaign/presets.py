@@ -8,10 +8,10 @@ from random import Random
 from typing import Any, Final
 
 from dynamokv.limits import RANGE_ROWS_MAX, SCAN_PAGE_ITEMS, KiB, MiB
+from dynamokv.records.record import SHORT_ENTRIES
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
 from dynamokv.version import ROLLBACK_RELEASES
-from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.simulation.campaign import coverage, pairs, stalls, upgrades
 from tests.simulation.campaign.applications import (
     APPLICATIONS,

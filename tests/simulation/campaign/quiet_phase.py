@@ -11,11 +11,11 @@ from random import Random
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from dynamokv.protocol.membership.failure_detector.reachability import FULL_SECONDS
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
-from dynamokv.wire.stored.keys import name_of
 from tests.simulation.campaign.detector_checks import doubts, verdicts_of
 from tests.simulation.campaign.inspection import hints_of
 

@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING, Final
 
 from dynamokv.limits import KiB
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.ring_changes import TEND_SECONDS, VOLUME_BYTES
 

@@ -28,11 +28,11 @@ from dynamokv.limits import EXCHANGE_ROUND_SECONDS
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.coordinator import counters, new_versions
 from dynamokv.protocol.node import MemberNode
+from dynamokv.records import record as records
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
-from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.checkers import all_checkers
 from tests.simulation.campaign.checkers.changes import ChangeChecks
 from tests.simulation.campaign.checkers.copies import CopyChecks
@@ -98,9 +98,9 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
         patch("dynamokv.storage.lsm.space.SAMPLED_BYTES_MIN", 1),  # below any bound of a run
         patch("dynamokv.util.gil.urandom", Random(f"{plan.seed} ids").randbytes),
         patch("dynamokv.api.ordered.plain_bounds._done", set()),  # no run knows of earlier ones
-        patch("dynamokv.api.turns.ForTurn", VirtualForTurn),
-        patch("dynamokv.api.atomic.index_builds.STEP_ITEMS", plan.scan_page_items),
-        patch("dynamokv.api.atomic.index_checkpoints.PATIENCE_MS", 400),  # so builders overlap
+        patch("dynamokv.api.plumbing.turns.ForTurn", VirtualForTurn),
+        patch("dynamokv.api.indexes.index_builds.STEP_ITEMS", plan.scan_page_items),
+        patch("dynamokv.api.indexes.index_checkpoints.PATIENCE_MS", 400),  # so builders overlap
         patch.multiple(counters, REST_MIN_MS=shortest_ms, REST_MAX_MS=longest_ms),
         run.world.at_exit,
     ):

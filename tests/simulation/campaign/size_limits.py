@@ -15,6 +15,7 @@ from typing import Final
 
 from dynamokv.protocol.base.effects import After
 from dynamokv.protocol.extensions.eviction.candidates import is_evictable
+from dynamokv.records.intents import is_hold_without_growth
 from dynamokv.runtime.startup.opening import _is_bookkeeping
 from dynamokv.storage.lsm.compaction.background_jobs import SYNC_SECONDS
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -23,7 +24,6 @@ from dynamokv.storage.lsm.space import Room
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
-from dynamokv.wire.stored.intents import is_hold_without_growth
 
 HEADROOM_SHARE: Final = 1 / 2
 

@@ -11,11 +11,11 @@ from dynamokv.cli import rescue
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row, StorageEngine
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
+from dynamokv.records import keys as row_keys
 from dynamokv.testing.disk_loss import Kill
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.stored import keys as row_keys
 from tests.simulation.campaign.inspection import looked
 
 T = TypeVar("T")

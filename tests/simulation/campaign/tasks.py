@@ -11,14 +11,14 @@ from math import inf
 from types import coroutine
 from typing import Final
 
-from dynamokv.api.sessions.access import Access
-from dynamokv.api.sessions.scheduler import Task
-from dynamokv.api.sessions.turnstile import Turnstile
-from dynamokv.api.waiting import Wait
+from dynamokv.api.plumbing.drivers import Wait
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.scheduler import Task
+from dynamokv.api.plumbing.sessions.turnstile import Turnstile
+from dynamokv.records.key_kinds import COUNTERS
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing.handles import AsyncSimulatedClient
 from dynamokv.testing.session import SimulatedScheduler
-from dynamokv.wire.stored.key_kinds import COUNTERS
 
 POLL_SECONDS: Final = 0.005
 

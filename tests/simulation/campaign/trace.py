@@ -12,6 +12,9 @@ from dynamokv.causality.vector_clock import Context, Version
 from dynamokv.merkle.messages import Answer, Question
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
+from dynamokv.records import registers
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_codec import decode
 from dynamokv.testing.simulation.process import Process
@@ -24,9 +27,6 @@ from dynamokv.wire.messages.polls import Feed
 from dynamokv.wire.messages.probes import PROBES
 from dynamokv.wire.messages.regions import Relay
 from dynamokv.wire.messages.submissions import Submit
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored import registers
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play

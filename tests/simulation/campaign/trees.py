@@ -15,9 +15,9 @@ from dynamokv.merkle.tree import Tree
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol.replica import saved_trees, tree_journal
 from dynamokv.protocol.replica.trees import PartitionTree
+from dynamokv.records import keys as row_keys
+from dynamokv.records.horizon_rules import collectable_at
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.horizon_rules import collectable_at
 from tests.simulation.campaign.inspection import looked
 
 

@@ -15,14 +15,14 @@ from random import Random
 from typing import TYPE_CHECKING, Final
 
 from dynamokv.protocol.coordinator.batch import group
+from dynamokv.records import evictable
+from dynamokv.records import record as records
+from dynamokv.records.context import NOTHING_SEEN, token_of
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import SLOPPY, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import NOTHING_SEEN, token_of
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.simulation.campaign.client_operations import ClientOperations
 from tests.simulation.campaign.history import Asked, History, Read
 from tests.simulation.campaign.inspection import kept, stored

@@ -20,21 +20,21 @@ from dynamokv.ports import Row
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.coordinator.operation import FastOperation, PendingOperation
-from dynamokv.protocol.coordinator.put_special_cases import PutOp
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.relay import RELAYS
 from dynamokv.protocol.extensions.eviction.removal import FreeOp
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
+from dynamokv.records import record as records
+from dynamokv.records.context import own_dot
+from dynamokv.records.counters import is_counter_row
+from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_row, is_data_row, partition_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.messages.regions import write_of
 from dynamokv.wire.messages.submissions import SubmittedAccept
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import own_dot
-from dynamokv.wire.stored.counters import is_counter_row
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_row, is_data_row, partition_of
 from tests.simulation.campaign.faults.clock import WRONG_MS_MAX
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import History, Removal

@@ -9,8 +9,8 @@ from typing import Final
 
 from dynamokv.cli.data_files import _abandon
 from dynamokv.errors import CorruptionError
+from dynamokv.records.keys import partition_range
 from dynamokv.testing import Ring
-from dynamokv.wire.stored.keys import partition_range
 
 PARTITIONS: Final = 4
 

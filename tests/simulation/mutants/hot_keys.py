@@ -4,7 +4,7 @@ from tests.simulation.mutants.patch import Edit, Mutant
 
 _SPLIT = "dynamokv.runtime.calls.shared_put:SharedPut.split"
 _COORDINATOR = "dynamokv.protocol.coordinator"
-_REISSUE = f"{_COORDINATOR}.put_special_cases:PutOp._reissue"
+_REISSUE = f"{_COORDINATOR}.put:PutOp._reissue"
 
 _EDITS = {
     "a replaced put gets the context of the later one": Edit(

@@ -3,7 +3,7 @@
 from tests.simulation.mutants.patch import Edit, Mutant
 
 _PAXOS = "dynamokv.protocol.extensions.paxos."
-_API = "dynamokv.api.atomic."
+_API = "dynamokv.api.indexes."
 _SCHEDULE = "simulation/schedules/test_indexes.py::test_a_"
 
 INDEXES = (

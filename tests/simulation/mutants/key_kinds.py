@@ -123,7 +123,7 @@ KEY_KINDS: Final = (
     Mutant(
         "an increment keeps the expiry of a stale copy",
         Edit(
-            "dynamokv.protocol.coordinator.put_special_cases:PutOp._reply",
+            "dynamokv.protocol.coordinator.put:PutOp._reply",
             "self.writes.counters",
             "False",
         ),
@@ -131,12 +131,12 @@ KEY_KINDS: Final = (
     ),
     Mutant(
         "a base from before a reset counts",
-        Edit("dynamokv.wire.stored.counters:CounterParts.sums", " if base.cut >= self.cut", ""),
+        Edit("dynamokv.records.counters:CounterParts.sums", " if base.cut >= self.cut", ""),
         "protocol/coordinator/test_counters.py::test_a_concurrent_fold_does_not_undo_a_reset",
     ),
     Mutant(
         "a share brings back what was reset",
-        Edit("dynamokv.wire.stored.counters:CounterParts.sums", " - self.offset_of(it)", ""),
+        Edit("dynamokv.records.counters:CounterParts.sums", " - self.offset_of(it)", ""),
         "ordered",
     ),
 )

@@ -24,13 +24,13 @@ LOST_WRITES = (
     Mutant(
         "the newer record wins",
         Edit(
-            "dynamokv.wire.stored.record:join_checked",
+            "dynamokv.records.record:join_checked",
             "if ahead != behind and not _may_differ_in_expiry(held, incoming):\n"
             "        return held if ahead else incoming",
             "if True:\n        newer = max(theirs.values()) > max(ours.values())\n"
             "        return incoming if newer else held",
         ),
-        "wire/stored/test_record.py::test_states_with_one_context_and_other_versions",
+        "records/test_record.py::test_states_with_one_context_and_other_versions",
     ),
     Mutant(
         "a receipt covers the siblings",
@@ -144,7 +144,7 @@ LOST_WRITES = (
     Mutant(
         "a coordinator ignores what owners show",
         Edit(
-            "dynamokv.protocol.coordinator.put_special_cases:PutOp._reply",
+            "dynamokv.protocol.coordinator.put:PutOp._reply",
             "if self.writes.missed and",
             "if False and",
         ),
@@ -282,21 +282,21 @@ LOST_WRITES = (
     Mutant(
         "one source is enough",
         Edit(
-            "dynamokv.protocol.repair.range_transfer.copies:PartitionCopies._is_proved",
+            "dynamokv.protocol.repair.range_transfer.incoming_partitions:PartitionCopies._is_proved",
             "have_all_writes(ring.record, ring.owners[partition], sources)",
             "bool(sources)",
         ),
-        "protocol/repair/range_transfer/test_copies.py::"
+        "protocol/repair/range_transfer/test_incoming_partitions.py::"
         "test_a_joint_copy_needs_owners_that_every_quorum_meets",
     ),
     Mutant(
         "a copy is reported before it is durable",
         Edit(
-            "dynamokv.protocol.repair.range_transfer.copies:PartitionCopies._report_done",
+            "dynamokv.protocol.repair.range_transfer.incoming_partitions:PartitionCopies._report_done",
             "[e.Write(e.NO_ROWS, e.CopiesStored(done), None, synced=True)]",
             "self.on_stored(e.CopiesStored(done))",
         ),
-        "protocol/repair/range_transfer/test_copies.py::test_a_copy_is_reported_when_it_is_on_the_disk",
+        "protocol/repair/range_transfer/test_incoming_partitions.py::test_a_copy_is_reported_when_it_is_on_the_disk",
     ),
     Mutant(
         "a move settles without a new owner",
@@ -410,11 +410,11 @@ LOST_WRITES = (
     Mutant(
         "values go like tombstones",
         Edit(
-            "dynamokv.wire.stored.horizon_rules:collectable_at",
+            "dynamokv.records.horizon_rules:collectable_at",
             "if not records.is_passing(record):",
             "if not record:",
         ),
-        "wire/stored/test_horizon_rules.py::test_a_value_stays",
+        "records/test_horizon_rules.py::test_a_value_stays",
     ),
     Mutant(
         "rounds wait for nobody",

@@ -23,12 +23,16 @@ PROMISES = (
     ),
     Mutant(
         "a put that was stored is called refused",
-        Edit("dynamokv.protocol.coordinator.put:QuorumPut._give_up", "INDETERMINATE", "OVERLOADED"),
+        Edit(
+            "dynamokv.protocol.coordinator.quorum_put:QuorumPut._give_up",
+            "INDETERMINATE",
+            "OVERLOADED",
+        ),
         _DURABILITY + "a_refused_write_never_takes_effect",
     ),
     Mutant(
         "a backup trusts the copy of its own member",
-        Edit("dynamokv.backup.ring_rows:RingRows._plain", "Consistency.QUORUM", "Consistency.ONE"),
+        Edit("dynamokv.bulk.ring_rows:RingRows._plain", "Consistency.QUORUM", "Consistency.ONE"),
         _DURABILITY + "a_backup_has_the_writes_that_its_own_member_has_missed",
     ),
     Mutant(
@@ -57,7 +61,7 @@ PROMISES = (
     ),
     Mutant(
         "a local copy outlives its value",
-        Edit("dynamokv.api.copies.copy:CopyState.value", ">= self._expires_ms", "< 0"),
+        Edit("dynamokv.api.max_stale.copy:CopyState.value", ">= self._expires_ms", "< 0"),
         _EXPIRY + "every_reader_sees_a_value_until_its_ttl_and_no_longer",
     ),
     Mutant(
@@ -71,17 +75,21 @@ PROMISES = (
     ),
     Mutant(
         "a restore prolongs an atomic key",
-        Edit("dynamokv.backup.ring_writes:_write_key", "max(1, ", "max(1, 2000 + "),
+        Edit("dynamokv.bulk.ring_writes:_write_key", "max(1, ", "max(1, 2000 + "),
         _EXPIRY + "restarts_moves_and_restores_keep_the_time_of_an_expiry",
     ),
     Mutant(
         "an entry has no margin for another clock",
-        Edit("dynamokv.api.atomic.indexes:IndexEntries.pointer_to", "ttl_ms + MARGIN_MS", "ttl_ms"),
+        Edit(
+            "dynamokv.api.indexes.index_entries:IndexEntries.pointer_to",
+            "ttl_ms + MARGIN_MS",
+            "ttl_ms",
+        ),
         _EXPIRY + "an_index_has_an_item_for_as_long_as_it_lives",
     ),
     Mutant(
         "an entry is held before its item",
-        Edit("dynamokv.api.atomic.commit:Commit.run", "writes[it].ttl_ms and", "False and"),
+        Edit("dynamokv.api.transactions.commit:Commit.run", "writes[it].ttl_ms and", "False and"),
         _EXPIRY + "an_index_has_an_item_whose_commit_was_slow",
     ),
     Mutant(

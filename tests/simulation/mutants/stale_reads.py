@@ -23,7 +23,7 @@ STALE_READS = (
     Mutant(
         "a verdict makes the quorum smaller",
         Edit(
-            "dynamokv.protocol.coordinator.put:QuorumPut._choose_replicas",
+            "dynamokv.protocol.coordinator.quorum_put:QuorumPut._choose_replicas",
             "quorum_of(state, level, *self.owner_sets)",
             "quorum_of(state, level, *[tuple(o for o in owners if o not in state.peers.slow) for "
             "owners in self.owner_sets])",
@@ -106,7 +106,9 @@ STALE_READS = (
     Mutant(
         "a put waits for no holder",
         Edit(
-            "dynamokv.protocol.coordinator.put:QuorumPut._acknowledge", "elif ", "elif False and "
+            "dynamokv.protocol.coordinator.quorum_put:QuorumPut._acknowledge",
+            "elif ",
+            "elif False and ",
         ),
         "simulation/schedules/test_leases.py::test_a_holder_is_cut_off_from_the_writer",
     ),
@@ -148,7 +150,7 @@ STALE_READS = (
     Mutant(
         "a write keeps the copy",
         Edit(
-            "dynamokv.protocol.extensions.leases.holder.copies:LeasedCopies._on_stage",
+            "dynamokv.protocol.extensions.leases.holder.leased_records:LeasedCopies._on_stage",
             "if leased and self.table",
             "if False and self.table",
         ),
@@ -193,7 +195,7 @@ STALE_READS = (
     Mutant(
         "an atomic key stays settled when it is written",
         Edit(
-            "dynamokv.protocol.extensions.leases.holder.copies:LeasedCopies._on_stage",
+            "dynamokv.protocol.extensions.leases.holder.leased_records:LeasedCopies._on_stage",
             "settled.unsettled[key] = now",
             "pass",
         ),
@@ -202,7 +204,7 @@ STALE_READS = (
     Mutant(
         "a cached key vouches for a damaged row",
         Edit(
-            _LEASES + "holder.copies:LeasedCopies._on_stage",
+            _LEASES + "holder.leased_records:LeasedCopies._on_stage",
             "partition not in settled.damaged",
             "True",
         ),
@@ -216,7 +218,7 @@ STALE_READS = (
     Mutant(
         "a staged key is cached",
         Edit(
-            _LEASES + "holder.copies:LeasedCopies.from_store",
+            _LEASES + "holder.leased_records:LeasedCopies.from_store",
             " and key not in self._reader.staged",
             "",
         ),
@@ -225,7 +227,7 @@ STALE_READS = (
     Mutant(
         "a drop trusts a staged write",
         Edit(
-            _LEASES + "holder.copies:LeasedCopies.drop_others",
+            _LEASES + "holder.leased_records:LeasedCopies.drop_others",
             "self.durable(key, head=True)",
             "self._reader.newest_head(key)",
         ),
@@ -252,7 +254,7 @@ STALE_READS = (
     Mutant(
         "a write recalls nothing",
         Edit(
-            "dynamokv.protocol.extensions.leases.holder.copies:LeasedCopies._on_stage",
+            "dynamokv.protocol.extensions.leases.holder.leased_records:LeasedCopies._on_stage",
             "if self.loans.lent:",
             "if False:",
         ),

@@ -2,12 +2,12 @@
 
 from tests.simulation.mutants.patch import Edit, Mutant
 
-_COMMIT = "dynamokv.api.atomic.commit:"
-_HELD = "dynamokv.api.held_keys:HeldKeys."
+_COMMIT = "dynamokv.api.transactions.commit:"
+_HELD = "dynamokv.api.plumbing.held_keys:HeldKeys."
 _PAXOS = "dynamokv.protocol.extensions.paxos."
 _MEMORY = "dynamokv.protocol.overload.memory:"
-_RULE = "api/atomic/test_transaction_rules.py::test_"
-_DRAWN = "api/atomic/test_drawn_transactions.py::test_each_result_is_that_of_the_model"
+_RULE = "api/transactions/test_transaction_rules.py::test_"
+_DRAWN = "api/transactions/test_drawn_transactions.py::test_each_result_is_that_of_the_model"
 _CLEAR = "protocol/extensions/clearing/test_intents.py::TestAHeldKey::test_"
 _PAGE = (
     "protocol/coordinator/test_range_listing.py::"
@@ -55,12 +55,12 @@ TRANSACTION_RULES = (
     ),
     Mutant(
         "a clear mark spares the old value in an intent",
-        Edit("dynamokv.wire.stored.intents:without_values", 'old=b"", ', ""),
+        Edit("dynamokv.records.intents:without_values", 'old=b"", ', ""),
         _CLEAR + "an_undo_does_not_bring_the_old_value_back",
     ),
     Mutant(
         "a clear mark spares the new value in an intent",
-        Edit("dynamokv.wire.stored.intents:without_values", "new=new, ", ""),
+        Edit("dynamokv.records.intents:without_values", "new=new, ", ""),
         _CLEAR + "a_commit_of_a_dead_caller_stays_whole",
     ),
     Mutant(
@@ -119,7 +119,7 @@ TRANSACTION_RULES = (
     Mutant(
         "a local copy shows an intent",
         Edit(
-            "dynamokv.protocol.extensions.leases.holder.copies:LeasedCopies._copy_of",
+            "dynamokv.protocol.extensions.leases.holder.leased_records:LeasedCopies._copy_of",
             "register.content[:2] == INTENT",
             "False",
         ),
@@ -127,7 +127,7 @@ TRANSACTION_RULES = (
     ),
     Mutant(
         "a listing shows held keys unread",
-        Edit("dynamokv.api.listing:_is_undecided", "== HELD_MS", "< 0"),
+        Edit("dynamokv.api.listings.listing:_is_undecided", "== HELD_MS", "< 0"),
         _RULE + "a_listing_reads_the_held_keys",
     ),
     Mutant(
@@ -142,18 +142,26 @@ TRANSACTION_RULES = (
     ),
     Mutant(
         "a batch with a failed key commits",
-        Edit("dynamokv.api.failed_batches:unchecked_error", "result._lifetime.is_checked", "True"),
+        Edit(
+            "dynamokv.api.batches.failed_batches:unchecked_error",
+            "result._lifetime.is_checked",
+            "True",
+        ),
         _DRAWN,
     ),
     Mutant(
         "a second attempt gets a used-up iterator",
-        Edit("dynamokv.api.atomic.reruns:_Replay._rewind", "deque(self._outcomes)", "deque()"),
+        Edit(
+            "dynamokv.api.transactions.reruns:_Replay._rewind", "deque(self._outcomes)", "deque()"
+        ),
         _DRAWN,
     ),
     Mutant(
         "a function writes without tx what it has read",
-        Edit("dynamokv.api.atomic.outside_writes:OutsideWrites._check", "space is None", "True"),
-        "api/atomic/test_outside_writes.py::test_a_write_of_a_key_that_was_read_is_not_made",
+        Edit(
+            "dynamokv.api.transactions.outside_writes:OutsideWrites._check", "space is None", "True"
+        ),
+        "api/transactions/test_outside_writes.py::test_a_write_of_a_key_that_was_read_is_not_made",
     ),
     Mutant(
         "a loser keeps its holds",
@@ -188,7 +196,9 @@ TRANSACTION_RULES = (
     Mutant(
         "a transaction leaves the level of the ring",
         Edit(
-            "dynamokv.api.ring_level:require_transactions", "not has_transactions(session)", "False"
+            "dynamokv.api.plumbing.ring_level:require_transactions",
+            "not has_transactions(session)",
+            "False",
         ),
         "api/atomic/test_items.py::test_items_and_transactions_keep_the_way_back_open",
     ),

@@ -9,10 +9,10 @@ _EDITS = {
         f"{_HOLDING}:hold", "request.expected != ANY_VERSION", "False"
     ),
     "a commit does not check the keys that it only read": Edit(
-        "dynamokv.api.atomic.commit:Commit._prepare", "unchanged(checked)", "unchanged([])"
+        "dynamokv.api.transactions.commit:Commit._prepare", "unchanged(checked)", "unchanged([])"
     ),
     "a waiting call undoes an intent of a committed transaction": Edit(
-        "dynamokv.api.held_keys:HeldKeys._resolve", "Release.APPLY", "Release.UNDO"
+        "dynamokv.api.plumbing.held_keys:HeldKeys._resolve", "Release.APPLY", "Release.UNDO"
     ),
     "the transaction of a dead caller is never aborted": Edit(
         f"{_HOLDING}:hold", "began_ms=wall_ms", "began_ms=wall_ms, patience_ms=10**9"
@@ -21,7 +21,9 @@ _EDITS = {
         "dynamokv.protocol.base.cleared:emptied", "without_values(register.content)", 'b""'
     ),
     "a write leaves its old index entry behind": Edit(
-        "dynamokv.api.atomic.indexes:IndexEntries.changes", "changes[entry] = NO_ENTRY", "pass"
+        "dynamokv.api.indexes.index_entries:IndexEntries.changes",
+        "changes[entry] = NO_ENTRY",
+        "pass",
     ),
 }
 

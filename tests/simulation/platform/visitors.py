@@ -22,14 +22,14 @@ from math import inf
 from random import Random
 from typing import Any
 
-from dynamokv.api import calls
 from dynamokv.api.atomic import calls as atomic
 from dynamokv.api.locks.lease import terms_of
-from dynamokv.api.sessions.scheduler import Task
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
+from dynamokv.records.keys import partition_of
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire.messages.atomic import UNIQUE_BYTES, dated_token
-from dynamokv.wire.stored.keys import partition_of
 from tests.platform.controller import Platform
 from tests.simulation.campaign.applications.atomic_keys import with_token
 from tests.simulation.campaign.applications.locks import Visit

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from dynamokv.records import record as records
+from dynamokv.records.keys import BARRIER_BUCKET, name_of
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import BARRIER_BUCKET, name_of
 from tests.protocol.extensions.clearing.cache_ring import CacheRing
 from tests.simulation.leased_ring import MOMENT, TERM, WrongAnswer
 from tests.simulation.lending_ring import LendingRing

@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 from dynamokv import Overloaded, QuorumError, backup
-from dynamokv.backup import snapshot
+from dynamokv.bulk import snapshot
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.atomic import COMMIT, RELEASE
 from dynamokv.wire.messages.snapshots import SnapshotStep

@@ -5,8 +5,8 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from dynamokv import Indeterminate, Index, IndexNotReady, UsageError
-from dynamokv.api import waiting
-from dynamokv.api.atomic.index_lifecycle import create_index, drop_index
+from dynamokv.api.indexes.index_lifecycle import create_index, drop_index
+from dynamokv.api.plumbing import drivers
 from dynamokv.testing import Ring
 from dynamokv.wire.messages import Scan
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, AtomicRequest
@@ -55,7 +55,7 @@ def frozen(kv, change, subject, *stops):
         def only_this():
             return (yield step)
 
-        step = call.send(waiting.run(session, only_this()))
+        step = call.send(drivers.run(session, only_this()))
 
     def finish():
         with suppress(StopIteration, UsageError):

@@ -9,6 +9,8 @@ from typing import Any, Final
 import pytest
 
 from dynamokv.protocol.base.effects import Received, Send
+from dynamokv.records import record as records
+from dynamokv.records.keys import BARRIER_BUCKET, name_of, partition_of
 from dynamokv.ring.record import JointOwners
 from dynamokv.runtime.read_table.table import STAMP_BYTES, ReadTable, TableReader
 from dynamokv.testing.simulation.chance import Delay
@@ -25,8 +27,6 @@ from dynamokv.wire.messages.read_leases import (
     LeaseRequest,
     LeaseReturned,
 )
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import BARRIER_BUCKET, name_of, partition_of
 from tests.simulation.campaign.earlier_releases import unknown_messages
 from tests.simulation.campaign.faults.leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM, LeasedRing, WrongAnswer

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from dynamokv.records import record as records
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanRequest, LoanReturned, Recall
 from dynamokv.wire.messages.polls import Feed
 from dynamokv.wire.messages.read_leases import DropCopies
-from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.faults.leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM

@@ -12,9 +12,9 @@ from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Final
 
 from dynamokv.protocol.base.effects import Received
+from dynamokv.records import keys
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.frame import encode_single
-from dynamokv.wire.stored import keys
 
 Sizes = Counter[str]
 """Bytes, by kind."""

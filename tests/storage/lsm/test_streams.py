@@ -8,6 +8,7 @@ import pytest
 
 from dynamokv.causality.vector_clock import Dot, Version
 from dynamokv.errors import CorruptionError, StorageError
+from dynamokv.records.keys import name_of, partition_range, row_key
 from dynamokv.storage.lsm import engine as engine_module
 from dynamokv.storage.lsm.compaction.jobs import Ingest
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -17,7 +18,6 @@ from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.disk_loss import PowerCut
 from dynamokv.wire.messages.blocks import decode_block, encode_block
-from dynamokv.wire.stored.keys import name_of, partition_range, row_key
 from tests.support.records import record
 
 SMALL = LSMOptions(

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 
 QUORUM = Consistency.QUORUM
 

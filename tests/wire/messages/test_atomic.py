@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.causality.hlc import time_at
+from dynamokv.records import registers
+from dynamokv.records.registers import Register
 from dynamokv.types import Actor
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.stored import registers
-from dynamokv.wire.stored.registers import Register
 
 ACTOR = Actor(b"actor 01")
 BALLOT = atomic.ballot_of(3, 4, ACTOR)

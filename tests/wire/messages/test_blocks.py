@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from xxhash import xxh3_64_digest
 
+from dynamokv.records.keys import name_of, partition_range, row_key
 from dynamokv.wire import codec
 from dynamokv.wire.messages.blocks import Block, decode_block, encode_block
-from dynamokv.wire.stored.keys import name_of, partition_range, row_key
 
 START, END = partition_range(3)
 A, B, C = (row_key(3, name_of(b"", key)) for key in (b"a", b"b", b"c"))

@@ -27,9 +27,11 @@ from xxhash import xxh3_64_intdigest, xxh3_128_intdigest
 
 from benchmarks.harness import stores
 from benchmarks.harness.calls import VALUE_BYTES
-from dynamokv.api.values import CBOR, encode_value
+from dynamokv.api.serializers.values import CBOR, encode_value
 from dynamokv.limits import MiB
 from dynamokv.merkle.tree import FAN_OUT, LEAVES, SUM_BYTES, Tree
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.ring.consistent_hashing import partition_shift, position_of
 from dynamokv.runtime.startup.boot import remembered
 from dynamokv.runtime.startup.opening import create_engine
@@ -42,8 +44,6 @@ from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.tree import TableMeta
 from dynamokv.types import Actor
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 
 OPTIONS: Final = LSMOptions()
 ROW_BYTES: Final = 1100

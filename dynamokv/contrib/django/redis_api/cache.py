@@ -14,10 +14,10 @@ from typing import Any, Final
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, default_key_func, get_key_func
 
 from dynamokv import limits
-from dynamokv.api.calls import Key
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.updates import NO_VALUE, UNCHANGED, change_entry
-from dynamokv.api.tracing import traced
+from dynamokv.api.plumbing.calls import Key
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.config.parsing import cache_timeout
 from dynamokv.contrib.django import cache as plain
 from dynamokv.contrib.django.redis_api import options

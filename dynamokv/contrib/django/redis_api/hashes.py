@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from functools import wraps
 from typing import Any, TypeAlias, cast
 
-from dynamokv.api.tracing import traced
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.contrib.django.redis_api.errors import F, command
 from dynamokv.contrib.django.redis_api.members import HASH
 from dynamokv.contrib.django.redis_api.stored import CollectionCache, at_least_one

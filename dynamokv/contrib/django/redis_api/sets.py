@@ -15,9 +15,9 @@ import random
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeAlias, TypeVar
 
-from dynamokv.api.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.updates import change_entry
-from dynamokv.api.tracing import traced
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.contrib.django.patterns import Pattern
 from dynamokv.contrib.django.redis_api.errors import command
 from dynamokv.contrib.django.redis_api.members import SET

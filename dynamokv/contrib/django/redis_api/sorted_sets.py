@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias
 
-from dynamokv.api.tracing import traced
+from dynamokv.api.plumbing.tracing import traced
 from dynamokv.contrib.django.redis_api.errors import command
 from dynamokv.contrib.django.redis_api.members import SORTED_SET
 from dynamokv.contrib.django.redis_api.stored import (

@@ -22,7 +22,7 @@ from functools import partial
 from typing import Any, TypeAlias, TypeVar
 
 from dynamokv.api.large.updates import NO_VALUE, UNCHANGED, change_entry
-from dynamokv.api.values import Unencoded
+from dynamokv.api.serializers.values import Unencoded
 from dynamokv.contrib.django import process
 from dynamokv.contrib.django.cache import DynamoCache
 from dynamokv.contrib.django.redis_api.errors import wrong_type

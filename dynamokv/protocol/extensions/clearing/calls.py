@@ -43,12 +43,12 @@ from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.extensions.feeds.watch.agreement import is_majority
 from dynamokv.protocol.membership.request_gate import has_to_wait
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records.keys import split_name
 from dynamokv.ring.record import ClearMark
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Failed, FailedCode, KnownEpoch, Message
 from dynamokv.wire.messages import clears as wire
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored.keys import split_name
 
 POLL_SECONDS: Final = 0.005
 """Time between two checks of a call's progress."""

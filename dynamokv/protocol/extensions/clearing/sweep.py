@@ -49,13 +49,13 @@ from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.background_task import BackgroundTask
+from dynamokv.records.intents import INTENT, Release
+from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of, prefix_range
+from dynamokv.records.part_names import parts_of
+from dynamokv.records.registers import latest
 from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest
 from dynamokv.wire.messages.clears import Swept
-from dynamokv.wire.stored.intents import INTENT, Release
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, partition_of, prefix_range
-from dynamokv.wire.stored.part_names import parts_of
-from dynamokv.wire.stored.registers import latest
 
 ROWS_AT_ONCE: Final = 64
 """Rows of one step. Their deletes keep an owner busy for a few milliseconds."""

@@ -41,12 +41,12 @@ from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.protocol.replica.requests import grows
+from dynamokv.records import evictable
+from dynamokv.records.part_names import parts_beside
 from dynamokv.ring.cures import with_cure
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored.part_names import parts_beside
 
 MARKED_MAX: Final = 0.95
 """The share of the room up to which a coordinator takes marked values."""

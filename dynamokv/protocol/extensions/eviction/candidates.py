@@ -17,13 +17,13 @@ from typing import Final
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.ports import Row
+from dynamokv.records import evictable
+from dynamokv.records import record as records
+from dynamokv.records.counters import is_counter_row
+from dynamokv.records.keys import END_OF_DATA, ROW_PREFIX_BYTES, is_atomic_row, is_lock_row
+from dynamokv.records.registers import latest
+from dynamokv.records.set_values import SET_HEADER
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.counters import is_counter_row
-from dynamokv.wire.stored.keys import END_OF_DATA, ROW_PREFIX_BYTES, is_atomic_row, is_lock_row
-from dynamokv.wire.stored.registers import latest
-from dynamokv.wire.stored.set_values import SET_HEADER
 
 SMALL_BYTES: Final = 256
 """A smaller value takes less room than its tombstone. Its removal gains little until that is

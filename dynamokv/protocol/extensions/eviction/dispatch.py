@@ -36,6 +36,7 @@ from dynamokv.protocol.extensions.eviction.shedding import Shedding
 from dynamokv.protocol.extensions.eviction.use_times import UseTimes
 from dynamokv.protocol.extensions.leases.replies import READS
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records.keys import ROW_PREFIX_BYTES
 from dynamokv.wire.messages import CALL, Fetch
 from dynamokv.wire.messages.atomic import Prepare, PrepareAll
 from dynamokv.wire.messages.features import Feature
@@ -44,7 +45,6 @@ from dynamokv.wire.messages.uses import AskUses, Reads, Uses
 from dynamokv.wire.messages.vitals import CacheRoom
 from dynamokv.wire.schema import is_write
 from dynamokv.wire.status import StatusOfEviction
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 
 NEAR_SHARE: Final = 1 / 2
 NEAR_BYTES: Final = 1024 * MiB

@@ -52,9 +52,9 @@ from dynamokv.protocol.extensions.eviction.removal import POLL_SECONDS, VICTIMS_
 from dynamokv.protocol.extensions.eviction.sampling import RowScanner, Sample
 from dynamokv.protocol.extensions.eviction.use_times import UseTimes
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records.keys import partition_of
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.uses import AskUses, Reads
-from dynamokv.wire.stored.keys import partition_of
 
 TARGET: Final = 0.87
 START: Final = 0.90

@@ -38,8 +38,8 @@ from dynamokv.protocol.extensions.eviction.evictor import REST_SCANS
 from dynamokv.protocol.extensions.eviction.removal import VICTIMS_MAX, Remover
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.replica.background_task import BackgroundTask, BorrowedPage
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of
 
 
 class ExpirySweep(BackgroundTask):

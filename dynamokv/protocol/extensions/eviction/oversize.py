@@ -29,13 +29,13 @@ from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.protocol.extensions.eviction.evictor import START, TARGET
 from dynamokv.protocol.extensions.eviction.sampling import RowScanner
+from dynamokv.records import evictable
+from dynamokv.records import record as records
+from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_row
+from dynamokv.records.part_names import PART_BYTES, parts_beside
+from dynamokv.records.registers import latest
 from dynamokv.wire.messages import PutRequest
 from dynamokv.wire.messages.atomic import calls_of
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_row
-from dynamokv.wire.stored.part_names import PART_BYTES, parts_beside
-from dynamokv.wire.stored.registers import latest
 
 LARGE_SHARE: Final = 1 / 16
 """Entries from this share of the room are judged. A smaller one evicts little, even in vain."""

@@ -36,7 +36,7 @@ from dynamokv.causality.vector_clock import KeyState, Version
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.new_versions import NewVersion
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.coordinator.put_special_cases import PutOp
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.extensions.eviction.candidates import Candidate
@@ -45,13 +45,13 @@ from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.store import ReplicaStore
+from dynamokv.records import record as records
+from dynamokv.records.horizon_rules import collectable_at
+from dynamokv.records.keys import partition_of
+from dynamokv.records.registers import latest
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import PutRequest, atomic
 from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.horizon_rules import collectable_at
-from dynamokv.wire.stored.keys import partition_of
-from dynamokv.wire.stored.registers import latest
 
 VICTIMS_MAX: Final = 64
 """Values of one removal. They keep an owner busy for a few milliseconds."""

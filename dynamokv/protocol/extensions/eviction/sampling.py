@@ -46,10 +46,10 @@ from dynamokv.protocol.extensions.eviction import policy
 from dynamokv.protocol.extensions.eviction.candidates import SMALL_BYTES, Candidate, candidate_of
 from dynamokv.protocol.extensions.eviction.use_times import UseTimes
 from dynamokv.protocol.replica.store import ReplicaStore
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of, partition_range
+from dynamokv.records.part_names import parts_of
 from dynamokv.wire.messages.clears import CLEARED_MS
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of, partition_range
-from dynamokv.wire.stored.part_names import parts_of
 
 STEP_ROWS: Final = 512
 

@@ -34,8 +34,8 @@ from dynamokv.protocol.extensions.eviction.removal import POLL_SECONDS, VICTIMS_
 from dynamokv.protocol.extensions.eviction.sampling import STEP_ROWS
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.background_task import BackgroundTask
+from dynamokv.records.keys import partition_of, partition_range
 from dynamokv.ring.record import MemberState, MovePhase
-from dynamokv.wire.stored.keys import partition_of, partition_range
 
 START_SHARE: Final = 1 / 4
 FINISH_SHARE: Final = 2 / 3

@@ -17,9 +17,9 @@ from typing import Any, Final
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.records.keys import partition_of
 from dynamokv.wire.messages import ReadPage, Scan, scan_of
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored.keys import partition_of
 
 PAGE_REQUESTS: Final = frozenset({Scan, ReadPage})
 

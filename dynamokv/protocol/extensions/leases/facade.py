@@ -25,11 +25,11 @@ from dynamokv.protocol.base.effects import Coordinated
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.grantor.answers import HeldAnswers
 from dynamokv.protocol.extensions.leases.grantor.grants import Grants
-from dynamokv.protocol.extensions.leases.holder.copies import LeasedCopies
+from dynamokv.protocol.extensions.leases.holder.leased_records import LeasedCopies
 from dynamokv.protocol.extensions.leases.term import LeaseTerm
+from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of
+from dynamokv.records.record import digest
 from dynamokv.types import NodeId
-from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, partition_of
-from dynamokv.wire.stored.record import digest
 
 
 class Leases:

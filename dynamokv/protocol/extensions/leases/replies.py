@@ -16,12 +16,12 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.ports import CopyReader
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.records.context import SEAL_BYTES
+from dynamokv.records.keys import is_lease_name
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import MAJORITIES, Consistency, NodeId, replicas_needed
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Action, decode_outcome
-from dynamokv.wire.stored.context import SEAL_BYTES
-from dynamokv.wire.stored.keys import is_lease_name
 
 READS: Final = frozenset({m.GetRequest, m.AtomicRequest, m.AtomicBatch})
 """The requests that may be reads."""

@@ -32,8 +32,8 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Reader
 from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.records.keys import LONG_LEASES_ROW
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored.keys import LONG_LEASES_ROW
 
 LONG_LEASES: Final = b"\x01"
 

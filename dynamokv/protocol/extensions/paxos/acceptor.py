@@ -20,8 +20,8 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Reader, Row
 from dynamokv.protocol.base.effects import Effect, PromisesStored, Write
 from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.records.keys import BALLOTS, END_OF_BALLOTS, ballot_row, partition_of
 from dynamokv.wire.messages.atomic import highest_ballot
-from dynamokv.wire.stored.keys import BALLOTS, END_OF_BALLOTS, ballot_row, partition_of
 
 
 class Acceptor:

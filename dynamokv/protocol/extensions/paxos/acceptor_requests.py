@@ -25,6 +25,9 @@ from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.membership.request_gate import catch_up_soon
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import DISK_REFUSED, direct_times, serve_replicate
+from dynamokv.records import record as records
+from dynamokv.records.keys import is_lock_row, partition_of
+from dynamokv.records.registers import latest
 from dynamokv.wire.messages import (
     CALL,
     NO_ROOM,
@@ -36,9 +39,6 @@ from dynamokv.wire.messages import (
     Replicated,
 )
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack, Prepare, PrepareAll, Promise
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import is_lock_row, partition_of
-from dynamokv.wire.stored.registers import latest
 
 DIFFERS: Final = "this owner has promised another Paxos ballot, or holds another record"
 DAMAGED: Final = (

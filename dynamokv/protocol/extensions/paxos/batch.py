@@ -39,13 +39,13 @@ from dynamokv.protocol.extensions.paxos.decision import Uncertain
 from dynamokv.protocol.extensions.paxos.operation import UNREADABLE, reads_from_all
 from dynamokv.protocol.extensions.paxos.round import PaxosRound, RoundStage
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records import record as records
+from dynamokv.records.keys import is_lock_row, partition_of
+from dynamokv.records.registers import Register, latest
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import FailedCode, Message, atomic
 from dynamokv.wire.messages.atomic import ALONE, READ, AcceptAll, AtomicRequest, Nack, PrepareAll
 from dynamokv.wire.schema import is_write
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import is_lock_row, partition_of
-from dynamokv.wire.stored.registers import Register, latest
 
 _PREEMPTED: Final = "another coordinator took over the keys"
 

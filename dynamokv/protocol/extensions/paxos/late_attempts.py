@@ -25,9 +25,9 @@ from typing import Final
 
 from dynamokv.ports import Clock
 from dynamokv.protocol.extensions.paxos.decision import may_be_forgotten
+from dynamokv.records.keys import partition_of
+from dynamokv.records.registers import Register
 from dynamokv.wire.messages.atomic import READ, AtomicRequest, date_of
-from dynamokv.wire.stored.keys import partition_of
-from dynamokv.wire.stored.registers import Register
 
 ASKED_MAX: Final = 4096
 """Suspect requests that a proposer remembers. A forgotten one is asked for once more."""

@@ -20,10 +20,10 @@ from typing import Final
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.ports import Clock, WouldBlock
+from dynamokv.records.registers import Register
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Action, AtomicRequest
-from dynamokv.wire.stored.registers import Register
 
 TIMERS_MAX: Final = 65_536
 """Timers that a node keeps, at about 300 bytes each. A released lease needs none."""

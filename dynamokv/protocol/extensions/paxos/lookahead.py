@@ -26,10 +26,10 @@ from dynamokv.protocol.extensions.paxos import partition_prepare
 from dynamokv.protocol.extensions.paxos.acceptor_requests import serve_prepare
 from dynamokv.protocol.extensions.paxos.partition_prepare import BUDGET_MS, PartitionPrepares
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records.keys import partition_of
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import DigestMatch
 from dynamokv.wire.messages.atomic import Nack, Prepare
-from dynamokv.wire.stored.keys import partition_of
 
 PREPARES_MAX: Final = 128
 """Prepares under way at once. They bypass flow control. An owner that lacks the sender's topology

@@ -42,12 +42,12 @@ from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.coordinator.scan import PAGE_BYTES
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, partition_of, partition_range, row_key
+from dynamokv.records.registers import Register
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import DigestMatch, Scan, Scanned
 from dynamokv.wire.messages.atomic import PrepareAll
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, partition_of, partition_range, row_key
-from dynamokv.wire.stored.registers import Register
 
 RETRY_SECONDS: Final = 2.0
 """How long after its last question a failed attempt may be replaced by another one."""

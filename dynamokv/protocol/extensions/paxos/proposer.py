@@ -15,9 +15,9 @@ from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.extensions.paxos.acceptor import Acceptor
 from dynamokv.protocol.replica.dots import DotSource
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.atomic import next_ballot
-from dynamokv.wire.stored.keys import partition_of
 
 
 class Proposer:

@@ -26,11 +26,11 @@ from dynamokv.protocol.base.effects import Effect, answer
 from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
 from dynamokv.protocol.extensions.paxos.decision import read
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of
+from dynamokv.records.registers import Register, latest
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.atomic import ALONE, AtomicBatch, decode_outcome, encode_outcome
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of
-from dynamokv.wire.stored.registers import Register, latest
 
 
 def may_be_decided(state: ExtendedState, key: bytes) -> tuple[bytes, bytes, Register | None] | None:

@@ -29,11 +29,11 @@ from dynamokv.protocol.coordinator.quorum import LOST, PENDING, Quorum, QuorumOp
 from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records.keys import is_lock_row
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.schema import is_write
-from dynamokv.wire.stored.keys import is_lock_row
 
 
 class RoundStage(Enum):

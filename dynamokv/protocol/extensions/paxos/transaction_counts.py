@@ -17,9 +17,9 @@ from typing import Final
 
 from dynamokv.protocol.extensions.paxos.decision import Decision, decide
 from dynamokv.protocol.extensions.paxos.holding import KeyHeld
+from dynamokv.records.intents import INTENT, Release, intent_in
+from dynamokv.records.registers import Register
 from dynamokv.wire.messages.atomic import COMMIT, HOLD, AtomicRequest
-from dynamokv.wire.stored.intents import INTENT, Release, intent_in
-from dynamokv.wire.stored.registers import Register
 
 COMMITS, CONFLICTS, ABORTS = "transaction_commits", "transaction_conflicts", "transaction_aborts"
 

@@ -29,11 +29,11 @@ from dynamokv.protocol.membership.agreeing.paxos import (
     RingProposer,
 )
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
 from dynamokv.wire.messages import KnownEpoch
 from dynamokv.wire.messages.votes import NO_BALLOT, Outvoted, RingPrepare, VoteAnswer, VoteRequest
-from dynamokv.wire.stored import keys as row_keys
 
 VOTES_VERSION: Final = 1
 

@@ -26,11 +26,11 @@ from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Origin, Send, Write, answer
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.membership.lifecycle import Lifecycle
+from dynamokv.records.keys import ABANDONED_ROW
 from dynamokv.ring.record import RingRecord, next_era
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.messages.features import UNFINISHED, Feature
 from dynamokv.wire.messages.fences import FenceReply, FenceRequest, WantFence
-from dynamokv.wire.stored.keys import ABANDONED_ROW
 
 
 class Fences(Mechanism):

@@ -27,9 +27,9 @@ from typing import Final
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records.keys import RELEASES_ROW
 from dynamokv.ring.service import GroupService
 from dynamokv.wire.messages.features import FINISHED_LEVEL
-from dynamokv.wire.stored.keys import RELEASES_ROW
 
 CONNECT_SECONDS: Final = 2.0
 """Time for running members to connect after a start. It is shorter than the usual timeout, so a

@@ -3,8 +3,8 @@
 ``features.needed_level`` reads it from the record. A new ring has the level of its founders
 (``joining/founding.py``), and ``finish_upgrade`` gives an upgraded ring that of its members. Until
 then, whatever an earlier release would misread raises it permanently: a member asks
-``RingMap.may_use``, and an application ``api/ring_level.py``. Regions, and a ``clear()`` that is
-not finished, raise it while they last.
+``RingMap.may_use``, and an application ``api/plumbing/ring_level.py``. Regions, and a ``clear()``
+that is not finished, raise it while they last.
 
 A member *names* its own level to each peer that connects. The ring's level rises in three steps::
 

@@ -44,13 +44,13 @@ from dynamokv.limits import CLOCK_CEILING_STEP_MS
 from dynamokv.ports import WouldBlock
 from dynamokv.protocol.membership.replies import as_newcomer
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.ring.ring_id import is_provisional
 from dynamokv.ring.service import GroupService
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Identified
 from dynamokv.wire.messages.introductions import Introduction, Reach, Stake
-from dynamokv.wire.stored import keys as row_keys
 
 _TRACES: Final = (
     (b"", row_keys.END_OF_DATA),

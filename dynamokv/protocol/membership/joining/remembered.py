@@ -40,11 +40,11 @@ from dynamokv.ports import Reader, Row
 from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingRecord, addresses_of, named, withheld
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import AnyJoinRequest
 from dynamokv.wire.messages.introductions import Introduction
-from dynamokv.wire.stored import keys as row_keys
 
 
 class RememberedAddresses:

@@ -53,12 +53,12 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.damage import PartitionDamage
 from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 
 BUDGET_MS = round(
     (limits.EXCHANGE_RETRY_SECONDS + limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND)

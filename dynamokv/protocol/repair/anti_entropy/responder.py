@@ -33,9 +33,9 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.exchange import PartitionReader
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.damage import UNREADABLE
+from dynamokv.records import record as records
 from dynamokv.wire.messages import RefusedReason
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored import record as records
 
 ALL_DIFFER: Final = b"\xff" * BRANCH_BYTES
 """Hashes of a tree's branches that equal no real ones."""

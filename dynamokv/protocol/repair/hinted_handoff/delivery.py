@@ -47,14 +47,14 @@ from dynamokv.protocol.replica.custody import is_receipt
 from dynamokv.protocol.replica.hint_store import HINT_READS, HintKind, HintPage, StoredHint
 from dynamokv.protocol.replica.requests import serve_replicate
 from dynamokv.protocol.replica.store import ClockDrift
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.ring.preference_list import fallback_order
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 
 LOOK_FIRST_SECONDS: Final = 2.0
 LOOK_AGAIN_SECONDS: Final = 300.0

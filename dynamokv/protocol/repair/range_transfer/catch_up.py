@@ -19,11 +19,11 @@ from dynamokv.protocol.base.effects import ChangesStored, Effect, Write
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.blocks import ChangesFetched, FetchChanges
-from dynamokv.wire.stored.keys import partition_of
 
 
 class CatchUp(Mechanism):

@@ -36,12 +36,12 @@ from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.protocol.replica.custody import is_receipt
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.blocks import SourceCopied
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 
 RETRY_SECONDS: Final = 1.0
 """A partition whose rows no owner has taken is tried again after this time."""

@@ -40,8 +40,8 @@ from dynamokv.protocol.base.effects import NO_ROWS, DropRange, Effect, Write
 from dynamokv.protocol.base.read_budget import RowPage
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.background_rate import Pace
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingRecord
-from dynamokv.wire.stored import keys as row_keys
 
 COPY_VERSION: Final = 1
 _COPY: Final = Struct(">BQ")

@@ -28,7 +28,7 @@ from typing import Final, Protocol
 from dynamokv.protocol.base.effects import Effect, JoinFailed, Report
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
 from dynamokv.ring.cures import with_cure
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import home_of, residents_of, stepped_aside

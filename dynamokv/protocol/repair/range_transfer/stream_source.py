@@ -32,12 +32,12 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import BlockRead, Effect, ReadBlock, Send, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
 from dynamokv.protocol.repair.range_transfer.offers import importer_of
 from dynamokv.protocol.repair.range_transfer.window import WINDOW_BLOCKS_MAX
 from dynamokv.protocol.replica import eligibility
+from dynamokv.records.keys import partition_range
 from dynamokv.wire.messages import RefusedReason, blocks
-from dynamokv.wire.stored.keys import partition_range
 
 PAUSE_SECONDS: Final = 1.0
 """For this long after a block, more are expected, so the deletion of old partitions waits."""

@@ -57,13 +57,13 @@ from dynamokv.protocol.base.nearby import nearest
 from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.catch_up import CatchUp
-from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
 from dynamokv.protocol.repair.range_transfer.offers import Offers, importer_of
 from dynamokv.protocol.repair.range_transfer.window import StreamWindow
+from dynamokv.records.keys import partition_of, partition_range
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.blocks import Block, BlockFetched, BlockSummary, FetchBlock
-from dynamokv.wire.stored.keys import partition_of, partition_range
 
 TABLE_BLOCKS: Final = 16
 """A table has the size of this many full blocks. Two tables' worth are in memory at a time."""

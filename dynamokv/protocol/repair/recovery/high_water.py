@@ -17,8 +17,8 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import Reader, Row
+from dynamokv.records.keys import marks_row
 from dynamokv.types import NodeId
-from dynamokv.wire.stored.keys import marks_row
 
 MARKS_VERSION: Final = 1
 _ROW: Final = Struct(">BQQ")

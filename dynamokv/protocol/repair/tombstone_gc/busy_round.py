@@ -55,9 +55,9 @@ from dynamokv.protocol.base.rpc import RpcCaller
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.tombstone_gc.notes import ChangeNotes
 from dynamokv.protocol.repair.tombstone_gc.round import RoundDriver, Serve
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.rounds import BusyRound, Round, RoundStep
-from dynamokv.wire.stored.keys import partition_of
 
 PAUSE_SECONDS: Final = 0.25
 """Time for a write to reach all owners, also under load. The keys of two pauses are listed."""

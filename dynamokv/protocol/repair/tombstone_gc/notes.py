@@ -19,9 +19,9 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle.tree import root_after
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.horizon_rules import gains_below, part_below
-from dynamokv.wire.stored.keys import partition_of
+from dynamokv.records import record as records
+from dynamokv.records.horizon_rules import gains_below, part_below
+from dynamokv.records.keys import partition_of
 
 
 class ChangeNotes:

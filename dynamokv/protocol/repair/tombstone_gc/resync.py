@@ -28,13 +28,13 @@ from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.protocol.replica.store import ClockDrift
+from dynamokv.records import horizon_rules
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import DigestMatch, Fetch, Fetched
 from dynamokv.wire.messages.rounds import Agreed, Round, RoundStep
-from dynamokv.wire.stored import horizon_rules
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 
 ANSWER_SECONDS = limits.CATCH_UP_SECONDS + limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
 BUDGET_MS = round(ANSWER_SECONDS * 1000)

@@ -20,8 +20,8 @@ from dynamokv.protocol.base.effects import Effect, SweepRefused, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.protocol.replica.expiry_index import ExpiryIndex, KeySpan
-from dynamokv.wire.stored.horizon_rules import collectable_at
-from dynamokv.wire.stored.keys import partition_of
+from dynamokv.records.horizon_rules import collectable_at
+from dynamokv.records.keys import partition_of
 
 
 class TombstoneSweeper(BackgroundTask):

@@ -14,12 +14,12 @@ from typing import Final
 from dynamokv.limits import KiB
 from dynamokv.merkle.tree import Tree
 from dynamokv.ports import Row
+from dynamokv.records import record as records
 from dynamokv.storage.lsm.compaction.jobs import Export, Ingest
 from dynamokv.storage.lsm.compaction.merge import merge
 from dynamokv.storage.lsm.sstable.table import LargeValues, Table, loaded
 from dynamokv.storage.lsm.tree import TableMeta
 from dynamokv.wire.messages.blocks import Block, BlockSummary, decode_block, encode_block
-from dynamokv.wire.stored import record as records
 
 SLICE_BYTES: Final = 128 * KiB
 """Memory for read-ahead. What is read beyond the end of a block is read again for the next one."""

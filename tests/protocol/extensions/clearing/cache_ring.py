@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.protocol.base.cleared import has_cleared_value
+from dynamokv.records import record as records
+from dynamokv.records.keys import END_OF_DATA, atomic_name
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.clears import ClearRequest
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import END_OF_DATA, atomic_name
 from tests.protocol.extensions.paxos.requests import read
 from tests.simulation.leased_ring import LeasedRing
 

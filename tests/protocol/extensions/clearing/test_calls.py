@@ -7,12 +7,12 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Received
 from dynamokv.protocol.replica.doubt import DoubtCause
+from dynamokv.records.keys import atomic_name
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.clears import AskVersion, ClearReply, StoredVersion, WantClear
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.pages import UNKNOWN, Content
-from dynamokv.wire.stored.keys import atomic_name
 from tests.protocol.extensions.clearing.cache_ring import ASK, PREFIX, SCAN, CacheRing
 from tests.protocol.extensions.paxos.requests import delete, increment, touch, write
 from tests.protocol.single_node import reply

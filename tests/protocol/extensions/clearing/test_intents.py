@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynamokv.api import waiting
 from dynamokv.api.large.clearing import mark_cleared
+from dynamokv.api.plumbing import drivers
+from dynamokv.records.intents import INTENT
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.atomic import COMMIT, HOLD, RELEASE
-from dynamokv.wire.stored.intents import INTENT
 from tests.api.atomic.callers import SteppedCaller
 from tests.support.handles import scope_of
 
@@ -28,7 +28,7 @@ class Shop:
         tx[self.bank].decr("a"), tx[self.bank].incr("b")
 
     def clear(self):
-        assert waiting.run(self.kv.session, mark_cleared(scope_of(self.cache)))
+        assert drivers.run(self.kv.session, mark_cleared(scope_of(self.cache)))
 
     def sweep(self):
         self.ring.advance(20)

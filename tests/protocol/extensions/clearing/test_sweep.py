@@ -13,12 +13,12 @@ from dynamokv.protocol.extensions.clearing.sweep import ROWS_AT_ONCE
 from dynamokv.protocol.extensions.eviction.sampling import RowScanner, Sample
 from dynamokv.protocol.extensions.eviction.use_times import UseTimes
 from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.records import evictable
+from dynamokv.records.keys import atomic_name
+from dynamokv.records.part_names import PARTS_BUCKET, part_names
 from dynamokv.wire.messages import REPAIR, Replicate
 from dynamokv.wire.messages.atomic import Prepare
 from dynamokv.wire.messages.clears import Swept
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored.keys import atomic_name
-from dynamokv.wire.stored.part_names import PARTS_BUCKET, part_names
 from tests.protocol.extensions.clearing.cache_ring import PREFIX, SCAN, CacheRing, cleared_rows
 from tests.protocol.extensions.paxos.requests import write
 from tests.ring.records import ring_record

@@ -1,12 +1,12 @@
 """A simulated ring of bounded members that is used as a cache."""
 
 from dynamokv.protocol.extensions.eviction.evictor import JITTER, START
+from dynamokv.records import evictable
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, name_of
 from tests.protocol.extensions.paxos import requests as atomic
 
 BYTES_MAX = 200_000

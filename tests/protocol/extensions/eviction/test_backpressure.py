@@ -4,10 +4,10 @@ import pytest
 
 from dynamokv.protocol.base.effects import Request
 from dynamokv.protocol.extensions.eviction.backpressure import MARKED_MAX, WAIT_SECONDS_MAX
+from dynamokv.records.keys import BARRIER_BUCKET, name_of
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import AtomicBatch, encode_call
-from dynamokv.wire.stored.keys import BARRIER_BUCKET, name_of
 from tests.protocol.extensions.eviction.caching import BYTES_MAX, FITTING, PAGE_BYTES, Cache
 
 both_kinds = pytest.mark.parametrize("is_atomic", [False, True])

@@ -4,12 +4,12 @@ import pytest
 
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol.extensions.eviction.candidates import SMALL_BYTES, candidate_of
+from dynamokv.records import record as records
+from dynamokv.records.evictable import HEAD, HEADER, VALUE
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name, name_of, row_key
+from dynamokv.records.registers import Register
+from dynamokv.records.set_values import SET_HEADER
 from dynamokv.wire.messages.atomic import BALLOT_BYTES, integer
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.evictable import HEAD, HEADER, VALUE
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of, row_key
-from dynamokv.wire.stored.registers import Register
-from dynamokv.wire.stored.set_values import SET_HEADER
 
 LARGE = bytes(SMALL_BYTES)
 ROW, ATOMIC_ROW = row_key(0, name_of(b"", b"key")), row_key(0, atomic_name(b"", b"key"))

@@ -3,10 +3,10 @@
 import pytest
 
 from dynamokv.protocol.extensions.eviction import oversize
+from dynamokv.records.keys import atomic_name
+from dynamokv.records.part_names import PART_BYTES, part_names, sized_token
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import AtomicBatch, encode_call
-from dynamokv.wire.stored.keys import atomic_name
-from dynamokv.wire.stored.part_names import PART_BYTES, part_names, sized_token
 from tests.protocol.extensions.eviction.caching import BYTES_MAX, Cache
 from tests.protocol.extensions.paxos import requests as atomic
 

@@ -9,10 +9,10 @@ from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.protocol.extensions.eviction.removal import POLL_SECONDS, Remover
 from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.replica.doubt import DoubtCause
+from dynamokv.records import record as records
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
 from tests.protocol.extensions.eviction.caching import Cache
 from tests.protocol.extensions.paxos import requests as atomic
 from tests.support.records import record, value

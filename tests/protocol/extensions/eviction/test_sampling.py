@@ -8,7 +8,7 @@ from dynamokv.errors import CorruptionError
 from dynamokv.protocol.extensions.eviction import sampling
 from dynamokv.protocol.extensions.eviction.sampling import RowScanner, Sample
 from dynamokv.protocol.extensions.eviction.use_times import UseTimes
-from dynamokv.wire.stored.keys import partition_of
+from dynamokv.records.keys import partition_of
 from tests.protocol.extensions.eviction.caching import PAGE_BYTES, Cache
 
 KEYS = range(40)

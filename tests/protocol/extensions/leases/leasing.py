@@ -4,6 +4,7 @@ from itertools import count
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.grantor.summaries import summary_of
+from dynamokv.records import record as records
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import PrepareAll
 from dynamokv.wire.messages.loans import LoanGranted, LoanRequest, Recall, Recalled
@@ -13,7 +14,6 @@ from dynamokv.wire.messages.read_leases import (
     LeaseRequest,
     PartialLeaseRequest,
 )
-from dynamokv.wire.stored import record as records
 from tests.protocol.extensions.paxos.coordinating import Coordinator
 from tests.protocol.extensions.paxos.requests import read
 from tests.protocol.single_node import (

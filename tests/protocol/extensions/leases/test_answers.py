@@ -6,6 +6,7 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.term import MARGIN
+from dynamokv.records.keys import BARRIER_BUCKET, LEASE_BUCKET, atomic_name, name_of, partition_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack, Prepare, PrepareAll, encode_call
@@ -16,13 +17,6 @@ from dynamokv.wire.messages.read_leases import (
     LeaseGranted,
     LeaseReturned,
     WritesSettled,
-)
-from dynamokv.wire.stored.keys import (
-    BARRIER_BUCKET,
-    LEASE_BUCKET,
-    atomic_name,
-    name_of,
-    partition_of,
 )
 from tests.protocol.extensions.leases.leasing import (
     NEW,

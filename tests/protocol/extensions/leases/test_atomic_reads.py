@@ -4,11 +4,11 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos.operation import ALL_OWNERS_SECONDS
+from dynamokv.records.keys import atomic_name
+from dynamokv.records.registers import Register
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, Promise, ballot_of
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored.keys import atomic_name
-from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.leases.leasing import Leasing, holding, replies, without_one
 from tests.protocol.extensions.paxos.coordinating import elsewhere, prepare_in
 from tests.protocol.extensions.paxos.requests import read

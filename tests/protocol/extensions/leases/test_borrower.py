@@ -3,10 +3,10 @@
 import pytest
 
 from dynamokv.protocol.extensions.leases.borrower import demand
+from dynamokv.records.context import SEAL_BYTES
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name, name_of
 from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 from dynamokv.wire.messages.loans import LoanGranted, LoanRequest, LoanReturned
-from dynamokv.wire.stored.context import SEAL_BYTES
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of
 from tests.protocol.extensions.leases.leasing import NEW, OLD, TERM, Leasing
 from tests.protocol.single_node import NAME, only, reply, sent
 from tests.ring.records import renewed

@@ -8,6 +8,14 @@ from dynamokv.merkle.tree import branch_of
 from dynamokv.protocol.extensions.leases.holder import comparison, settled
 from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES
 from dynamokv.protocol.replica.doubt import DoubtCause
+from dynamokv.records.keys import (
+    LEASE_BUCKET,
+    atomic_name,
+    ballot_row,
+    is_data_row,
+    name_of,
+    partition_of,
+)
 from dynamokv.wire.messages.atomic import ballot_of
 from dynamokv.wire.messages.features import RELEASES
 from dynamokv.wire.messages.read_leases import (
@@ -17,14 +25,6 @@ from dynamokv.wire.messages.read_leases import (
     Promised,
     StoreSummary,
     TakeBallots,
-)
-from dynamokv.wire.stored.keys import (
-    LEASE_BUCKET,
-    atomic_name,
-    ballot_row,
-    is_data_row,
-    name_of,
-    partition_of,
 )
 from tests.protocol.extensions.leases.leasing import (
     NEW,
@@ -36,7 +36,7 @@ from tests.protocol.extensions.leases.leasing import (
     lending,
     without_one,
 )
-from tests.protocol.extensions.leases.test_copies import notice
+from tests.protocol.extensions.leases.test_leased_records import notice
 from tests.protocol.extensions.paxos.coordinating import elsewhere
 from tests.protocol.single_node import CLIENT, ELSE, NAME, only, reply, sent
 

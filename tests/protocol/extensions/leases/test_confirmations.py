@@ -4,6 +4,7 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.term import MARGIN
+from dynamokv.records.keys import BARRIER_BUCKET, LEASE_BUCKET, atomic_name, name_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll, Promise, ballot_of
 from dynamokv.wire.messages.read_leases import (
@@ -14,7 +15,6 @@ from dynamokv.wire.messages.read_leases import (
     LeaseReturned,
     PartialLeaseRequest,
 )
-from dynamokv.wire.stored.keys import BARRIER_BUCKET, LEASE_BUCKET, atomic_name, name_of
 from tests.protocol.extensions.leases.leasing import (
     NEW,
     OLD,

@@ -6,6 +6,7 @@ import pytest
 
 from dynamokv.protocol.fast_path.atomic_write import FastAtomicWrite
 from dynamokv.protocol.fast_path.put import FastPut
+from dynamokv.records.keys import is_atomic_row
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, Prepare, PrepareAll, ballot_of
 from dynamokv.wire.messages.loans import Recall, Recalled
@@ -16,7 +17,6 @@ from dynamokv.wire.messages.read_leases import (
     LeaseRequest,
     PartialLeaseRequest,
 )
-from dynamokv.wire.stored.keys import is_atomic_row
 from tests.protocol.extensions.leases.leasing import RUN, digests, lending
 from tests.protocol.extensions.paxos.coordinating import elsewhere
 from tests.protocol.fast_path.test_atomic_keys import AtomicTwins

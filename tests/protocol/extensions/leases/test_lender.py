@@ -7,11 +7,11 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.lender import lender
 from dynamokv.protocol.extensions.leases.lender.loans import LENDING
 from dynamokv.protocol.extensions.leases.term import MARGIN
+from dynamokv.records.keys import LEASE_BUCKET, LENDING_ROW, atomic_name, name_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanReturned, NoLoan, Recall
 from dynamokv.wire.messages.read_leases import DropCopies, LeaseReturned
 from dynamokv.wire.messages.uses import AskUses
-from dynamokv.wire.stored.keys import LEASE_BUCKET, LENDING_ROW, atomic_name, name_of
 from tests.protocol.extensions.leases.leasing import (
     NEW,
     OLD,

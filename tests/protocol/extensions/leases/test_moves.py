@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from dynamokv.records.keys import partition_of
 from dynamokv.ring.record import RECOVERY_STEP
 from dynamokv.wire.messages.read_leases import AskSummary, LeaseGranted, LeaseRequest
-from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.extensions.leases.leasing import OLD, RUN, TERM, Leasing, holding
 from tests.protocol.single_node import NAME, sent
 from tests.ring.records import newcomer

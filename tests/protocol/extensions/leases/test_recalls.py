@@ -7,6 +7,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.pauses import PAUSES_MAX, Pauses
 from dynamokv.protocol.extensions.leases.term import MARGIN
+from dynamokv.records.keys import name_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.loans import (
@@ -19,7 +20,6 @@ from dynamokv.wire.messages.loans import (
 )
 from dynamokv.wire.messages.marks import Mark, Marked
 from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, LeaseGranted, LeaseRequest
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.extensions.leases.leasing import (
     NEW,
     RUN,

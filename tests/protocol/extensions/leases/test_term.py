@@ -13,10 +13,10 @@ from dynamokv.protocol.extensions.leases.term import (
     ROUND_TRIPS,
     LeaseTerm,
 )
+from dynamokv.records.keys import LENDING_ROW, LONG_LEASES_ROW
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.read_leases import LeaseGranted, LeaseRequest
-from dynamokv.wire.stored.keys import LENDING_ROW, LONG_LEASES_ROW
 from tests.protocol.extensions.leases.leasing import TERM, Leasing, replies
 from tests.protocol.fakes import Store
 from tests.protocol.single_node import of, only, sent

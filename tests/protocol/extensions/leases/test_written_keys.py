@@ -4,10 +4,10 @@ import pytest
 
 from dynamokv.merkle.tree import branch_of
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases.holder import copies
+from dynamokv.protocol.extensions.leases.holder import leased_records
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.protocol.extensions.leases.leasing import (
     NEW,
     OLD,
@@ -125,7 +125,7 @@ def test_a_damaged_partition_keeps_written_keys_local_again_once_it_is_compared(
 
 
 def test_the_keys_that_were_cached_are_bounded(monkeypatch):
-    monkeypatch.setattr(copies, "WAS_CACHED_MAX", 0)
+    monkeypatch.setattr(leased_records, "WAS_CACHED_MAX", 0)
     lone = holding()
     lone.replicate(NEW)
     assert local_records(lone) is None

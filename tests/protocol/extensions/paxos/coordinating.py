@@ -6,11 +6,11 @@ from typing import Any
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.records.keys import atomic_name, partition_of
+from dynamokv.records.registers import Register, latest
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, Action, AtomicDone, AtomicRequest, Prepare
-from dynamokv.wire.stored.keys import atomic_name, partition_of
-from dynamokv.wire.stored.registers import Register, latest
 from tests.protocol.extensions.paxos.requests import write
 from tests.protocol.single_node import ELSE, NOW, SingleNode, record, reply, sent
 

@@ -7,12 +7,12 @@ from collections.abc import Iterable
 from typing import Any
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import atomic_name, partition_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import AtomicRequest
-from dynamokv.wire.stored.keys import atomic_name, partition_of
 from tests.protocol.extensions.paxos import requests
 
 LATENCY_NS = 100_000

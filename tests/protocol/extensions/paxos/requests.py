@@ -5,10 +5,10 @@ from __future__ import annotations
 from itertools import count
 from typing import Any
 
+from dynamokv.records.intents import WriteIntent
+from dynamokv.records.keys import atomic_name
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import ANY_VERSION, NO_TOKEN, Action, AtomicRequest
-from dynamokv.wire.stored.intents import WriteIntent
-from dynamokv.wire.stored.keys import atomic_name
 
 NAME = atomic_name(b"", b"key")
 _TOKENS = count(1)

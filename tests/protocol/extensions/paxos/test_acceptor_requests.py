@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from dynamokv.protocol.base.effects import Effect, Write
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, partition_of
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import RefusedReason, atomic
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack, Prepare, Promise
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, partition_of
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, only, record, sent
 from tests.ring.records import ring_record
 

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 from dynamokv.protocol.extensions.paxos.acceptor import Acceptor
 from dynamokv.protocol.extensions.paxos.proposer import Proposer
+from dynamokv.records.keys import BALLOTS
 from dynamokv.types import Actor
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.stored.keys import BALLOTS
 from tests.protocol.fakes import Store
 
 ACTOR, OTHER = Actor(b"actor 01"), Actor(b"actor 02")

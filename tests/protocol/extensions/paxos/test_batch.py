@@ -8,6 +8,8 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, partition_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, atomic
 from dynamokv.wire.messages.atomic import (
@@ -21,8 +23,6 @@ from dynamokv.wire.messages.atomic import (
     decode_outcome,
     encode_call,
 )
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, partition_of
 from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, elsewhere
 from tests.protocol.extensions.paxos.requests import delete, increment, read, write
 from tests.protocol.single_node import SingleNode, failed, no_reply, only, reply, sent

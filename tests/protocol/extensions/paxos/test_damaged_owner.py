@@ -9,6 +9,8 @@ from __future__ import annotations
 from dynamokv.merkle.messages import CompareRoot, Differing
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos.acceptor_requests import DAMAGED, agrees, awaits_repair
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import (
@@ -18,8 +20,6 @@ from dynamokv.wire.messages.atomic import (
     PrepareAll,
     encode_call,
 )
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator
 from tests.protocol.extensions.paxos.requests import write
 from tests.protocol.single_node import of, only

@@ -12,9 +12,9 @@ from dynamokv.protocol.extensions.paxos.decision import (
     Uncertain,
     decide,
 )
+from dynamokv.records.registers import Register
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action, AtomicRequest
-from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.paxos.requests import (
     atomic_request,
     decrement,

@@ -8,15 +8,15 @@ from dynamokv import limits
 from dynamokv.protocol.extensions.paxos.decision import decide
 from dynamokv.protocol.extensions.paxos.holding import Fenced
 from dynamokv.protocol.membership.leaving.lost_owners import with_what_is_left
+from dynamokv.records import evictable
+from dynamokv.records.intents import Release, intent_in
+from dynamokv.records.keys import ABANDONED_ROW
+from dynamokv.records.registers import Register
 from dynamokv.ring.record import ERA
 from dynamokv.ring.record_codec import decode
 from dynamokv.wire.messages import AtomicBatch, Cause, FailedCode
 from dynamokv.wire.messages.atomic import ALONE, encode_call
 from dynamokv.wire.messages.fences import FenceRequest, WantFence
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored.intents import Release, intent_in
-from dynamokv.wire.stored.keys import ABANDONED_ROW
-from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.clearing.cache_ring import ASK, CacheRing
 from tests.protocol.extensions.paxos.requests import (
     commit,

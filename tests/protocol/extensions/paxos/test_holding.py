@@ -14,11 +14,11 @@ from dynamokv.protocol.extensions.paxos.transaction_counts import (
     CONFLICTS,
     TransactionCounts,
 )
+from dynamokv.records import record as records
+from dynamokv.records.intents import HELD_MS, Release, intent_in
+from dynamokv.records.registers import Register
 from dynamokv.wire.messages import Cause, FailedCode
 from dynamokv.wire.messages.atomic import Action, dated_token, decode_outcome, integer
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.intents import HELD_MS, Release, intent_in
-from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.leases.leasing import Leasing
 from tests.protocol.extensions.paxos.coordinating import Coordinator, elsewhere
 from tests.protocol.extensions.paxos.requests import (

@@ -7,11 +7,11 @@ from dynamokv.protocol.extensions.paxos import late_attempts
 from dynamokv.protocol.extensions.paxos.decision import REQUESTS_KEPT
 from dynamokv.protocol.extensions.paxos.late_attempts import LateAttempts
 from dynamokv.protocol.extensions.paxos.operation import RIVAL_SECONDS
+from dynamokv.records.registers import Register
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire.messages import FailedCode, atomic
 from dynamokv.wire.messages.atomic import ALONE, Accept, AtomicBatch, Nack, Promise, encode_call
-from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, elsewhere, prepare_in
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.single_node import NOW, reply, sent

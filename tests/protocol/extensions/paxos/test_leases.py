@@ -7,13 +7,13 @@ from dynamokv.errors import CorruptionError
 from dynamokv.protocol.extensions.paxos import lock_timers
 from dynamokv.protocol.extensions.paxos.acceptor_requests import serve_accept
 from dynamokv.protocol.extensions.paxos.lock_timers import LockTimers
+from dynamokv.records.keys import LEASE_BUCKET, atomic_name, partition_of
+from dynamokv.records.registers import Register
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import SECOND, Schedule
 from dynamokv.wire.messages import Refused, atomic
 from dynamokv.wire.messages.atomic import Accept
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, partition_of
-from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.paxos.coordinating import Coordinator
 from tests.protocol.single_node import sent
 

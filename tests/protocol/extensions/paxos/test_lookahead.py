@@ -5,10 +5,10 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos import lookahead
 from dynamokv.protocol.extensions.paxos.partition_prepare import RETRY_SECONDS
+from dynamokv.records.keys import partition_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Nack, Prepare
-from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.extensions.paxos.coordinating import OTHER
 from tests.protocol.extensions.paxos.requests import write
 from tests.protocol.extensions.paxos.test_partition_prepare import FIVE, PartitionPreparer

@@ -11,12 +11,12 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos import dispatch
 from dynamokv.protocol.extensions.paxos.decision import REQUESTS_KEPT
 from dynamokv.protocol.extensions.paxos.operation import RIVAL_SECONDS
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, partition_of
+from dynamokv.records.registers import Register, latest
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, RefusedReason, atomic
 from dynamokv.wire.messages.atomic import Accept, AtomicDone, AtomicRequest, Nack, Prepare, Promise
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, partition_of
-from dynamokv.wire.stored.registers import Register, latest
 from tests.protocol.extensions.paxos.coordinating import (
     OTHER,
     Coordinator,

@@ -8,6 +8,8 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos import partition_prepare
 from dynamokv.protocol.extensions.paxos.operation import RIVAL_SECONDS
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, partition_of, partition_range
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
@@ -22,8 +24,6 @@ from dynamokv.wire.messages.atomic import (
     encode_call,
 )
 from dynamokv.wire.messages.submissions import SubmittedAccept
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, partition_of, partition_range
 from tests.protocol.extensions.paxos.coordinating import (
     OTHER,
     Coordinator,

@@ -8,6 +8,9 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, partition_of
+from dynamokv.records.registers import Register
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Durability
@@ -25,9 +28,6 @@ from dynamokv.wire.messages.atomic import (
     decode_outcome,
     encode_call,
 )
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import atomic_name, partition_of
-from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, elsewhere, prepare_in
 from tests.protocol.extensions.paxos.requests import increment, read, write
 from tests.protocol.single_node import NOW, failed, no_reply, only, reply, sent

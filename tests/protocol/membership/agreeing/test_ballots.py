@@ -15,6 +15,7 @@ from dynamokv.protocol.membership.agreeing.ballots import (
     read_votes,
 )
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
+from dynamokv.records import keys as row_keys
 from dynamokv.ring import record_codec
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
@@ -26,7 +27,6 @@ from dynamokv.wire.messages.votes import (
     RingPromise,
     Superseded,
 )
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.membership.changing_ring import ChangingRing, phases, record_of
 from tests.protocol.single_node import SingleNode, of, sent
 from tests.ring.records import renewed

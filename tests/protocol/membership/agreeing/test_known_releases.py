@@ -4,9 +4,9 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing.known_releases import CONNECT_SECONDS
+from dynamokv.records.keys import RELEASES_ROW
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import FEATURE_LEVEL, LevelWanted
-from dynamokv.wire.stored.keys import RELEASES_ROW
 from tests.documents import ROOT
 from tests.protocol.membership.test_ring_level import RAISE, beside, connect, with_level
 from tests.protocol.single_node import SingleNode, reply

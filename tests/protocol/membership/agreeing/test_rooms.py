@@ -9,14 +9,14 @@ from dynamokv.protocol.membership import plans
 from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.protocol.membership.agreeing.changes import Wanted
 from dynamokv.protocol.membership.agreeing.rooms import Rooms
+from dynamokv.records import evictable
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.vitals import StoreRoom
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
 from tests.testing.simulation.clusters import put, put_of
 

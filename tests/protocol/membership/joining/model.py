@@ -32,10 +32,10 @@ from dynamokv.protocol.membership.joining import meetings, verdicts
 from dynamokv.protocol.membership.joining.remembered import RememberedAddresses
 from dynamokv.protocol.membership.joining.verdicts import FOLLOW, LEARN, STOP, TELL
 from dynamokv.protocol.membership.replies import AS_NEW
+from dynamokv.records.keys import UNCONFIRMED_ROW
 from dynamokv.ring.record import RECOVERY_STEP, MemberState
 from dynamokv.ring.ring_id import new_ring_id
 from dynamokv.wire.messages.introductions import Reach, Stake, newcomer
-from dynamokv.wire.stored.keys import UNCONFIRMED_ROW
 
 HOSTS = range(4)
 LAYOUTS = (1, 1), (2, 1), (3, 1), (2, 2), (3, 2)

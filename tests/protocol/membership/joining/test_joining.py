@@ -9,12 +9,12 @@ import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS, HEARSAY_SECONDS, SEEK_SECONDS
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingMember
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
 from dynamokv.wire.messages.features import NAMES_LEVEL
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.joining import (
     HERE,
     LINK,

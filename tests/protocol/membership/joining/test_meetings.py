@@ -11,12 +11,12 @@ from dynamokv.limits import FOUND_GRACE_SECONDS, OLD_PLACE_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.joining.meetings import OBJECTION_SECONDS, REFUSAL_SECONDS
 from dynamokv.protocol.replica import eligibility
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingMember
 from dynamokv.ring.record_codec import decode, encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import NAMES_LEVEL
 from dynamokv.wire.messages.introductions import ASKS_INTRODUCTION, Intent, Reach, Stake
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.single_node import SingleNode, of, put_request, sent
 from tests.ring import rings
 

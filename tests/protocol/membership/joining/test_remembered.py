@@ -8,10 +8,10 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.lifecycle import MAY_BE_COPY
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingMember, named
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.introductions import ASKS_INTRODUCTION, Intent
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.joining import request
 from tests.protocol.membership.changing_ring import ChangingRing

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol.membership.joining.remembered import words_in
-from dynamokv.wire.stored import keys
+from dynamokv.records import keys
 from tests.documents import ROOT
 
 

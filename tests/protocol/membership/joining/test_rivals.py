@@ -8,11 +8,11 @@ from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.protocol.membership.joining.meetings import LAPSE_SECONDS
 from dynamokv.protocol.membership.lifecycle import GAVE_WAY
 from dynamokv.protocol.membership.phase import Phase
+from dynamokv.records import keys as row_keys
 from dynamokv.ring import ring_id
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.membership.joining.test_moves_in_a_cut import cut_region
 from tests.protocol.membership.joining.test_shared_seeds import assert_one_ring

@@ -9,13 +9,13 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.health.alerts import losses, why_undecidable
 from dynamokv.protocol.membership.health.loss_log import GOES_ON_SECONDS
 from dynamokv.protocol.membership.leaving.lost_owners import expendable
+from dynamokv.records.keys import atomic_name
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
 from dynamokv.wire.messages.atomic import Action
-from dynamokv.wire.stored.keys import atomic_name
 from tests.protocol.membership.changing_ring import KEYS, ChangingRing, core_of, record_of
 from tests.ring.records import ids, settled_record
 from tests.testing.simulation.clusters import put_of

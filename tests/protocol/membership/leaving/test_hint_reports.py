@@ -6,10 +6,10 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing.progress import blocked_by
+from dynamokv.records.keys import name_of
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Failed, Management
 from dynamokv.wire.messages.stops import HintsLeft
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, fill, in_order, record_of
 from tests.testing.simulation.clusters import held, put, put_of, values
 

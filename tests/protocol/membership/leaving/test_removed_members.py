@@ -6,6 +6,7 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.phase import Phase
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.service import GroupService
 from dynamokv.types import Consistency
@@ -13,7 +14,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.stops import GivenUp
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
 from tests.protocol.membership.leaving.test_hint_reports import KEYS, written_alone
 from tests.protocol.membership.leaving.test_removals import (

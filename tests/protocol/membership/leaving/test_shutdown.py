@@ -6,9 +6,9 @@ from dataclasses import replace
 from math import inf
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,

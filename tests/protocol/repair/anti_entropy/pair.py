@@ -9,8 +9,8 @@ from typing import Any
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.records.keys import name_of, row_key
 from dynamokv.wire import frame as frames
-from dynamokv.wire.stored.keys import name_of, row_key
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, record
 
 TAG = bytes(8)

@@ -12,8 +12,8 @@ from collections.abc import Sequence
 import pytest
 
 from dynamokv.ports import Range
+from dynamokv.records.keys import partition_of
 from dynamokv.types import Consistency
-from dynamokv.wire.stored.keys import partition_of
 from tests.support.quarantined_ring import QuarantinedRing
 
 pytestmark = pytest.mark.unmeasured

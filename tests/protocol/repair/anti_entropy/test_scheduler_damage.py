@@ -18,8 +18,8 @@ from dynamokv.protocol.repair.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.replica.damage import UNREADABLE
 from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
+from dynamokv.records.keys import partition_of
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.fakes import Store
 from tests.protocol.repair.anti_entropy.pair import Pair, Side, row, some
 from tests.protocol.single_node import SingleNode, of, sent

@@ -14,9 +14,9 @@ from dynamokv.merkle.messages import Answer, Compared, CompareKeys, CompareRoot,
 from dynamokv.merkle.tree import LEAVES
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.anti_entropy.exchange import ANSWER_SECONDS, ExchangeSession
+from dynamokv.records.keys import name_of, row_key
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import FEATURE_LEVEL
-from dynamokv.wire.stored.keys import name_of, row_key
 from tests.protocol.repair.anti_entropy.pair import Pair, held, row, some
 from tests.protocol.single_node import CLIENT, NOW, OTHER, SingleNode, of, record, sent
 

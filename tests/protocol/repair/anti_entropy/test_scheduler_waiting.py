@@ -8,10 +8,10 @@ from dataclasses import replace
 
 import pytest
 
+from dynamokv.records.keys import END_OF_DATA, name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import END_OF_DATA, name_of
 from tests.protocol.single_node import SingleNode
 
 KEYS = 20

@@ -9,9 +9,9 @@ import pytest
 from dynamokv import limits
 from dynamokv.merkle.messages import Compared, CompareKeys, StillReading
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import partition_range
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
-from dynamokv.wire.stored.keys import partition_range
 from tests.protocol.repair.anti_entropy.pair import Pair, Side, held, row, some
 from tests.protocol.single_node import NOW, of, sent
 

@@ -11,7 +11,7 @@ from dynamokv import limits
 from dynamokv.errors import CorruptionError
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.anti_entropy.tree_builder import PASS_MS, TreeBuilder
-from dynamokv.wire.stored.keys import name_of, row_key
+from dynamokv.records.keys import name_of, row_key
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, record
 from tests.simulation.campaign.trees import rebuilt
 

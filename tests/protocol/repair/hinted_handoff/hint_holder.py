@@ -7,9 +7,9 @@ from typing import Any
 
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import keys as row_keys
+from dynamokv.records.keys import name_of, row_key
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.keys import name_of, row_key
 from tests.protocol.single_node import ELSE, NOW, SingleNode, record, sent
 
 OLD = record((ELSE, NOW - 9, b"old"))

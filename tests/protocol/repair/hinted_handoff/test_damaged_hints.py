@@ -15,8 +15,8 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.protocol.repair.hinted_handoff.delivery import LOOK_AGAIN_SECONDS, LOOK_FIRST_SECONDS
+from dynamokv.records.keys import name_of, partition_of, row_key
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import name_of, partition_of, row_key
 from tests.protocol.repair.hinted_handoff.hint_holder import LATER, OLD, Holder
 
 

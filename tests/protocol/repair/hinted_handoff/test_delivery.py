@@ -8,12 +8,12 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
+from dynamokv.records.keys import hint_row, name_of, row_key
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import RefusedReason
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import hint_row, name_of, row_key
 from tests.protocol.joining import seeking
 from tests.protocol.repair.hinted_handoff.hint_holder import LATER, OLD, Holder
 from tests.protocol.single_node import (

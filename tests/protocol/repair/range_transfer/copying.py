@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m

@@ -3,9 +3,9 @@
 from collections import Counter
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.keys import name_of, partition_range
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
-from dynamokv.wire.stored.keys import name_of, partition_range
 from tests.protocol.single_node import put_request
 from tests.simulation.campaign.trees import differing_owners, wrong_trees
 

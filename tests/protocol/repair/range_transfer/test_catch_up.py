@@ -6,8 +6,8 @@ from dynamokv.errors import CorruptionError
 from dynamokv.merkle.messages import CompareKeys
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.replica import trees
+from dynamokv.records import record as records
 from dynamokv.wire.messages.blocks import ChangesFetched, FetchChanges
-from dynamokv.wire.stored import record as records
 from tests.protocol.repair.range_transfer.streaming import NAMES, Streaming, lost
 from tests.protocol.repair.range_transfer.test_streams import changed, refused
 

@@ -6,6 +6,7 @@ from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.range_transfer.handoff import FAILURES_LOGGED, RETRY_SECONDS
 from dynamokv.protocol.replica import custody
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import MemberState
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -13,7 +14,6 @@ from dynamokv.wire.messages import Management
 from dynamokv.wire.messages.blocks import SourceCopied
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.rounds import Agreed, Round, RoundStep
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.fakes import Store
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, fill, in_order
 from tests.protocol.repair.range_transfer.copying import NEW, PARTITION, Copying, moving_ring

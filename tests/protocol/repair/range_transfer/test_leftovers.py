@@ -8,12 +8,12 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Write
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.fakes import Store
 from tests.protocol.repair.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
 from tests.protocol.single_node import ACTOR, ELSE, NOW, of, record

@@ -9,6 +9,8 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.overload.background_rate import STREAMING_FLOOR
 from dynamokv.protocol.repair.range_transfer.streams import FAILURES_MAX
 from dynamokv.protocol.repair.range_transfer.window import WINDOW_BLOCKS_MAX
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of, partition_range
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.wire import messages as m
@@ -21,8 +23,6 @@ from dynamokv.wire.messages.blocks import (
     decode_block,
 )
 from dynamokv.wire.messages.features import ASKS_FEATURES
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of, partition_range
 from tests.protocol.repair.range_transfer.streaming import NAMES, Streaming, lost
 from tests.protocol.single_node import ELSE, record
 from tests.simulation.campaign.trees import wrong_trees

@@ -10,13 +10,13 @@ from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.overload.background_rate import Pace
 from dynamokv.protocol.repair.anti_entropy.exchange import COMPARED_ROW_BYTES
-from dynamokv.protocol.repair.range_transfer.copies import REPORT_SECONDS
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import REPORT_SECONDS
+from dynamokv.records.keys import name_of
 from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Fetch
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.fakes import Store
 from tests.protocol.repair.anti_entropy.pair import Pair, held, row
 from tests.protocol.repair.range_transfer.copying import (

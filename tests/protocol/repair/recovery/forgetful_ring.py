@@ -2,12 +2,12 @@
 
 from pathlib import Path
 
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import DIRECTORY
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.single_node import get_request, put_request
 

@@ -6,10 +6,10 @@ from dynamokv.merkle.messages import CompareRoot, CompareRoots, SameRoots
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.recovery.catching_up import doubt_status
 from dynamokv.protocol.replica.doubt import DoubtCause, PartitionsInDoubt
+from dynamokv.records import record as records
+from dynamokv.records.keys import DOUBT_ROW, partition_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Prepare
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import DOUBT_ROW, partition_of
 from tests.protocol.fakes import Store
 from tests.protocol.repair.recovery.forgetful_ring import GOLDEN_DOUBT, after_a_lost_log
 from tests.protocol.single_node import (

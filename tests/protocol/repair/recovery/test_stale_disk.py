@@ -11,11 +11,11 @@ from dynamokv.protocol.coordinator.get import RETRY_SECONDS
 from dynamokv.protocol.repair.recovery.catching_up import doubt_status
 from dynamokv.protocol.repair.recovery.stale_disk import GRACE_SECONDS
 from dynamokv.protocol.replica.doubt import DoubtCause
+from dynamokv.records.keys import marks_row
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.messages.marks import Mark, Marked
-from dynamokv.wire.stored.keys import marks_row
 from tests.protocol.repair.recovery.forgetful_ring import GOLDEN_MARKS, NAME, ForgetfulRing
 from tests.protocol.single_node import ACTOR, CLIENT, SingleNode, of, only, reply, request_id, sent
 from tests.ring import rings

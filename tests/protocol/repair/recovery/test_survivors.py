@@ -8,9 +8,9 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.leaving.lost_owners import with_what_is_left
 from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.repair.recovery.survivors import doubt_after_loss
+from dynamokv.records.keys import DOUBT_ROW, TOPOLOGY_ROW
 from dynamokv.ring.record import MemberState
 from dynamokv.testing import Ring
-from dynamokv.wire.stored.keys import DOUBT_ROW, TOPOLOGY_ROW
 from tests.protocol.single_node import SingleNode, of
 from tests.ring.records import ids, owned_by, ring_record
 

@@ -4,8 +4,8 @@ put, which then left the replaced value as a sibling at the third."""
 import pytest
 
 from dynamokv.errors import CorruptionError
+from dynamokv.records import record as records
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
 from tests.protocol.cluster import disk_of, plain_cluster
 from tests.protocol.single_node import (
     ELSE,

@@ -16,15 +16,15 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.tombstone_gc.collector import TombstoneCollector
 from dynamokv.protocol.replica.expiry_index import ExpiryIndex
 from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
+from dynamokv.records import record as records
+from dynamokv.records.horizon_rules import collectable_at
+from dynamokv.records.keys import is_data_row, name_of, partition_range
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import rounds
 from dynamokv.wire.messages.rounds import RoundStep
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.horizon_rules import collectable_at
-from dynamokv.wire.stored.keys import is_data_row, name_of, partition_range
 from tests.protocol.fakes import Store
 from tests.ring import rings
 from tests.ring.records import ring_record

@@ -12,13 +12,13 @@ from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.tombstone_gc import busy_round
 from dynamokv.protocol.replica import trees
+from dynamokv.records.horizon_rules import part_below
+from dynamokv.records.keys import name_of, partition_of
+from dynamokv.records.record import ABSENT
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire.messages.blocks import BlockSummary
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.rounds import BusyRound, RoundStep
-from dynamokv.wire.stored.horizon_rules import part_below
-from dynamokv.wire.stored.keys import name_of, partition_of
-from dynamokv.wire.stored.record import ABSENT
 from tests.protocol.repair.tombstone_gc.collecting_members import (
     GONE,
     GRACE,

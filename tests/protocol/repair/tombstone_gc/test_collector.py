@@ -10,13 +10,13 @@ import pytest
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.base.effects import Send, Tick, WriteBarrier, WriteFailed
+from dynamokv.records import keys as row_keys
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import rounds
 from dynamokv.wire.messages.rounds import Agreed, Round, RoundStep
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.membership.changing_ring import ChangingRing
 from tests.protocol.repair.tombstone_gc.collecting_members import (
     GONE,

@@ -9,12 +9,12 @@ import pytest
 from dynamokv.causality.vector_clock import FLOOR
 from dynamokv.errors import StorageError
 from dynamokv.protocol.coordinator.new_versions import with_floor
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import TOKEN_BYTES, integer_in
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.membership.changing_ring import ChangingRing
 from tests.protocol.repair.tombstone_gc.collecting_members import GRACE, Council

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from dynamokv import limits
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import rounds
 from dynamokv.wire.messages.rounds import RoundStep
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.protocol.repair.tombstone_gc.collecting_members import (
     GONE,
     GRACE,

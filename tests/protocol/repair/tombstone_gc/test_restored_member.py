@@ -12,12 +12,12 @@ from collections.abc import Callable
 import pytest
 
 from dynamokv.protocol.node import MemberNode
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import get_request, put_request
 from tests.simulation.campaign.faults.collecting import lose_horizons
 

@@ -13,12 +13,12 @@ from dynamokv.errors import CorruptionError
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import WriteBarrier
 from dynamokv.protocol.repair.tombstone_gc.resync import ANSWER_SECONDS
+from dynamokv.records import record as records
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import rounds
 from dynamokv.wire.messages.rounds import RoundStep
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.open_calls import awaited
 from tests.protocol.repair.tombstone_gc.collecting_members import GRACE, NAME, NOW, Council, X, Y
 from tests.protocol.single_node import SingleNode, sent

@@ -12,9 +12,9 @@ from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.replica.expiry_index import DEADLINE_GRACES, ENTRY_BYTES, UNKNOWN_ROWS
+from dynamokv.records.horizon_rules import collectable_at
+from dynamokv.records.keys import is_data_row, name_of, row_key
 from dynamokv.testing.simulation.clocks import START_MS
-from dynamokv.wire.stored.horizon_rules import collectable_at
-from dynamokv.wire.stored.keys import is_data_row, name_of, row_key
 from tests.protocol.fakes import Disk, Store
 from tests.protocol.repair.tombstone_gc.collecting_members import NOW, Council, Seat, X
 from tests.protocol.single_node import of

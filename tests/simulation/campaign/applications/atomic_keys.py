@@ -20,17 +20,17 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.calls import Call as ApiCall
-from dynamokv.api.calls import Scope
+from dynamokv.api.plumbing.calls import Call as ApiCall
+from dynamokv.api.plumbing.calls import Scope
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
 from dynamokv.protocol.base.effects import Effect, Event, PeerDown, PeerUp, Ready
+from dynamokv.records.keys import atomic_name, partition_of
 from dynamokv.runtime.calls.batcher import Batcher
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Message
 from dynamokv.wire.messages.atomic import UNIQUE_BYTES, dated_token
-from dynamokv.wire.stored.keys import atomic_name, partition_of
 from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.linearizability import (

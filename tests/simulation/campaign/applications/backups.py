@@ -23,17 +23,17 @@ from unittest.mock import patch
 
 from dynamokv import backup, errors
 from dynamokv.api.atomic.calls import decode
-from dynamokv.api.calls import Scope
+from dynamokv.api.plumbing.calls import Scope
 from dynamokv.backup.catalog import Catalog
-from dynamokv.backup.pace import RETRY_SECONDS
 from dynamokv.backup.restoration import BackupReader
+from dynamokv.bulk.pace import RETRY_SECONDS
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import record as records
+from dynamokv.records.keys import END_OF_IMAGES, IMAGES, atomic_name, partition_of
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.snapshots import SnapshotRequest, SnapshotStep
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import END_OF_IMAGES, IMAGES, atomic_name, partition_of
 from tests.simulation.campaign.applications.ledger import ACCOUNTS, BUCKET, LINKS, Ledger
 from tests.simulation.campaign.applications.transactions import (
     NOT_APPLIED,

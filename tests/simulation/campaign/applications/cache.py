@@ -21,13 +21,13 @@ from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.protocol.extensions.eviction.policy import BUSY_MS
+from dynamokv.records import evictable
+from dynamokv.records.keys import END_OF_DATA, END_OF_TREES, TREE_ROWS, atomic_name, name_of
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored.keys import END_OF_DATA, END_OF_TREES, TREE_ROWS, atomic_name, name_of
 from tests.simulation.campaign.application import Application, Host, Outcome
 from tests.simulation.campaign.applications.watches import Atomic, Ordinary
 from tests.simulation.campaign.checkers import evictions

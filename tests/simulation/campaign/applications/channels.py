@@ -14,9 +14,9 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from dynamokv.api import calls
-from dynamokv.api.feeds.inbox import Inbox
-from dynamokv.api.values import CBOR, decode_value
+from dynamokv.api.channels.inbox import Inbox
+from dynamokv.api.plumbing import calls
+from dynamokv.api.serializers.values import CBOR, decode_value
 from dynamokv.errors import DynamoKVError, Indeterminate, Overloaded, Unavailable
 from dynamokv.protocol.base.effects import Effect, Event, Received
 from dynamokv.testing.simulation.process import Process

@@ -8,12 +8,12 @@ from itertools import count
 from math import inf
 from typing import Final
 
-from dynamokv.api.calls import Scope
+from dynamokv.api.plumbing.calls import Scope
 from dynamokv.protocol.base.effects import Write
 from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
+from dynamokv.records.counters import CounterParts, is_counter_row
+from dynamokv.records.keys import is_data_row, partition_of
 from dynamokv.types import Consistency
-from dynamokv.wire.stored.counters import CounterParts, is_counter_row
-from dynamokv.wire.stored.keys import is_data_row, partition_of
 from tests.simulation.campaign.applications.key_kinds import BUCKET, CIRCUMSTANCES, KeyKindUsers
 from tests.simulation.campaign.checkers.key_kinds import INCREMENTS_MAX, Ending, IncrementLog
 from tests.simulation.campaign.findings import Rule

@@ -7,8 +7,8 @@ no snapshot, so it counts as a separate read of each item, also of those that it
 from contextlib import suppress
 from typing import Final
 
+from dynamokv.records.keys import atomic_name
 from dynamokv.types import Consistency
-from dynamokv.wire.stored.keys import atomic_name
 from tests.simulation.campaign.applications.transactions import NOT_APPLIED, TransactionUsers
 from tests.simulation.campaign.checkers.serializability import Attempt, why_not_serializable
 

@@ -19,11 +19,11 @@ from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of, partition_range
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
 from dynamokv.wire.messages.pages import Content
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of, partition_range
 from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.key_history import KeyHistory

@@ -16,10 +16,10 @@ from collections import defaultdict
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from dynamokv.api import calls
-from dynamokv.api.copies.cache import LocalCopies
+from dynamokv.api.max_stale.cache import LocalCopies
+from dynamokv.api.plumbing import calls
 from dynamokv.api.receipts import Receipt
-from dynamokv.api.values import CBOR, encode_value
+from dynamokv.api.serializers.values import CBOR, encode_value
 from dynamokv.errors import DynamoKVError
 from dynamokv.testing.simulation.schedule import nanoseconds
 from tests.simulation.campaign.application import Application, Host

@@ -20,18 +20,18 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.calls import Call, Scope
+from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.errors import DynamoKVError
 from dynamokv.protocol.base.effects import Event, Received, Tick
 from dynamokv.protocol.extensions.leases.grantor.answers import OVERDUE_SHARE
 from dynamokv.protocol.extensions.leases.replies import reply_from
 from dynamokv.protocol.extensions.leases.term import GRANTORS, MARGIN
+from dynamokv.records.keys import atomic_name, name_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.loans import Recalling
-from dynamokv.wire.stored.keys import atomic_name, name_of
 from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.applications.atomic_keys import Shared
 from tests.simulation.campaign.borrowers import borrower_of

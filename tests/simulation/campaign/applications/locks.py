@@ -11,8 +11,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from dynamokv.api.calls import Scope
 from dynamokv.api.locks.lease import Candidacy, Lease, terms_of
+from dynamokv.api.plumbing.calls import Scope
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.cluster import Cluster

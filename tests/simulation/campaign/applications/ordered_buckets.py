@@ -7,13 +7,13 @@ from itertools import count, product
 from math import inf
 from typing import Final
 
-from dynamokv.api.calls import Scope
+from dynamokv.api.plumbing.calls import Scope
 from dynamokv.errors import Indeterminate
 from dynamokv.protocol.base import effects as e
+from dynamokv.records.key_kinds import KeyKind, kind_of, split_item
+from dynamokv.records.keys import is_data_row
 from dynamokv.types import Consistency
 from dynamokv.wire.messages.ranges import FetchRange, ListRange, RangeListed
-from dynamokv.wire.stored.key_kinds import KeyKind, kind_of, split_item
-from dynamokv.wire.stored.keys import is_data_row
 from tests.simulation.campaign.applications.key_kinds import BUCKET, CIRCUMSTANCES, KeyKindUsers
 from tests.simulation.campaign.checkers.key_kinds import Ending, SortedDictionary
 from tests.simulation.campaign.findings import Rule

@@ -16,10 +16,10 @@ from random import Random
 from typing import TYPE_CHECKING, Final
 
 from dynamokv.protocol.coordinator.batch import group
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency, replicas_needed
 from dynamokv.wire.messages import Message
-from dynamokv.wire.stored.keys import name_of
 from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.workload import BATCH_SHARE, Workload
 

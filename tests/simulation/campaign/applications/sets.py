@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, Final
 from unittest.mock import patch
 
-from dynamokv.api.calls import Call, Scope
+from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.sets import calls
 from dynamokv.errors import DynamoKVError, Overloaded, QuorumError, UpgradeRequired
 from dynamokv.testing.simulation.process import Process

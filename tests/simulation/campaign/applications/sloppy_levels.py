@@ -17,13 +17,13 @@ from itertools import combinations, count
 from typing import TYPE_CHECKING, Final
 
 from dynamokv.limits import MiB
+from dynamokv.records import record as records
+from dynamokv.records.context import NOTHING_SEEN, token_of
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import SLOPPY, Consistency, replicas_needed
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import NOTHING_SEEN, token_of
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.simulation.campaign.application import Application, Host
 from tests.simulation.campaign.faults.splits import SettledSplit, Split
 from tests.simulation.campaign.findings import Rule

@@ -21,11 +21,11 @@ import cbor2
 
 from dynamokv import Index, errors, sort_key
 from dynamokv.api.atomic import calls
-from dynamokv.api.replies import error_of
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.records.intents import WriteIntent
+from dynamokv.records.keys import atomic_name
 from dynamokv.wire.messages import Cause
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action, AtomicDone, AtomicRequest
-from dynamokv.wire.stored.intents import WriteIntent
-from dynamokv.wire.stored.keys import atomic_name
 from tests.simulation.campaign.applications.transactions import (
     NOT_APPLIED,
     Caller,

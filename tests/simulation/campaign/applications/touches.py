@@ -11,10 +11,10 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from dynamokv.records import record as records
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
-from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.key_history import KeyHistory
 from tests.simulation.campaign.workload import Workload

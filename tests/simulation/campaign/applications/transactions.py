@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from dynamokv import errors
 from dynamokv.config import NodeConfig
+from dynamokv.records.intents import Release
 from dynamokv.runtime.process.rate_limits import limit_core
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import RateLimit
 from dynamokv.wire.messages.atomic import Action, AtomicDone, AtomicRequest
-from dynamokv.wire.stored.intents import Release
 from tests.simulation.campaign.application import Application, Host
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.tasks import TaskSession, pause

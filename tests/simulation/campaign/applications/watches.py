@@ -23,15 +23,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.watcher import AtomicWatcher
-from dynamokv.api.feeds.watcher import KeyWatcher, StateMark, WatchedState
+from dynamokv.api.watches.watcher import KeyWatcher, StateMark, WatchedState
 from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
 from dynamokv.protocol.base.effects import Effect, Event, Received
+from dynamokv.records.context import context_in
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND, nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.context import context_in
-from dynamokv.wire.stored.keys import name_of
 from tests.simulation.campaign.application import Application, Host, Outcome
 from tests.simulation.campaign.checkers.watches import (
     AtomicKey,

@@ -6,7 +6,7 @@ repair is looked at by the run itself, which counts repairs.
 
 from __future__ import annotations
 
-from dynamokv.wire.stored import record as records
+from dynamokv.records import record as records
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Checker
 from tests.simulation.campaign.key_history import KeyHistory

@@ -31,12 +31,12 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, covers
 from dynamokv.ports import Row
 from dynamokv.protocol.base import effects as e
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
-from dynamokv.wire.stored import keys as row_keys
-from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Acknowledged, Checker, History
 from tests.simulation.campaign.stores import Store, copy_in, records_of

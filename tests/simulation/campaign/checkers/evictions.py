@@ -13,10 +13,10 @@ from collections.abc import Iterable
 from functools import partial
 from typing import NamedTuple
 
+from dynamokv.records import evictable
+from dynamokv.records import record as records
+from dynamokv.records.set_values import SET_HEADER
 from dynamokv.wire.messages import GetDone
-from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.set_values import SET_HEADER
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Checker, Read, Removal
 from tests.simulation.campaign.key_history import KeyHistory, Seen

@@ -21,11 +21,11 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.worker import LostRequest
+from dynamokv.records.context import token_of
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.context import token_of
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import newest, stored
 

@@ -27,13 +27,13 @@ from dynamokv.merkle.messages import Answer, SameRoots
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.membership.request_gate import partitions_of, version_of
+from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_codec import decode, encode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import ClusterId, Consistency, NodeId, replicas_needed
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored import keys as row_keys
 from tests.simulation.campaign.earlier_releases import EARLIER_VOTERS_MAX
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Acknowledged, Checker, History, Read

@@ -19,11 +19,11 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from dynamokv.records.keys import partition_of
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import SLOPPY, Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.keys import partition_of
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import stored
 from tests.simulation.campaign.levels import Level

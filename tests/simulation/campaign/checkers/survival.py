@@ -17,9 +17,9 @@ from itertools import chain
 from typing import Any, Final
 
 from dynamokv.causality.vector_clock import Dot
+from dynamokv.records import record as records
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.types import Consistency
-from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.checkers.custody import Custody, owners_in
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Acknowledged

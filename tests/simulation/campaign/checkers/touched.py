@@ -6,7 +6,7 @@ Knows: until when answers have promised each version. A later write may replace 
 from __future__ import annotations
 
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
-from dynamokv.wire.stored import record as records
+from dynamokv.records import record as records
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Checker
 from tests.simulation.campaign.key_history import KeyHistory, Seen

@@ -21,7 +21,7 @@ from math import inf
 from typing import NamedTuple
 
 from dynamokv.causality.vector_clock import Context
-from dynamokv.wire.stored import evictable
+from dynamokv.records import evictable
 from tests.simulation.campaign.key_history import KeyHistory
 
 

@@ -12,12 +12,12 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol.node import MemberNode
+from dynamokv.records.keys import marks_row
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import SYNCED
 from dynamokv.storage.lsm.wal.synced_mark import decode_mark
 from dynamokv.testing.simulation.machine import DIRECTORY, Machine
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.stored.keys import marks_row
 from tests.simulation.campaign.inspection import disk_of
 from tests.simulation.campaign.rounds import Aimed
 from tests.simulation.campaign.unnoticed import UnnoticedCopies

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from dynamokv.records.keys import partition_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Consistency
-from dynamokv.wire.stored.keys import partition_of
 from tests.simulation.campaign.rounds import Round, Script
 
 if TYPE_CHECKING:

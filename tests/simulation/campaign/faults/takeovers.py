@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
-from dynamokv.wire.stored.keys import name_of
 from tests.simulation.campaign.family import Family
 
 QUIET_KEYS: Final = [name_of(b"", b"quiet%d" % number) for number in range(3)]

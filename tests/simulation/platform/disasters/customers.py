@@ -16,14 +16,14 @@ from collections.abc import Iterable
 from functools import partial
 from itertools import count
 
-from dynamokv.api import calls
 from dynamokv.api.locks.lease import terms_of
-from dynamokv.api.sessions.scheduler import Task
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError
+from dynamokv.records.keys import is_data_row
 from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.stored.keys import is_data_row
 from tests.simulation.campaign.applications.locks import Visit
 from tests.simulation.campaign.checkers.locks import OneHolder
 from tests.simulation.campaign.findings import Rule

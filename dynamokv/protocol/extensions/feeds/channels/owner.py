@@ -35,9 +35,9 @@ from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.feeds.channels.queues import QueuedSessions
 from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession
 from dynamokv.protocol.extensions.feeds.watch.agreement import is_majority
+from dynamokv.records.keys import partition_of
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.messages import channels as wire
-from dynamokv.wire.stored.keys import partition_of
 
 NO_MAJORITY: Final = "no majority of the channel's owners can be reached"
 

@@ -38,10 +38,10 @@ from dynamokv.protocol.base.features import unsupported
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.stored.keys import partition_of
 
 CALLS_MAX: Final = 10_000
 CALLS_BYTES_MAX: Final = 64 * limits.MiB

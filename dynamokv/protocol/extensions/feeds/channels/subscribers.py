@@ -44,11 +44,11 @@ from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession
 from dynamokv.protocol.extensions.feeds.watch.agreement import Groups, is_majority
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.channels import GAP, SUBSCRIBED, is_message
 from dynamokv.wire.messages.polls import Feed, News
 from dynamokv.wire.messages.probes import ProbedState
-from dynamokv.wire.stored.keys import partition_of
 
 PATIENCE_SECONDS: Final = 1.0
 """A new subscription waits this long for all owners. Then those that confirm it are enough."""

@@ -27,9 +27,9 @@ from functools import lru_cache, reduce
 from math import inf
 from typing import Final, TypeAlias
 
+from dynamokv.records import record as records
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.stored import record as records
 
 Groups: TypeAlias = tuple[tuple[NodeId, ...], ...]
 """The owners of a key. While its partition moves, the next owners are a second group."""

@@ -56,11 +56,11 @@ from dynamokv.protocol.extensions.feeds.owner_polls import OwnerPolls
 from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession, FeedSessions, is_full
 from dynamokv.protocol.extensions.feeds.watch import agreement
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records import record as records
+from dynamokv.records.context import seal_of
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.polls import Feed, News, Poll
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import seal_of
-from dynamokv.wire.stored.keys import partition_of
 
 WATCHED_BYTES_MAX: Final = 256 * limits.MiB
 """A member keeps the state of each key that it watches. Above this sum it takes no more keys."""

@@ -28,9 +28,9 @@ from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession, FeedSessions, is_full
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
+from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of
 from dynamokv.wire.messages import Failed, FailedCode
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import partition_of
 
 COLD_KEYS: Final = 256
 """A session with cold rows is answered again once so many of them have been fetched."""

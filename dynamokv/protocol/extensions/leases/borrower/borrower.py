@@ -54,11 +54,11 @@ from dynamokv.protocol.extensions.leases.borrower.demand import READS_MIN, Deman
 from dynamokv.protocol.extensions.leases.gate import TableGate
 from dynamokv.protocol.extensions.leases.holder.balance import COST, UNIT_SECONDS
 from dynamokv.protocol.extensions.leases.pauses import Pauses
+from dynamokv.records.keys import partition_of
 from dynamokv.wire.messages import loans as wire
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.loans import NoLoan
 from dynamokv.wire.messages.uses import COUNT_MASK
-from dynamokv.wire.stored.keys import partition_of
 
 LENDERS_MAX: Final = 16
 

@@ -11,7 +11,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from dynamokv.wire.stored.keys import is_lease_name
+from dynamokv.records.keys import is_lease_name
 
 READS_MIN: Final = 3
 """A key is worth borrowing if it is read this often between two writes."""

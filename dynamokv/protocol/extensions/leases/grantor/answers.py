@@ -54,8 +54,10 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.grantor.grants import ASSUMED, GrantedLease, Grants
-from dynamokv.protocol.extensions.leases.holder.copies import LeasedCopies
+from dynamokv.protocol.extensions.leases.holder.leased_records import LeasedCopies
 from dynamokv.protocol.extensions.leases.term import MARGIN
+from dynamokv.records import record as records
+from dynamokv.records.keys import is_atomic_row, is_barrier_row, partition_of
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
@@ -63,8 +65,6 @@ from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.loans import Recalling
 from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, Invalidate
 from dynamokv.wire.schema import code_without_answer
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import is_atomic_row, is_barrier_row, partition_of
 
 LATE_SHARE: Final = 1 / 25
 """After this share of the lease time, a holder that has not answered is asked to drop its copies.

@@ -37,9 +37,9 @@ from typing import Any, Final
 from dynamokv.protocol.base.effects import Confirm, Effect, PromiseStored, Send, Write
 from dynamokv.protocol.extensions.leases.grantor.answers import CONFIRMING
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records.keys import is_lock_row
 from dynamokv.wire.messages import CALL, Replicate
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll
-from dynamokv.wire.stored.keys import is_lock_row
 
 _QUESTIONS: Final = (Replicate, Accept, AcceptAll, Prepare, PrepareAll)
 """The requests whose answers count in a quorum. The answers in ``CONFIRMING`` say that this replica

@@ -46,9 +46,9 @@ from dynamokv.protocol.base.effects import NO_ROWS, Effect, GrantDue, Send, Writ
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.pauses import Pauses, StallBudget
 from dynamokv.protocol.extensions.leases.term import MARGIN, LeaseTerm
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import read_leases as wire
-from dynamokv.wire.stored.keys import partition_of
 
 SLOW_SHARE: Final = 1 / 50
 """A holder is slow if answers wait for it for this share of the lease time, on average."""

@@ -42,11 +42,11 @@ from dynamokv.protocol.extensions.leases.grantor.summaries import (
 )
 from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES, UNSETTLED_MAX
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.read_leases import AskSummary, StoreSummary, TakeBallots
-from dynamokv.wire.stored.keys import partition_of
 
 PARTITIONS_AT_ONCE: Final = 64
 """Of one question. Their summary takes about a millisecond."""

@@ -28,10 +28,10 @@ from dynamokv.protocol.extensions.leases.gate import TableGate
 from dynamokv.protocol.extensions.leases.holder.holder import LeaseHolder
 from dynamokv.protocol.extensions.leases.replies import MISS_CAUSES, READS, may_be_local, reply_from
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records.keys import is_atomic_row, partition_of
 from dynamokv.types import MAJORITIES
 from dynamokv.wire.messages.ranges import ListRange
 from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, WritesSettled
-from dynamokv.wire.stored.keys import is_atomic_row, partition_of
 
 
 class LocalReads:

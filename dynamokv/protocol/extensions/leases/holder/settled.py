@@ -25,7 +25,7 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from dynamokv.merkle.tree import FAN_OUT, branch_of
-from dynamokv.wire.stored.keys import END_OF_DATA, is_atomic_row, is_lock_row, partition_of
+from dynamokv.records.keys import END_OF_DATA, is_atomic_row, is_lock_row, partition_of
 
 ALL_BRANCHES: Final = (1 << FAN_OUT) - 1
 

@@ -43,10 +43,10 @@ from dynamokv.protocol.extensions.leases.holder.holder import RENEWALS, LeaseHol
 from dynamokv.protocol.extensions.leases.lender.loans import LENDING, NEWCOMERS, Loan
 from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.records import record as records
+from dynamokv.records.keys import LENDING_ROW, partition_of
 from dynamokv.wire.messages import loans as wire
 from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanRequest, NoLoan
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import LENDING_ROW, partition_of
 
 BORROWERS_MAX: Final = 64
 """Of one lender. Each costs it two messages for each renewal."""

@@ -44,9 +44,9 @@ from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.pauses import Pauses, StallBudget
+from dynamokv.records.keys import LENDING_ROW, ROW_PREFIX_BYTES
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.loans import Recall, Recalled
-from dynamokv.wire.stored.keys import LENDING_ROW, ROW_PREFIX_BYTES
 
 LENDING: Final = b"\x01"
 

@@ -5,7 +5,7 @@ from math import inf
 import pytest
 
 from dynamokv.protocol.extensions.feeds.watch.agreement import agreed, majority_time
-from dynamokv.wire.stored.record import join_records
+from dynamokv.records.record import join_records
 from tests.protocol.single_node import ACTOR, ELSE, record
 
 V1, V2, V3 = (record((ACTOR, time, b"%d" % time)) for time in (1, 2, 3))

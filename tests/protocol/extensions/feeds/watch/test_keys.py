@@ -5,13 +5,13 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.feeds.watch import keys
+from dynamokv.records import record as records
+from dynamokv.records.context import token_of
+from dynamokv.records.keys import name_of
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.messages.polls import Feed
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import token_of
-from dynamokv.wire.stored.keys import name_of
 from tests.protocol.open_calls import awaited
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, record, sent
 from tests.ring.records import renewed

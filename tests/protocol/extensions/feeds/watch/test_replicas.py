@@ -5,10 +5,10 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.feeds import sessions
+from dynamokv.records.keys import name_of, partition_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.messages.polls import Feed
-from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.protocol.single_node import CLIENT, ELSE, NAME, NOW, SingleNode, of, only, record, sent
 from tests.ring.records import renewed
 

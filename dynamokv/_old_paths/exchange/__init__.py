@@ -1,0 +1,1 @@
+"""``dynamokv.backup.exchange``, for the pickles of release 0.8."""

@@ -1,0 +1,1 @@
+"""``dynamokv.api.feeds``, for the pickles of release 0.8."""

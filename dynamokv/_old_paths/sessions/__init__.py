@@ -1,0 +1,1 @@
+"""``dynamokv.api.sessions``, for the pickles of release 0.8."""

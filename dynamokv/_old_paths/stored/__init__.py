@@ -1,0 +1,1 @@
+"""``dynamokv.wire.stored``, for the pickles of release 0.8."""

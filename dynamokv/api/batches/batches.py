@@ -1,0 +1,484 @@
+"""Batch calls: many keys in one call, in messages of a bounded size, with a result for each key.
+
+Every key fails or succeeds alone. An invalid key, an invalid value and unreachable owners each put
+an error into ``BatchResult.errors``.
+
+A large batch is sent in parts, one after the other. Without a ``timeout``, each part has the
+default timeout, so that a batch may have any size. A ``timeout`` applies to the whole batch, and
+keys that were not sent in time fail without any effect.
+
+The size of a read is known only from its answer. So a read of large values goes on in smaller
+parts, and repeats what a member has refused under the load of the first ones. Likewise, only the
+coordinator knows the size of the siblings that writes with contexts keep. If it refuses a group for
+that, its keys are written singly, a few at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from math import ceil
+from typing import Any, Final, TypeAlias
+
+from dynamokv import errors, limits
+from dynamokv.api.batches.failed_batches import watched
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.arguments import pairs_of
+from dynamokv.api.plumbing.calls import (
+    Call,
+    CallingProcess,
+    Contexts,
+    Items,
+    Key,
+    Level,
+    PutContexts,
+    Scope,
+    Writing,
+)
+from dynamokv.api.plumbing.concurrent_calls import NEXT_ROUND_SECONDS
+from dynamokv.api.plumbing.markers import unshared
+from dynamokv.api.plumbing.replies import error_of, put_error, receipt_of
+from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
+from dynamokv.api.serializers.values import encode_value, evictable_value
+from dynamokv.api.siblings.resolvers import keep_all
+from dynamokv.records.context import SEAL_BYTES
+from dynamokv.types import SLOPPY
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.wire import messages as m
+
+Decode: TypeAlias = Callable[[Key, m.GetDone, int], Any]
+"""Makes the result for a key from a reply, and the key's position in it."""
+
+ValueOf: TypeAlias = Callable[[Scope, bytes, Any, bytes, Key], Any]
+"""Makes the result for a key from its record, as ``calls.value_of`` does."""
+
+PAUSE_SECONDS: Final = limits.QUEUE_SECONDS
+"""Before refused requests are repeated: time for the member's queue to drain."""
+
+STEP_BYTES: Final = 1 * limits.MiB
+LOOKUP_BYTES: Final = 1024
+"""A batch lets the event loop run after local reads of ``STEP_BYTES``. Each key counts as
+``LOOKUP_BYTES`` besides its value, so a step has about a thousand small ones."""
+
+
+SPLIT_AT_ONCE: Final = 16
+"""Requests in each step of a write whose groups were split. Each may rewrite several MiB."""
+
+
+def batch_get(
+    session: CallingProcess,
+    scope: Scope,
+    keys: Iterable[Key],
+    default: Any,
+    consistency: Level | None,
+    timeout: Duration | None,
+    value_of: ValueOf = calls.value_of,
+) -> Call[BatchResult[Any]]:
+    """Read the values of many keys: from the table of copies, and the others from the ring."""
+
+    def value(key: Key, reply: m.GetDone, at: int) -> Any:
+        seal = reply.seals[at] if reply.seals else calls.NO_SEAL
+        return value_of(scope, reply.records[at], default, seal, key)
+
+    level = scope.level_of(consistency)
+    scope.budget_of(timeout)
+    result: BatchResult[Any] = BatchResult()
+    names = names_of(scope, keys, result)
+    if type(default).__hash__ is None:
+        value_of = partial(_with_own_default, value_of)
+    missed = yield from _collect_copies(session, scope, names, default, result, level, value_of)
+    if missed:
+        sealed = scope.resolver is keep_all
+        yield from _read(
+            session, scope, names, missed, level, timeout, value, result, sealed=sealed
+        )
+    return watched("batch_get", result)
+
+
+def _with_own_default(
+    value_of: ValueOf, scope: Scope, record: bytes, default: Any, seal: bytes, key: Key
+) -> Any:
+    value = value_of(scope, record, default, seal, key)
+    return unshared(default, scope.serializer) if value is default else value
+
+
+def batch_read(
+    session: CallingProcess,
+    scope: Scope,
+    keys: Iterable[Key],
+    default: Any,
+    consistency: Level | None,
+    timeout: Duration | None,
+) -> Call[BatchResult[Entry]]:
+    """Read many keys, each with its siblings, context, time to live and receipt."""
+
+    def entry(key: Key, reply: m.GetDone, at: int) -> Entry:
+        own_default = unshared(default, scope.serializer)
+        return calls.entry_in(scope, names[key], reply, at, own_default, started)[0]
+
+    level, started = scope.level_of(consistency), scope.clock.monotonic()
+    result: BatchResult[Entry] = BatchResult()
+    names = names_of(scope, keys, result)
+    yield from _read(session, scope, names, [*names], level, timeout, entry, result, sealed=True)
+    return watched("batch_read", result)
+
+
+def _read(
+    session: CallingProcess,
+    scope: Scope,
+    names: dict[Key, bytes],
+    keys: list[Key],
+    level: int,
+    timeout: Duration | None,
+    decode: Decode,
+    result: BatchResult[Any],
+    *,
+    sealed: bool,
+) -> Call[None]:
+    """Read ``keys`` from the ring into the result. ``sealed`` asks for their contexts too."""
+    budget_ms = scope.budget_of(timeout)
+    deadline = scope.clock.monotonic() + budget_ms / 1000
+    is_long = len(keys) > limits.BATCH_ITEMS_MAX
+    for wanted in _parts(keys):
+        if is_long:
+            yield NEXT_ROUND_SECONDS  # a member that needs no other answers without any wait
+        groups = session.group([names[key] for key in wanted], [0] * len(wanted))
+        at_once, is_large = len(groups), False
+        while groups and (left_ms := _left_ms(scope, deadline)):
+            asked, groups = groups[:at_once], groups[at_once:]
+            requests = [
+                m.GetRequest(0, 0, left_ms, level, sealed, [names[wanted[at]] for at in group])
+                for group in asked
+            ]
+            answered, refused = [*zip(asked, (yield requests), strict=True)], 0
+            is_large = is_large or any(_is_cut(*it) for it in answered)
+            for group, reply in answered:
+                if is_large and _is_shed(reply):
+                    groups.append(group)
+                    refused += 1
+                    continue
+                if _must_split(group, reply):
+                    groups += _regrouped(session, [names[key] for key in wanted], group, reply)
+                    at_once = at_once if is_large else max(at_once, len(groups))
+                    continue
+                count = _collect([wanted[at] for at in group], reply, decode, result)
+                if count < len(group):
+                    # The answer was cut at its size limit: request the rest in groups of this size.
+                    at_once = limits.BATCH_BYTES_MAX // limits.ANSWER_BYTES_MAX
+                    groups += [group[at : at + count] for at in range(count, len(group), count)]
+            if refused:
+                yield PAUSE_SECONDS
+            if timeout is None and refused < len(asked):
+                deadline = scope.clock.monotonic() + budget_ms / 1000
+    fail_unsent(names, result)
+    put_in_order(names, result)
+
+
+def _collect_copies(
+    session: CallingProcess,
+    scope: Scope,
+    names: dict[Key, bytes],
+    default: Any,
+    result: BatchResult[Any],
+    level: int,
+    value_of: ValueOf,
+) -> Call[list[Key]]:
+    """Put the keys that the table of copies has into the result. Returns the others."""
+    if level not in calls.LEASED_LEVELS and not (
+        level in calls.RING_DEPENDENT_LEVELS and session.reads_locally_at(level)
+    ):
+        return list(names)
+    missed, step_bytes = [], 0
+    for key, name in names.items():
+        if (step_bytes := step_bytes + LOOKUP_BYTES) > STEP_BYTES:
+            step_bytes = 0
+            yield NEXT_ROUND_SECONDS
+        if (copy := session.copy_of(name)) is None:
+            missed.append(key)
+            continue
+        step_bytes += len(copy)
+        try:
+            result[key] = value_of(scope, copy[SEAL_BYTES:], default, copy[:SEAL_BYTES], key)
+        except Exception as error:  # a resolver of the application may raise anything
+            raise_interrupt(error)
+            result.errors[key] = error
+    return missed
+
+
+def put_in_order(keys: Iterable[Key], result: BatchResult[Any]) -> None:
+    """Give the result the caller's order, whichever keys were answered first."""
+    for key in keys:
+        if key in result:
+            result[key] = result.pop(key)
+
+
+def _collect(keys: list[Key], reply: m.Message, decode: Decode, result: BatchResult[Any]) -> int:
+    """Put the keys that this reply covers into the result. Returns their number: the first ones of
+    ``keys``."""
+    if type(reply) is not m.GetDone:
+        assert type(reply) is m.Failed
+        result.errors |= {key: error_of(reply) for key in keys}
+        return len(keys)
+    if not reply.records:
+        empty = errors.ReadFailed(reply.needed, 0, (), "the member's reply had no records")
+        result.errors |= dict.fromkeys(keys, empty)
+        return len(keys)
+    count = len(reply.records)
+    for at, key in enumerate(keys[:count]):
+        try:
+            result[key] = decode(key, reply, at)
+        except Exception as error:  # a resolver of the application may raise anything
+            raise_interrupt(error)
+            result.errors[key] = error
+    return count
+
+
+def batch_put(
+    session: CallingProcess,
+    options: Writing,
+    items: Items,
+    timeout: Duration | None,
+    contexts: PutContexts | None = None,
+) -> Call[BatchResult[Receipt]]:
+    """Write many keys. If a key is given twice, its last value is written."""
+    result: BatchResult[Receipt] = BatchResult()
+    given = pairs_of(items)
+    names = names_of(options.scope, given, result)
+    tokens = _contexts_of(names, contexts, result, delete=False)
+    parts = _encoded(options.scope, tokens, given, result)
+    return (yield from _batch_write(session, options, names, tokens, parts, timeout, result))
+
+
+def batch_delete(
+    session: CallingProcess,
+    options: Writing,
+    keys: Iterable[Key],
+    timeout: Duration | None,
+    contexts: Contexts | None = None,
+) -> Call[BatchResult[Receipt]]:
+    """Write many tombstones."""
+    result: BatchResult[Receipt] = BatchResult()
+    names = names_of(options.scope, keys, result)
+    options = options._replace(delete=True, ttl_ms=0)
+    tokens = _contexts_of(names, contexts, result, delete=True)
+    parts = (dict.fromkeys(part, b"") for part in _parts(list(tokens)))
+    return (yield from _batch_write(session, options, names, tokens, parts, timeout, result))
+
+
+def _contexts_of(
+    keys: Iterable[Key], given: PutContexts | None, result: BatchResult[Receipt], *, delete: bool
+) -> dict[Key, bytes]:
+    """The context of each key that may be written, ``b""`` for none. The other keys go into the
+    result's errors."""
+    if given is None:
+        return dict.fromkeys(keys, b"")
+    if isinstance(given, bytes) and given == REPLACE_NOTHING:
+        return dict.fromkeys(keys, calls.checked_context(given, delete=delete))
+    if not isinstance(given, Mapping):
+        raise errors.UsageError(
+            f"contexts must be a mapping from keys to their contexts, not {type(given).__name__}"
+        )
+    by_key: Mapping[Any, bytes | None] = given
+    contexts = {}
+    for key in keys:
+        if key not in by_key:
+            # Its read may have failed. A plain write would replace values that nobody has seen.
+            result.errors[key] = errors.InvalidContext(
+                "the key is not in contexts, and was not written: pass its read(key).context, or "
+                "None to replace all its values"
+            )
+            continue
+        context = by_key[key]
+        try:
+            contexts[key] = (
+                b"" if context is None else calls.checked_context(context, delete=delete)
+            )
+        except errors.InvalidContext as error:
+            result.errors[key] = error
+    return contexts
+
+
+def _encoded(
+    scope: Scope, names: Iterable[Key], given: dict[Key, Any], result: BatchResult[Receipt]
+) -> Iterator[dict[Key, bytes]]:
+    """The values in parts. Each is encoded only when its part is sent, so that a large batch is not
+    in memory twice."""
+    part: dict[Key, bytes] = {}
+    size = 0
+    for key in names:
+        try:
+            value = encode_value(given[key], scope.serializer)
+            part[key] = evictable_value(value) if scope.evict else value
+        except errors.UsageError as error:
+            result.errors[key] = error
+            continue
+        size += len(value)
+        if len(part) >= limits.BATCH_ITEMS_MAX or size >= limits.BATCH_BYTES_MAX:
+            yield part
+            part, size = {}, 0
+    yield part
+
+
+def _batch_write(
+    session: CallingProcess,
+    options: Writing,
+    names: dict[Key, bytes],
+    contexts: dict[Key, bytes],
+    parts: Iterable[dict[Key, bytes]],
+    timeout: Duration | None,
+    result: BatchResult[Receipt],
+) -> Call[BatchResult[Receipt]]:
+    scope = options.scope
+    started = scope.clock.monotonic()
+    budget_ms = options.budget_ms
+    deadline = started + budget_ms / 1000
+    for values in parts:
+        if timeout is None:
+            deadline = scope.clock.monotonic() + budget_ms / 1000
+        if not _left_ms(scope, deadline):
+            break
+        keys = list(values)
+        sizes = [len(value) + len(contexts[key]) for key, value in values.items()]
+        written = [names[key] for key in keys]
+        groups = session.group(written, sizes, options.level)
+        if options.delete and options.level in SLOPPY:
+            groups = _apart(groups, [bool(contexts[key]) for key in keys])
+        replies: list[tuple[list[int], m.Message]] = []
+        is_split = False
+        while groups and (left_ms := _left_ms(scope, deadline)):
+            at_once, was_split = SPLIT_AT_ONCE if is_split else len(groups), is_split
+            asked, groups = groups[:at_once], groups[at_once:]
+            options = options._replace(budget_ms=left_ms)
+            requests = [
+                _request(options, [keys[at] for at in group], names, values, contexts)
+                for group in asked
+            ]
+            answers = yield from calls.write(scope, written, requests)
+            for group, reply in zip(asked, answers, strict=True):
+                if _must_split(group, reply):
+                    groups += _regrouped(session, written, group, reply, options.level)
+                    is_split |= reply.code == m.FailedCode.NO_COPY
+                elif was_split and _is_shed(reply):
+                    groups.append(group)
+                else:
+                    replies.append((group, reply))
+            if was_split and any(map(_is_shed, answers)):
+                yield PAUSE_SECONDS
+            if groups and timeout is None and m.PutDone in map(type, answers):
+                deadline = scope.clock.monotonic() + budget_ms / 1000
+        duration = scope.clock.monotonic() - started
+        for group, reply in replies:
+            for position, at in enumerate(group):
+                if type(reply) is not m.PutDone:
+                    assert type(reply) is m.Failed
+                    result.errors[keys[at]] = error_of(reply)
+                elif reply.errors and reply.errors[position]:
+                    code, context = reply.errors[position], contexts[keys[at]]
+                    result.errors[keys[at]] = put_error(code, written[at], context)
+                else:
+                    result[keys[at]] = receipt_of(reply, position, duration)
+    fail_unsent(names, result)
+    return watched("batch_delete" if options.delete else "batch_put", result)
+
+
+def _request(
+    options: Writing,
+    keys: list[Key],
+    names: dict[Key, bytes],
+    values: dict[Key, bytes],
+    contexts: dict[Key, bytes],
+) -> m.PutRequest:
+    """The write of one group. Only one with an empty list of contexts can take the fast path."""
+    tokens = [contexts[key] for key in keys]
+    if options.delete:
+        options = calls.deleting(options, has_context=all(tokens))
+    return options.request(
+        [names[key] for key in keys], [values[key] for key in keys], tokens if any(tokens) else []
+    )
+
+
+def _is_cut(group: list[int], reply: m.Message) -> bool:
+    """Whether an answer has reached its size limit before the last key."""
+    return type(reply) is m.GetDone and len(reply.records) < len(group)
+
+
+def _is_shed(reply: m.Message) -> bool:
+    """Whether a request was refused for a passing load."""
+    return type(reply) is m.Failed and reply.code == m.FailedCode.OVERLOADED and not reply.no_room
+
+
+def _apart(groups: list[list[int]], has_context: list[bool]) -> list[list[int]]:
+    """Separate the deletes with a context from those without one, which need more owners."""
+    kinds = (True, False)
+    parts = [[at for at in group if has_context[at] is kind] for group in groups for kind in kinds]
+    return [part for part in parts if part]
+
+
+def _must_split(group: list[int], reply: m.Message) -> bool:
+    """Whether nothing was done, and smaller requests may succeed: the keys have different owners
+    since the request was made, the fallback members lack one of several, or they are too large."""
+    return type(reply) is m.Failed and (
+        reply.code == m.FailedCode.REGROUP
+        or (reply.code == m.FailedCode.NO_COPY and len(group) > 1)
+    )
+
+
+def _regrouped(
+    session: CallingProcess,
+    names: list[bytes],
+    group: list[int],
+    why: m.Failed,
+    put_level: int | None = None,
+) -> list[list[int]]:
+    """The positions of a group, in groups that share their owners now, or each alone."""
+    if why.code == m.FailedCode.NO_COPY:
+        return [[at] for at in group]
+    parts = session.group([names[at] for at in group], [0] * len(group), put_level)
+    return [[group[at] for at in part] for part in parts]
+
+
+def _parts(keys: list[Key]) -> Iterator[list[Key]]:
+    """The keys in parts of the size that is requested at once."""
+    size = limits.BATCH_ITEMS_MAX
+    return (keys[start : start + size] for start in range(0, len(keys) or 1, size))
+
+
+def _left_ms(scope: Scope, deadline: float) -> int:
+    """Milliseconds until the deadline of a batch; 0 when it has passed."""
+    return max(0, ceil((deadline - scope.clock.monotonic()) * 1000))
+
+
+def fail_unsent(names: Iterable[Key], result: BatchResult[Any]) -> None:
+    """The time is over. Put an error into the result for each key whose part was not sent."""
+    for key in names:
+        if key not in result and key not in result.errors:
+            result.errors[key] = errors.Overloaded(
+                "the batch timed out before this key was sent: pass a longer timeout"
+            )
+
+
+def names_of(scope: Scope, keys: Iterable[Key], result: BatchResult[Any]) -> dict[Key, bytes]:
+    """The storage names of the valid keys. The others go into the result's errors."""
+    if isinstance(keys, (str, bytes)) or not isinstance(keys, Iterable):
+        raise errors.UsageError(f"a batch takes a list of keys, not one {type(keys).__name__}")
+    names: dict[Key, bytes] = {}
+    taken: set[bytes] = set()
+    for key in keys:
+        try:
+            name = scope.name(key)
+        except errors.InvalidKey as error:
+            try:
+                result.errors[key] = error
+            except TypeError as unhashable:
+                raise_interrupt(unhashable)
+                raise error from None  # not hashable, so it cannot be a key of ``errors`` either
+            continue
+        if key not in names and name in taken:
+            result.errors[key] = errors.InvalidKey(
+                "the key is in this batch twice, as str and as bytes"
+            )
+            continue
+        taken.add(name)
+        names[key] = name
+    return names

@@ -1,0 +1,1 @@
+"""Channels: ``kv.subscribe`` receives what ``kv.publish`` sends."""

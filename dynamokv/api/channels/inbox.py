@@ -1,0 +1,306 @@
+"""The inbox of one subscriber: the scheduler puts messages in, and any thread takes them out.
+
+Rules:
+    - A full inbox drops its oldest message, so the scheduler never waits for the application.
+    - After a possible loss the next message is marked, and so is the next one of that channel.
+    - A caller that waits is only woken, and takes its message itself. So a call that is cancelled
+      or interrupted loses nothing.
+    - "No message" is an answer only while the ring confirms all channels. Silence is an error.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from collections.abc import Iterable
+from functools import partial
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.api.channels.subscribed import Channels
+from dynamokv.api.plumbing.calls import Key, Scope
+from dynamokv.api.plumbing.drivers import Future, settle
+from dynamokv.api.plumbing.feeds.subscriptions import FeedSubscription
+from dynamokv.api.plumbing.sessions.scheduler import Action, Scheduler, Timer
+from dynamokv.errors import ClosedError, DynamoKVError, Unavailable
+from dynamokv.wire.messages.channels import GAP, SUBSCRIBED
+
+MESSAGES_MAX: Final = 10_000
+"""Messages that wait in one inbox: about a second of a busy publisher."""
+
+BYTES_MAX: Final = 16 * limits.MiB
+"""Their bytes: room for a burst of the largest values."""
+
+CLOSED: Final = "this subscription was closed"
+
+SILENT: Final = "the owners of a channel have not confirmed the subscription for {:.1f} s"
+
+
+class InboxChannel:
+    """One channel of an inbox, as its ``keys.Listener``.
+
+    Attributes:
+        claims: the calls that have added it, and have not failed.
+        is_wanted: the application has not removed it.
+        stands: it has been confirmed once.
+        error: why the ring has ended its subscription, until it stands again.
+        has_gap: messages may be missing before the next one that is put in.
+        has_dropped: some are missing before the next one that is taken out.
+        adders: the calls that wait for it to stand. Only the scheduler uses them.
+    """
+
+    def __init__(self, inbox: Inbox, name: bytes, channel: Key) -> None:
+        self.name = name
+        self.channel = channel
+        self.claims = 0
+        self.is_wanted = True
+        self.is_listening = self.stands = self.has_gap = self.has_dropped = False
+        self.error: DynamoKVError | None = None
+        self.adders: dict[Future, None] = {}
+        self._inbox = inbox
+        self._subscription: FeedSubscription | None = None
+
+    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+        """``keys.Listener``."""
+        self._subscription = subscription
+        if record == GAP:
+            self._inbox.note_gap(self)
+        elif record != SUBSCRIBED:
+            self._inbox.put(self, record)
+        elif not self.stands or self.error:
+            self.stands, self.error = True, None
+            self._inbox.on_standing(self)
+
+    def on_silence(self, seconds: float, why: str) -> None:
+        """``keys.Listener``."""
+        if seconds >= self._inbox.patience:
+            self._inbox.fail(self, self._silent(seconds, why))
+
+    def on_error(self, error: DynamoKVError) -> None:
+        """``keys.Listener``."""
+        self.is_listening, self.error, self._subscription = False, error, None
+        if self.stands:
+            self._inbox.note_gap(self)
+        self._inbox.fail(self, error)
+
+    def trouble(self) -> DynamoKVError | None:
+        """Why its messages would not arrive now; None if they would."""
+        if self._subscription and self._subscription.silence >= self._inbox.patience:
+            return self._silent(self._subscription.silence, "")
+        return self.error
+
+    def _silent(self, seconds: float, why: str) -> DynamoKVError:
+        return Unavailable(1, 0, [why] if why else [], SILENT.format(seconds))
+
+
+class Inbox:
+    """The messages of some channels. A future gets True when its caller can go on, False at its
+    timeout, or an error.
+
+    Args:
+        inherited: the channels of the same subscriber in the parent of this forked process.
+
+    Attributes:
+        patience: seconds of silence after which callers get an error.
+    """
+
+    def __init__(self, scheduler: Scheduler, scope: Scope, inherited: dict[bytes, Key]) -> None:
+        self.scheduler = scheduler
+        self.patience = scope.budget_ms / 1000
+        self._now = scope.clock.monotonic
+        # The mutex guards these, and the marks of the sources. A signal handler may call again.
+        self._mutex = threading.RLock()
+        self._sources = {
+            name: InboxChannel(self, name, channel) for name, channel in inherited.items()
+        }
+        self._queue: deque[tuple[InboxChannel, bytes, bool]] = deque()
+        self._bytes = 0
+        self._has_gap = self._has_dropped = self._is_closed = False
+        # Only the scheduler uses these.
+        self._getters: dict[Future, Timer | None] = {}
+        self._adders: dict[Future, set[InboxChannel]] = {}
+        self._troubled: dict[InboxChannel, None] = {}
+        self._lapsed = list(self._sources.values())
+        for source in self._lapsed:
+            source.claims = 1
+            source.stands = source.has_gap = True
+
+    # --- on any thread ----------------------------------------------------------------------------
+
+    @property
+    def channels(self) -> dict[bytes, Key]:
+        """The channels by their names. It takes no mutex, so a forked child can ask."""
+        return {name: source.channel for name, source in self._sources.copy().items()}
+
+    def add(self, channels: dict[bytes, Key], future: Future) -> Action:
+        """Subscribe, and tell the future when all of these stand. Returns what gives up waiting,
+        and removes those that no other call has asked for."""
+        with self._mutex:
+            for name, channel in channels.items():
+                self._sources.setdefault(name, InboxChannel(self, name, channel)).claims += 1
+            sources = [self._sources[name] for name in channels]
+        self.scheduler.post(partial(self._add, sources, future))
+        return partial(self._give_up_adding, sources)
+
+    def remove(self, names: Iterable[bytes]) -> None:
+        """Unsubscribe. Their messages that wait are discarded."""
+        with self._mutex:
+            sources = [self._sources.pop(name) for name in names if name in self._sources]
+            for source in sources:
+                source.is_wanted = False
+        self.scheduler.post_if_open(partial(self._unlisten, sources))
+
+    def take(self) -> tuple[Key, bytes, bool] | None:
+        """The channel and the record of the oldest message, and whether it is marked."""
+        with self._mutex:
+            while self._queue:
+                source, record, is_marked = self._queue.popleft()
+                self._bytes -= len(record)
+                self._has_dropped |= is_marked
+                if source.is_wanted:
+                    missed = self._has_dropped or source.has_dropped
+                    self._has_dropped = source.has_dropped = False
+                    return source.channel, record, missed
+        return None
+
+    def note_dropped(self, name: bytes) -> None:
+        """The message of this channel that was just taken has not reached the application."""
+        with self._mutex:
+            self._has_dropped = True
+            if name in self._sources:
+                self._sources[name].has_dropped = True
+
+    def put_back(self, name: bytes, record: bytes, is_marked: bool) -> None:
+        """The call that has just taken this message was interrupted. The next call gets it."""
+        with self._mutex:
+            if name in self._sources:
+                self._queue.appendleft((self._sources[name], record, is_marked))
+                self._bytes += len(record)
+        self.scheduler.post_if_open(self._wake_getters)
+
+    def wait(self, seconds: float | None, future: Future) -> Action:
+        """Tell the future when there is a message. Returns what gives up waiting."""
+        self.scheduler.post(partial(self._wait, seconds, future))
+        return partial(self.scheduler.post_if_open, partial(self._wake, future, False))
+
+    def close(self) -> None:
+        """End all subscriptions. Callers that wait get a ``ClosedError``."""
+        self.scheduler.post_if_open(self._close)
+
+    def _give_up_adding(self, sources: list[InboxChannel]) -> None:
+        with self._mutex:
+            for source in sources:
+                source.claims -= 1
+        self.remove([it.name for it in sources if it.is_wanted and not it.claims])
+
+    # --- on the scheduler -------------------------------------------------------------------------
+
+    def put(self, source: InboxChannel, record: bytes) -> None:
+        """A message has arrived."""
+        with self._mutex:
+            self._queue.append((source, record, self._has_gap or source.has_gap))
+            self._has_gap = source.has_gap = False
+            self._bytes += len(record)
+            while len(self._queue) > MESSAGES_MAX or self._bytes > BYTES_MAX:
+                loser, dropped, _ = self._queue.popleft()
+                self._bytes -= len(dropped)
+                self._has_dropped = loser.has_dropped = True
+        self._wake_getters()
+
+    def note_gap(self, source: InboxChannel) -> None:
+        """Messages of a channel may have been lost."""
+        self._has_gap = source.has_gap = True
+
+    def on_standing(self, source: InboxChannel) -> None:
+        """A subscription stands, or is no longer wanted."""
+        for future in list(source.adders):
+            del source.adders[future]
+            self._adders[future].remove(source)
+            if not self._adders[future]:
+                self._end_adding(future, True)
+
+    def fail(self, source: InboxChannel, error: DynamoKVError) -> None:
+        """Give an error to the callers that depend on this channel."""
+        for future in list(source.adders):
+            self._end_adding(future, error)
+        if source.stands:
+            self._troubled[source] = None
+            if not source.is_listening:
+                self._lapsed.append(source)
+            for future in list(self._getters):
+                self._wake(future, error)
+
+    def _add(self, sources: list[InboxChannel], future: Future) -> None:
+        if not self._admits(future):
+            return
+        awaited = {it for it in sources if it.is_wanted and (it.error or not it.stands)}
+        if not awaited:
+            settle(future, True)
+            return
+        self._adders[future] = awaited
+        for source in awaited:
+            source.adders[future] = None
+        self._listen(sources)
+
+    def _end_adding(self, future: Future, result: bool | DynamoKVError) -> None:
+        for source in self._adders.pop(future):
+            del source.adders[future]
+        settle(future, result)
+
+    def _wait(self, seconds: float | None, future: Future) -> None:
+        if not self._admits(future):
+            return
+        expire = partial(self._expire, future)
+        timer = None if seconds is None else self.scheduler.call_later(seconds, expire)
+        self._getters[future] = timer
+        lapsed, self._lapsed = self._lapsed, []
+        self._listen(lapsed)
+        if self._queue:
+            self._wake(future, True)
+
+    def _admits(self, future: Future) -> bool:
+        if self._is_closed or self.scheduler.closed:
+            settle(future, ClosedError(CLOSED))
+            return False
+        self.scheduler.on_close[self._close] = None
+        return True
+
+    def _expire(self, future: Future) -> None:
+        for source in list(self._troubled):
+            if source.is_wanted and (error := source.trouble()):
+                self._wake(future, error)
+                return
+            del self._troubled[source]
+        self._wake(future, False)
+
+    def _wake_getters(self) -> None:
+        for future in list(self._getters):
+            self._wake(future, True)
+
+    def _wake(self, future: Future, result: bool | DynamoKVError) -> None:
+        if timer := self._getters.pop(future, None):
+            timer.cancel()
+        settle(future, result)
+
+    def _listen(self, sources: list[InboxChannel]) -> None:
+        channels = Channels.of(self.scheduler, self._now)
+        for source in sources:
+            if source.is_wanted and not source.is_listening:
+                source.is_listening = True
+                channels.listen(source.name, source)
+
+    def _unlisten(self, sources: list[InboxChannel]) -> None:
+        for source in sources:
+            if source.is_listening:
+                Channels.of(self.scheduler, self._now).unlisten(source.name, source)
+            self._troubled.pop(source, None)
+            self.on_standing(source)
+
+    def _close(self) -> None:
+        self._is_closed = True
+        self.scheduler.on_close.pop(self._close, None)
+        for future in list(self._adders):
+            self._end_adding(future, ClosedError(CLOSED))
+        for future in list(self._getters):
+            self._wake(future, ClosedError(CLOSED))
+        self._unlisten(list(self._sources.copy().values()))

@@ -1,0 +1,175 @@
+"""Subscriptions of the blocking and the asyncio API. They differ only in how they wait."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import partial
+from typing import Generic, Self, overload
+
+from dynamokv.api.channels.inbox import Inbox
+from dynamokv.api.generics import V
+from dynamokv.api.plumbing.calls import Call, Key, nothing
+from dynamokv.api.plumbing.drivers import run, run_async, seconds_to_wait
+from dynamokv.api.plumbing.feeds.base import AsyncFeed, BaseFeed, BlockingFeed
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.serializers.values import decode_value
+from dynamokv.errors import DynamoKVError
+from dynamokv.util.durations import Duration
+from dynamokv.wire.messages.channels import decode_message
+
+
+@dataclass(frozen=True, slots=True)
+class Message(Generic[V]):
+    """A published value, as a subscriber receives it.
+
+    Attributes:
+        value: what was published.
+        channel: its channel, as it was passed to ``subscribe`` or ``add``.
+        missed: True if messages before this one may have been lost.
+
+    ``missed`` marks a loss. A gap between two messages of one publisher is marked on the message
+    right after it, at the latest. Other marks can take a few seconds.
+    """
+
+    value: V
+    channel: Key
+    missed: bool = False
+
+
+class BaseSubscription(BaseFeed, Generic[V]):
+    """What both kinds of subscription share."""
+
+    _NOUN = "subscription"
+    _follower: Inbox | None
+
+    def __init__(self, store: BaseStore, channels: Iterable[Key]) -> None:
+        self._store = store
+        self._unstarted = self._named(channels)
+
+    @property
+    def channels(self) -> list[Key]:
+        """The channels that this object is subscribed to."""
+        inbox = self._follower
+        return list((self._unstarted | (inbox.channels if inbox else {})).values())
+
+    def remove(self, *channels: Key) -> None:
+        """Unsubscribe from these channels, and discard their messages that were not taken yet. It
+        does not wait, so it needs no ``await``. Unknown channels are ignored."""
+        names = self._named(channels)
+        self._unstarted = {it: key for it, key in self._unstarted.items() if it not in names}
+        if self._follower is not None and not self._closed:
+            inbox = self._running() if self._follower.scheduler.is_inherited else self._follower
+            inbox.remove(names)
+
+    def _describe(self) -> str:
+        return f"{self.channels!r} of {self._store!r}{', closed' * self._closed}"
+
+    def _named(self, channels: Iterable[Key]) -> dict[bytes, Key]:
+        return {self._store._scope.name(channel): channel for channel in channels}
+
+    def _running(self) -> Inbox:
+        """The inbox in the present process."""
+        self._check_open()
+        scheduler, inbox = self._store._session.scheduler(), self._follower
+        if inbox is None or inbox.scheduler is not scheduler:
+            inherited = inbox.channels if inbox else {}
+            self._follow(inbox := Inbox(scheduler, self._store._scope, inherited))
+        return inbox
+
+    def _deadline(self, timeout: Duration | None) -> Callable[[], float | None]:
+        """What returns the seconds that are left of a timeout."""
+        seconds, now = seconds_to_wait(timeout), self._store._scope.clock.monotonic
+        began = now()
+        return lambda: None if seconds is None else max(0.0, began + seconds - now())
+
+    def _add(self, inbox: Inbox, named: dict[bytes, Key]) -> Call[None]:
+        yield from self._wait(inbox.scheduler, partial(inbox.add, self._unstarted | named))
+        self._unstarted = {}
+
+    def _next(self, inbox: Inbox, left: Callable[[], float | None]) -> Call[Message[V] | None]:
+        while (taken := inbox.take()) is None:
+            if not (yield from self._wait(inbox.scheduler, partial(inbox.wait, left()))):
+                return None
+        channel, record, missed = taken
+        scope = self._store._scope
+        try:
+            value = decode_value(decode_message(record)[3], scope.serializer)
+            return Message(value, channel, missed)
+        except DynamoKVError:
+            inbox.note_dropped(scope.name(channel))
+            raise
+        except BaseException:  # of a signal handler
+            inbox.put_back(scope.name(channel), record, missed)
+            raise
+
+
+class Subscription(BaseSubscription[V], BlockingFeed[Message[V]]):
+    """The messages of some channels, as returned by ``kv.subscribe(channel)``. Iterate over it, or
+    call ``get``. After an error, the subscription continues with the next call."""
+
+    def __init__(self, store: BaseStore, channels: Iterable[Key]) -> None:
+        super().__init__(store, ())
+        self.add(*channels)
+
+    def add(self, *channels: Key) -> None:
+        """Subscribe to more channels. Returns when their subscriptions stand. The errors are those
+        of ``get``; after one, none of the new channels is subscribed to."""
+        named, inbox = self._named(channels), self._running()
+        run(self._store._session, self._add(inbox, named))
+
+    @overload
+    def get(self, timeout: None = None) -> Message[V]: ...
+
+    @overload
+    def get(self, timeout: Duration | None) -> Message[V] | None: ...
+
+    def get(self, timeout: Duration | None = None) -> Message[V] | None:
+        """Wait for the next message, and return it.
+
+        Args:
+            timeout: seconds to wait; None waits without limit.
+
+        Returns:
+            The ``Message``, or None if none has come within the timeout.
+
+        Raises:
+            Unavailable: the owners of a channel have not answered for the store's timeout.
+            UpgradeRequired: a member of the ring runs a release without channels.
+            Overloaded: a rate limit, or the limit of subscriptions, was reached.
+            SerializationError: the next message cannot be decoded. It is skipped.
+            HandleError: the subscription or its store is closed.
+        """
+        left, inbox = self._deadline(timeout), self._running()
+        return run(self._store._session, self._next(inbox, left))
+
+
+class AsyncSubscription(BaseSubscription[V], AsyncFeed[Message[V]]):
+    """The messages of some channels, as returned by ``kv.subscribe(channel)`` in the asyncio API.
+    It stands once ``async with`` has been entered, or ``add`` has returned. Otherwise it is like
+    ``Subscription``. A call that is cancelled loses no message."""
+
+    async def add(self, *channels: Key) -> None:
+        """Subscribe to more channels, as ``Subscription.add`` does."""
+        named = self._named(channels)
+        await self._store._run(nothing())
+        await run_async(self._store._session, self._add(self._running(), named))
+
+    @overload
+    async def get(self, timeout: None = None) -> Message[V]: ...
+
+    @overload
+    async def get(self, timeout: Duration | None) -> Message[V] | None: ...
+
+    async def get(self, timeout: Duration | None = None) -> Message[V] | None:
+        """Wait for the next message, and return it, or None if none has come within ``timeout``
+        seconds. The errors are those of ``Subscription.get``."""
+        left = self._deadline(timeout)
+        if self._unstarted:
+            await self.add()
+        await self._store._run(nothing())
+        return await run_async(self._store._session, self._next(self._running(), left))
+
+    async def __aenter__(self) -> Self:
+        await self.add()
+        return self

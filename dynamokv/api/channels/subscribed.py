@@ -1,0 +1,82 @@
+"""The channels that one process is subscribed to. All listeners of a channel share a subscription,
+as those of a key do, so each message reaches the process once.
+
+Everything here runs on the scheduler of the process.
+
+Rules:
+    - A message whose number is not above its publisher's last one is a repetition, or has been
+      overtaken. It is dropped.
+    - Listeners get a ``GAP`` wherever messages may be missing: where the member says so, where the
+      chain of a publisher's numbers is broken, and where a new session begins.
+    - The chain of a publisher that has not been heard yet is broken if its previous message went
+      to another owner, and is younger than the subscription.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from dynamokv.api.plumbing.feeds.keys import SharedName, SharedNames
+from dynamokv.api.plumbing.feeds.subscriptions import FeedSubscription, Subscriptions
+from dynamokv.wire.messages import channels as wire
+from dynamokv.wire.messages.polls import Feed
+
+PUBLISHERS_MAX: Final = 10_000
+"""Publishers of a channel whose last numbers are remembered. A message is repeated only within the
+timeout of its call, so only those that have published lately matter."""
+
+CLOCK_ERROR_SECONDS: Final = 0.25
+"""By how much the clocks of two hosts may differ over the seconds until a fault is noticed."""
+
+
+class _Channel(SharedName):
+    """One channel, as the ``Subscriber`` of its subscriptions."""
+
+    def __init__(
+        self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[SharedName], None]
+    ) -> None:
+        super().__init__(name, subscriptions, on_unused)
+        self._last: OrderedDict[int, int] = OrderedDict()
+        self._began = subscriptions.now()
+
+    def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+        for item in self._in_order(record) if wire.is_message(record) else [record]:
+            super().on_record(subscription, item, seal)
+
+    def on_restart(self, subscription: FeedSubscription) -> None:
+        if subscription is self._present:
+            self.on_record(subscription, wire.GAP, b"")
+
+    def _note(self, record: bytes, seal: bytes) -> bool:
+        return record != wire.SUBSCRIBED
+
+    def _in_order(self, record: bytes) -> Iterator[bytes]:
+        """What the listeners get for a message: itself, a gap, both or nothing."""
+        publisher, number, previous, _ = wire.decode_message(record)
+        last = self._last.pop(publisher, None)
+        self._last[publisher] = max(number, last or 0)
+        if len(self._last) > PUBLISHERS_MAX:
+            self._last.popitem(last=False)
+        went_elsewhere, previous = previous >= wire.ELSEWHERE, previous % wire.ELSEWHERE
+        if last is None:
+            if went_elsewhere and self._has_begun_before(
+                (number - previous) / wire.NUMBERS_PER_SECOND
+            ):
+                yield wire.GAP
+        elif previous > last or number < last:
+            yield wire.GAP
+        if last is None or number > last:
+            yield record
+
+    def _has_begun_before(self, seconds_ago: float) -> bool:
+        return self._began < self._subscriptions.now() - seconds_ago + CLOCK_ERROR_SECONDS
+
+
+class Channels(SharedNames):
+    """The subscribed channels of one process. A listener's ``on_state`` gets each record of
+    ``messages.channels``: ``SUBSCRIBED`` when the subscription stands, and then each message."""
+
+    _FEED = Feed.CHANNELS
+    _KIND = _Channel

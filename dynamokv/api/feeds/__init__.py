@@ -1,1 +1,0 @@
-"""Waiting for changes: the subscriptions of a process, and the watches that are built on them."""

@@ -1,0 +1,1 @@
+"""What adapters, commands and backups may use beyond the public API."""

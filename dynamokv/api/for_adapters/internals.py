@@ -1,0 +1,218 @@
+"""The internal interface of a handle: what the rest of this package may do beyond the public API.
+
+A *handle* is an object that an application holds: a member, a client, a bucket or a lock. Its
+*session* is its connection to the ring. Adapters, commands, backups and the simulator use neither a
+handle's private names nor its session, so ``api/`` is free to change both. This module is no part
+of the public API.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
+
+from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.counters.calls import assign
+from dynamokv.api.inspection.hints import hint_holders
+from dynamokv.api.large.calls import LargeEntries
+from dynamokv.api.listings import listing
+from dynamokv.api.management import BlockingManagement
+from dynamokv.api.plumbing import drivers, record_reads, ring_level
+from dynamokv.api.plumbing.calls import Call, Key, Scope, Writing
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.connection import RingConnection
+from dynamokv.api.plumbing.sessions.lazy import LazySession
+from dynamokv.api.serializers.values import CBOR
+from dynamokv.errors import DynamoKVError
+from dynamokv.records.counters import Count
+from dynamokv.ring.record import RingRecord
+from dynamokv.util.interrupts import ignoring
+from dynamokv.wire.messages import Management
+
+if TYPE_CHECKING:
+    from dynamokv.api.indexes.index_catalog import StoredIndex
+
+T = TypeVar("T")
+
+
+class Internals:
+    """Wraps a handle, and opens nothing.
+
+    A ``Call`` is a generator that yields requests and receives their replies. It does nothing until
+    it is passed to ``run``. A *name* is a key with the prefix of its bucket, as it is stored.
+
+    Attributes:
+        scope: the handle's immutable options, such as its bucket, serializer and timeout.
+        clock: the handle's clock, which shows virtual time in a simulated ring.
+        connection_id: equal for a member or client and its buckets.
+    """
+
+    def __init__(self, handle: BaseStore) -> None:
+        self._handle, self._session = handle, handle._session
+        handle._scope.catalogs.follow(self._session)
+        self.scope, self.clock = handle._scope, handle._scope.clock
+        self.connection_id = id(self._session)
+
+    # --- for any handle; these never wait ---------------------------------------------------------
+
+    def is_open(self) -> bool:
+        """Whether the next call has a connection."""
+        return self._session.opened
+
+    def allows_threads(self) -> bool:
+        """Whether calls may run on further threads. A simulated ring has only one."""
+        return isinstance(self._session, (RingConnection, LazySession))
+
+    def known_topology(self) -> RingRecord | None:
+        """The ring's id, name and members; None unless the handle is open and usable."""
+        with ignoring(DynamoKVError):
+            return self._session.running().state.ring.topology if self.is_open() else None
+        return None
+
+    # --- for any handle; awaited for one of asyncio -----------------------------------------------
+
+    def stored_indexes(self) -> Any:
+        """``index_listing.stored_indexes`` of the handle's ring."""
+        from dynamokv.api.indexes.index_listing import stored_indexes  # few programs need it
+
+        return self._handle._run(stored_indexes(self._session, self.scope))
+
+    # --- for blocking handles ---------------------------------------------------------------------
+
+    def topology(self) -> RingRecord:
+        """The ring's id, name and members. Opens the handle, or raises why that fails."""
+        return self._session.running().state.ring.record
+
+    def row_key(self, name: bytes) -> bytes:
+        """The key of a name's row, which begins with its partition."""
+        return self._session.running().state.ring.locate(name)[0]
+
+    def run(self, call: Call[T]) -> T:
+        """Send the requests of a call, and return its result."""
+        return cast("T", self._handle._run(call))
+
+    def has_key_kinds(self) -> bool:
+        """Whether this process knows that its ring may have items and counters."""
+        return ring_level.has_key_kinds(self._session)
+
+    def require_key_kinds(self) -> None:
+        """Let the ring take items and counters. Raises ``UpgradeRequired`` or ``Unavailable``."""
+        self.run(ring_level.require_key_kinds(self._session, self.scope))
+
+    def has_transactions(self) -> bool:
+        """Whether this process knows that its ring may have transactions and atomic items."""
+        return ring_level.has_transactions(self._session)
+
+    def require_transactions(self) -> None:
+        """Let the ring take atomic items. Raises ``UpgradeRequired`` or ``Unavailable``."""
+        self.run(ring_level.require_transactions(self._session, self.scope, self.scope.budget_ms))
+
+    def require_stored_indexes(self) -> None:
+        """Let the ring take stored indexes. Raises ``UpgradeRequired`` or ``Unavailable``."""
+        self.run(ring_level.require_stored_indexes(self._session, self.scope))
+
+    def sleep(self, seconds: float) -> None:
+        """Let time pass on ``clock``."""
+        self.run(drivers.pause(seconds))
+
+    def adapter_bucket(self, name: Key) -> AtomicBucket[Any]:
+        """An atomic bucket that ignores the handle's serializer and ttl. An adapter stores the same
+        bytes, whichever handle the application lends it."""
+        scope = self.scope.atomic(name, None, None)._replace(serializer=CBOR, ttl_ms=0)
+        return AtomicBucket(self._handle._run, scope, self._session)
+
+    def bucket_prefixes(self, keys_max: int, page_ms: int) -> set[bytes]:
+        """The prefixes of the buckets that ``keys_max`` keys show, with a timeout for each page."""
+        scope = self.scope._replace(budget_ms=page_ms)
+        return self.run(listing.bucket_prefixes(self._session, scope, keys_max))
+
+    def hint_holders(self, patience: float) -> tuple[list[str], list[str]]:
+        """The addresses of the members that hold hints, and of those that do not answer. It waits
+        up to ``patience`` seconds for a rate limit."""
+        return self.run(hint_holders(self._handle, patience))
+
+    def leave(self, member: str, timeout: float | None) -> None:
+        """Let any running member leave the ring. A member's public ``leave`` takes no name."""
+        cast("BlockingManagement", self._handle)._manage(Management.LEAVE, [member], timeout)
+
+    def stay(self, member: str, timeout: float | None) -> None:
+        """Likewise, call off the leave of any member."""
+        cast("BlockingManagement", self._handle)._manage(Management.STAY, [member], timeout)
+
+    # --- stored records, for backups and commands -------------------------------------------------
+
+    def read_records(
+        self, names: list[bytes], level: int, *, sealed: bool = False, partly: bool = False
+    ) -> Call[dict[bytes, tuple[bytes, bytes]]]:
+        """The undecoded record of each name with all its siblings, ``b""`` for none. If ``sealed``,
+        it comes with the checksum that a write needs to use its context. If ``partly``, names are
+        left out once the answers are full."""
+        return record_reads.read_records(
+            self._session, self.scope, names, level, sealed=sealed, partly=partly
+        )
+
+    def write_batches(self, names: list[bytes], sizes: list[int], level: int) -> list[list[bytes]]:
+        """Split names, whose values have these sizes, into batches for one write request each."""
+        return [[names[at] for at in it] for it in self._session.group(names, sizes, level)]
+
+    def set_counter(self, name: bytes, count: Count | None, level: int) -> Call[None]:
+        """Give a counter this count and expiry, or delete it, after ``require_key_kinds``. The call
+        may be repeated after any error, and several may run in ``together``."""
+        options = Writing(self.scope, 0, level, False, self.scope.budget_ms)
+        return assign(options, name, count)
+
+    def declared_index(self, bucket: Key, page_ms: int) -> Call[bytes | None]:
+        """``sort_key(bucket, index)`` of an index that has entries, and that is not stored."""
+        from dynamokv.api.indexes.index_traces import declared_index  # few processes need it
+
+        scope = self.scope.atomic(bucket, None, None)._replace(budget_ms=page_ms)
+        return declared_index(self._session, scope)
+
+    def begin_index(self, index: StoredIndex) -> StoredIndex:
+        """Store an index in this atomic bucket, with its fence, and leave the build to others."""
+        from dynamokv.api.indexes.index_lifecycle import begin_index
+
+        return self.run(begin_index(self._session, self.scope, index))
+
+    def large_entries(self) -> LargeEntries:
+        """The calls for values that are stored in several parts."""
+        return LargeEntries(self._session, self.scope)
+
+
+class LazyOpening(Protocol):
+    """Controls when a handle opens that would otherwise open at its first call."""
+
+    @property
+    def opened(self) -> bool:
+        """Whether the next call has a connection."""
+
+    def open_soon(self) -> object:
+        """Make one attempt to open, in the background."""
+
+    def keep_open(self) -> None:
+        """Open in the background, and retry until that succeeds."""
+
+    def wait_until_open(self, seconds: float) -> bool:
+        """Open, and return False if that takes longer than ``seconds``."""
+
+
+def lazy_opening(store: object) -> LazyOpening | None:
+    """None for any object but a handle that opens at its first call."""
+    session = getattr(store, "_session", None)
+    return session.policy if isinstance(session, LazySession) else None
+
+
+class HandleWithSession(BaseStore):
+    """Base of the handles that are defined outside ``api/``, which are the simulator's.
+
+    Args:
+        session: does all their work. Beside the methods of ``Access``, it needs ``view``,
+            ``manage``, ``manage_async`` and, for a member, ``limit_rate``.
+    """
+
+    def __init__(self, session: Access, scope: Scope) -> None:
+        self._session: Any = session  # the other base classes declare that of a real process
+        self._scope = scope
+
+    def _limit(self, limit: object, bucket: str | None, each_client: bool) -> None:
+        self._session.limit_rate(limit, bucket, each_client)

@@ -1,0 +1,1 @@
+"""Secondary indexes of atomic buckets, and their queries."""

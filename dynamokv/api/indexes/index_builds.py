@@ -1,0 +1,311 @@
+"""The backfill of a stored index: gives their entries to the items from before the fence.
+
+A writer behind the bucket's fence keeps the index itself. So the build has to see each write from
+before it, also a Paxos proposal that has reached only one owner, and may be chosen later. A step::
+
+    list from all owners -> settle -> save the checkpoint -> add entries -> list again
+
+Rules:
+    - An owner answers the listing under the fence's topology, and so takes no earlier proposal
+      afterwards. An absent owner delays the build. A value that all owners have needs no read.
+    - Any other key is read, which waits for a transaction, and has the value chosen under a new
+      ballot. A read of a missing key writes nothing, so such a key is held and released.
+    - An entry is only a pointer, so it is added without a transaction, if it is missing. An item
+      whose entry exists and differs gets the examination of ``index_checks``.
+    - An item may change before its old entry is added. The second listing finds it, and that entry
+      is examined. After the death of a builder, the next one examines the entries of its last step.
+    - The checkpoint never passes a duplicate, which has no entry once the other item is deleted.
+      The pass goes on all the same, since only an entry keeps a new item from taking a value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from itertools import accumulate, compress, islice
+from typing import Final, TypeVar
+
+from dynamokv import errors, limits
+from dynamokv.api.atomic.pacing import PAUSE_SECONDS_MIN, Persistence, each_of
+from dynamokv.api.indexes import index_catalog as catalogs
+from dynamokv.api.indexes.index_checkpoints import BuildCheckpoint, SharedCheckpoint
+from dynamokv.api.indexes.index_checks import IndexCheck, IndexReport, Progress, changed_meanwhile
+from dynamokv.api.indexes.index_entries import MARGIN_MS, FoundIndex
+from dynamokv.api.indexes.index_queries import keys_of
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.listings.read_ahead import ReadAhead
+from dynamokv.api.plumbing.atomic_request import ask
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.held_keys import HeldKeys
+from dynamokv.api.plumbing.key_errors import describe_key
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.serializers.key_names import whole_key
+from dynamokv.api.transactions.commit import run_step
+from dynamokv.api.transactions.workspace import KeyCopy
+from dynamokv.records import record as records
+from dynamokv.records.intents import INTENT
+from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of, partition_range
+from dynamokv.records.registers import latest
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.messages.pages import Content
+
+T = TypeVar("T")
+
+STEP_ITEMS: Final = 1024
+"""A step takes pages until it has this many items, or ``CALLS_AT_ONCE_BYTES`` of values."""
+
+ADDING_BYTES_MAX: Final = 256 * limits.KiB
+"""Of the entries that a checkpoint names. A stale entry beyond them only wastes its room."""
+
+DUPLICATES_MAX: Final = 100
+DUPLICATES_SHOWN: Final = 5
+"""The duplicates that a build remembers, and those in the text of its error."""
+
+POLL_SECONDS_MAX: Final = 0.5
+"""The longest pause of a caller that waits for another one's build."""
+
+_ALL_OWNERS: Final = "a build needs all owners, so start those that are down, or remove them"
+
+
+class IndexBuild(IndexCheck):
+    """One caller's part in the build of an index, after it has raised the fence.
+
+    Attributes:
+        last_entries: those of its latest step, which a concurrent drop may have missed.
+    """
+
+    _margin_ms = MARGIN_MS // 2  # the time to live of an added entry rests on this process's clock
+
+    def __init__(
+        self, session: Access, index: FoundIndex, progress: Progress, persistence: Persistence
+    ) -> None:
+        super().__init__(session, index, True, progress)
+        self._persistence, self._items = persistence, self._entries.items
+        self._by_name = HeldKeys(ask, self._items, 0).scope
+        self._shared = SharedCheckpoint(self._items, self._entries.index.name)
+        self._done = BuildCheckpoint()
+        self.last_entries: list[bytes] = []
+
+    def run(self) -> Call[IndexReport]:
+        """Return once the index is ready, by the work of this caller or of another."""
+        pause, has_led = PAUSE_SECONDS_MIN, False
+        while (yield from self._is_building()):
+            self._done = found = yield from self._persist(self._shared.read)
+            self._tally = found.tally()
+            if self._shared.has_builder(found):
+                self._report_progress()
+                reason = f"another caller has built it for {self._tally.counts['items']:,} items"
+                yield from self._persistence.wait(pause, reason)
+                pause = min(2 * pause, POLL_SECONDS_MAX)
+            elif (yield from self._persist(partial(self._shared.save, found))):
+                has_led = True
+                yield from self._lead()
+        if has_led:
+            with suppress(errors.QuorumError, errors.Overloaded):  # then it expires
+                yield from self._shared.delete()
+        return self._tally.report()
+
+    def _persist(self, start: Callable[[], Call[T]]) -> Call[T]:
+        return self._persistence(start)
+
+    def _is_building(self) -> Call[bool]:
+        """False once the index is ready. Raises ``UsageError`` if it was dropped."""
+        assert self._stored is not None
+        name = catalogs.catalog_name(self._items)
+        found = yield from self._persist(partial(ask, self._by_name, name, None, Action.READ))
+        catalog = catalogs.catalog_in(self._items, found.content)
+        self._shared.tag = [self._session.running().state.ring.record.cluster_id, found.version]
+        if (state := catalog.state_of(self._stored)) not in ("building", "ready"):
+            raise changed_meanwhile(self._stored.name)
+        return state == "building"
+
+    def _lead(self) -> Call[None]:
+        """Build, until the index is ready or another builder is ahead."""
+        stored = self._stored
+        assert stored is not None
+        try:
+            if not ((yield from self._remove_stale()) and (yield from self._fill())):
+                return
+            if self._tally.duplicates:
+                raise self.violation()
+        except Exception:  # also of ``progress``
+            with suppress(errors.DynamoKVError):  # so that the next caller need not wait
+                yield from self._shared.save(self._done, goes_on=False)
+            raise
+        leaves_out = bool(self._tally.left_out and self._entries.index.key)
+        yield from self._persist(
+            partial(catalogs.change, self._items, lambda it: it.with_ready(stored, leaves_out))
+        )
+
+    def _goes_on(self, saved: bytes) -> Call[bool]:
+        """Save the checkpoint, unless the index is ready, or another builder has passed the
+        position that this one has last ``saved``."""
+        if not (yield from self._is_building()):
+            return False
+        if (yield from self._persist(self._shared.read)).position > saved:
+            return False
+        yield from self._persist(partial(self._shared.save, self._done))
+        return True
+
+    def _end_step(self) -> Call[None]:
+        self._report_progress()
+        yield from self._persistence.wait(0.0, f"{self._tally.counts['items']:,} items are done")
+
+    def _remove_stale(self) -> Call[bool]:
+        """Examine the entries that a dead builder, or a declared index, may have left."""
+        entries = self._entries
+        yield from self._examine_all(self._done.adding, self._of_entry)
+        if self._done.position:
+            return True
+        pages = Pages(entries.scope, entries.stem, of_items=True)
+        while not pages.over:
+            if names := (yield from self._persist(partial(pages.names, self._session))):
+                if not (yield from self._goes_on(b"")):
+                    return False
+                yield from self._examine_all(names, self._of_entry)
+                yield from self._end_step()
+        return True
+
+    def _fill(self) -> Call[bool]:
+        """Make the pass over the items. False if this builder has given way."""
+        tally, saved = self._tally, self._done.position
+        self._list_from(saved or partition_range(0)[0])
+        while not self._pages.over:
+            heads, states, following = yield from self._take_items()
+            wanted = self._entries_of(states)
+            names = [entry for entry, _ in wanted]
+            fits = (size <= ADDING_BYTES_MAX for size in accumulate(map(len, names)))
+            self._done = self._done._replace(adding=[*compress(names, fits)])
+            if not (yield from self._goes_on(saved)):
+                return False
+            saved, self.last_entries = self._done.position, names
+            yield from self._add(wanted, states, heads)
+            tally.duplicates = dict(islice(tally.duplicates.items(), DUPLICATES_MAX))
+            if not tally.duplicates:
+                self._done = BuildCheckpoint(
+                    following, [*tally.counts.values()], {**tally.left_out}
+                )
+            if self._pages.over:
+                self._report_progress()
+            else:
+                yield from self._end_step()
+        return True
+
+    def _list_from(self, start: bytes) -> None:
+        partitions = len(self._session.running().state.ring.owners)
+        self._pages = ReadAhead([(start, partitions)], self._request)
+
+    def _request(self, start: bytes, until: int) -> m.ReadPage:
+        items = self._items
+        return m.ReadPage(
+            0, 0, items.budget_ms, start, until, items.prefix, Content.UNANIMOUS.value
+        )
+
+    def _next_page(self) -> Call[m.Page]:
+        try:
+            start, page = yield from self._pages.next_page()
+        except (errors.Unavailable, errors.ReadFailed) as error:
+            raise type(error)(error.needed, error.got, error.failed, _ALL_OWNERS) from error
+        if type(page) is not m.Page:  # this process has asked for a quorum's page in its place
+            self._list_from(start)
+            raise errors.ReadFailed(1, 0, (), "a member has not named its release yet")
+        return page
+
+    def _take_items(self) -> Call[tuple[dict[bytes, bytes], dict[bytes, KeyCopy], bytes]]:
+        """The rows of one step with their heads, the states of its items, and its end."""
+        heads, states, size = dict[bytes, bytes](), dict[bytes, KeyCopy](), 0
+        while True:
+            page = yield from self._persist(self._next_page)
+            wall_ms, unknown = self._items.clock.wall_ms(), {}
+            for row, record in zip(page.keys, page.records, strict=True):
+                item, value = row[ROW_PREFIX_BYTES:], records.only_value(record)
+                heads[row], held = records.without_values(record), value and latest(record)
+                if held and held.content[:2] != INTENT and not 0 < held.expires_ms <= wall_ms:
+                    states[item] = KeyCopy(held.version, held.content, held.expires_ms)
+                    size += len(held.content)
+                elif value is None or records.has_value(record):
+                    unknown[item] = partial(self._settle, item, is_disputed=value is None)
+            found = yield from each_of([*unknown.values()], limits.CALLS_AT_ONCE, self._persist)
+            states.update(zip(unknown, found, strict=True))
+            size += sum(len(it.content) for it in found)
+            if self._pages.over or len(heads) >= STEP_ITEMS or size >= limits.CALLS_AT_ONCE_BYTES:
+                return heads, {k: it for k, it in states.items() if it.content}, page.following
+
+    def _settle(self, item: bytes, *, is_disputed: bool) -> Call[KeyCopy]:
+        """The state of an item, which no proposal from before the fence can change any more."""
+        found = yield from ask(self._by_name, item, None, Action.READ, again=is_disputed)
+        if found.content or not is_disputed:
+            return KeyCopy.found_by(found)
+        scope = self._by_name
+        hold = run_step(scope, scope.budget_ms, lambda it: it.writes.setdefault(item, it[item]))
+        return (yield from hold)
+
+    def _entries_of(self, states: dict[bytes, KeyCopy]) -> list[tuple[bytes, bytes]]:
+        """Count these items. Returns their entries, each with its item."""
+        wanted: list[tuple[bytes, bytes]] = []
+        self._tally.counts["items"] += len(states)
+        for item, state in states.items():
+            try:
+                wanted += [(entry, item) for entry in self._wanted(item, state.content)]
+            except errors.UsageError as error:
+                self._tally.leave_out(item, str(error))
+        return wanted
+
+    def _add(
+        self,
+        wanted: list[tuple[bytes, bytes]],
+        states: dict[bytes, KeyCopy],
+        heads: dict[bytes, bytes],
+    ) -> Call[None]:
+        added, doubtful = dict[bytes, list[bytes]](), dict[bytes, None]()
+
+        def add(entry: bytes, item: bytes) -> Call[None]:
+            state, scope = states[item], self._by_name
+            _, content, expires_ms, _ = self._entries.pointer_to(item, state)
+            left_ms = min(expires_ms - scope.clock.wall_ms(), limits.DURATION_MS_MAX)
+            ttl_ms = expires_ms and max(1, left_ms)
+            is_repeated = (entry, item) in tried
+            tried.add((entry, item))
+            done = yield from ask(scope, entry, None, Action.WRITE, content, 0, ttl_ms)
+            if done.applied or is_repeated:
+                added.setdefault(item, []).append(entry)
+            if done.content != content or not self._outlives(done.expires_ms, state):
+                doubtful[item] = None
+
+        tried = set[tuple[bytes, bytes]]()  # an attempt that has failed may have added its entry
+        yield from each_of([partial(add, *it) for it in wanted], STEP_ITEMS, self._persist)
+        self._tally.counts["missing"] += len(added.keys() - doubtful)
+        yield from self._examine_all([*doubtful], self._of_item)
+        if added:
+            changed = yield from self._persist(partial(self._changed, heads))
+            suspects = [entry for item in changed for entry in added.get(item, ())]
+            yield from self._examine_all(suspects, self._of_entry)
+
+    def _changed(self, heads: dict[bytes, bytes]) -> Call[list[bytes]]:
+        """The items whose rows no longer have these heads."""
+        start, last, items, now = min(heads), max(heads), self._items, dict[bytes, bytes]()
+        while start <= last:
+            page = yield m.Scan(
+                0, 0, items.budget_ms, False, start, partition_of(last) + 1, items.prefix
+            )
+            if type(page) is m.Failed:
+                raise error_of(page)
+            now.update(zip(page.keys, page.records, strict=True))
+            start = page.following
+        return [row[ROW_PREFIX_BYTES:] for row, head in heads.items() if now.get(row) != head]
+
+    def violation(self) -> errors.UniqueViolation:
+        """The error for the duplicates that it has met."""
+        found, name = [*self._tally.duplicates.items()][:DUPLICATES_MAX], self._entries.index.name
+        error = errors.UniqueViolation(name, *whole_key(found[0][1]))
+        error.duplicates = [keys_of(item) for item, _ in found]
+        pairs = [" and ".join(map(describe_key, it)) for it in found[:DUPLICATES_SHOWN]]
+        error.detail = (
+            f"the unique index {name!r} stays unfinished, because items have the same value in it: "
+            f"{'; '.join(pairs)}. Change or delete one of each pair, and call create_index() "
+            "again. check_index() lists all duplicates, and drop_index() gives the index up"
+        )
+        return error

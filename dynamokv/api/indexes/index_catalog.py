@@ -1,0 +1,294 @@
+"""The catalog of a bucket: the definitions of its stored indexes, in one atomic key.
+
+Writers, queries and builds ``load`` it. ``create_index`` and ``drop_index`` ``change`` it by
+compare-and-set, with the steps of ``IndexCatalog``. ``docs/formats/indexes.md`` has the format.
+
+::
+
+    with_index -> building -> with_ready -> ready -> with_dropping -> dropping -> with_dropped
+                     ^------------ renewed ---'
+
+Rules:
+    - A step that changes what writers must do raises the version. The bucket's *fence* in the ring
+      record then refuses the writes that name a lower one.
+    - A new index takes its version from the clock, so none is used twice, even in another ring. It
+      is its identity: a slow caller cannot finish or remove a later index of the same name.
+    - A catalog is written before its fence is raised. So one below its fence has seen a loss of
+      rows (``ring.record.ERA``), and whoever reads it first sends its indexes back to building.
+    - A dropped name stays until its place is needed, so that no declaration brings it back.
+    - Each step may be repeated, so any process can finish the work of one that died.
+    - What is read is checked. A writer that misread a definition would hide items from queries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Literal, TypeAlias
+
+from dynamokv import errors, limits
+from dynamokv.api.atomic import calls
+from dynamokv.api.indexes.index_definitions import Index
+from dynamokv.api.ordered.sort_keys import sort_key
+from dynamokv.api.plumbing.calls import ORDINARY, Call, Scope
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.api.serializers.values import CBOR
+from dynamokv.records.keys import CATALOG_BUCKET, atomic_name, split_name
+from dynamokv.ring.record import ERA
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.durations import Duration
+from dynamokv.wire.messages.atomic import Action
+
+FORMAT: Final = 1
+
+INDEXES_MAX: Final = 20
+"""Stored indexes of one bucket, as in DynamoDB. An insert holds an entry of each."""
+
+NAME_BYTES_MAX: Final = 128
+"""Of an index's name, which is part of the key of each entry."""
+
+PATHS_BYTES_MAX: Final = 1024
+"""Of all paths of one index. Each page of a query reads the catalog."""
+
+_VERSION_MAX: Final = 2**63 - 1
+
+IndexState: TypeAlias = Literal["building", "ready", "dropping"]
+
+
+class StoredIndex(NamedTuple):
+    """An index that is stored in the ring.
+
+    Attributes:
+        name, field, each, sort_by, unique: as in ``Index``. An index by a function has neither
+            ``field`` nor ``each``.
+        state: "building", "ready" or "dropping". Only a ready index answers queries.
+        created: a number that tells it from earlier and later indexes of the same name.
+        was_declared: a mark for dynamokv's own use, whose meaning depends on the state.
+    """
+
+    name: str
+    field: str | None
+    each: str | None
+    sort_by: tuple[str, ...]
+    unique: bool
+    state: IndexState
+    created: int
+    was_declared: bool = False
+
+    @property
+    def is_dropped(self) -> bool:
+        """Whether its drop has ended, so that only its name is remembered."""
+        return self.was_declared and self.state == "dropping"
+
+    @property
+    def definition(self) -> Index[Any] | None:
+        """The ``Index``; None for one by a function, which is not stored."""
+        if self.field is None and self.each is None:
+            return None
+        return Index(
+            self.name, field=self.field, each=self.each, sort_by=self.sort_by, unique=self.unique
+        )
+
+
+class IndexCatalog(NamedTuple):
+    """The stored indexes of one bucket. One that never had any has version 0."""
+
+    version: int = 0
+    indexes: tuple[StoredIndex, ...] = ()
+
+    def named(self, name: str) -> StoredIndex | None:
+        """The index with this name, in any state."""
+        return next((it for it in self.indexes if it.name == name), None)
+
+    def state_of(self, index: StoredIndex) -> IndexState | None:
+        """The present state of this very index; None if it is gone."""
+        found = self.named(index.name)
+        return found.state if found and found.created == index.created else None
+
+    @property
+    def stored(self) -> list[StoredIndex]:
+        """Its indexes, without the names of dropped ones."""
+        return [it for it in self.indexes if not it.is_dropped]
+
+    def with_index(self, index: Index[Any] | StoredIndex, version: int = 0) -> IndexCatalog:
+        """With this index as building, in at least this version, unless its name is taken.
+        Raises ``UsageError`` if that is by another definition, which is not being dropped."""
+        definition = index.name, index.field, index.each, index.sort_by, index.unique
+        if (found := self.named(index.name)) is None or found.is_dropped:
+            version = max(self.version + 1, version)
+            return self._with(StoredIndex(*definition, "building", version), version)
+        if found.state != "dropping" and found[: len(definition)] != definition:
+            stored = found.definition or f"one by a function, with unique={found.unique}"
+            raise errors.UsageError(
+                f"the bucket has another index called {index.name!r} ({stored}): choose a new "
+                "name, or call drop_index() first"
+            )
+        return self
+
+    def with_ready(self, index: StoredIndex, leaves_out: bool = False) -> IndexCatalog:
+        """With this very index as ready, unless its drop has begun. It gets the mark if it
+        ``leaves_out`` items for which its function has failed: another process may succeed."""
+        if self.state_of(index) in (None, "dropping"):
+            return self
+        return self._with(index._replace(state="ready", was_declared=leaves_out))
+
+    def with_dropping(self, name: str) -> IndexCatalog:
+        """With the index of this name as dropping. An unknown name counts as dropped, if the bucket
+        has ever had an index: release 0.8.0 forgot the names, but not all their entries."""
+        found, version = self.named(name), self.version + 1
+        if found and found.state != "dropping":
+            return self._with(StoredIndex(*found[:5], "dropping", found.created), version)
+        if found or not (name and self.version):
+            return self
+        return self._with(StoredIndex(name, None, None, (), False, "dropping", 1, True), version)
+
+    def with_dropped(self, index: StoredIndex) -> IndexCatalog:
+        """With only the memory of this very index, if it is dropping."""
+        if self.state_of(index) != "dropping":
+            return self
+        return self._with(index._replace(was_declared=True))
+
+    def renewed(self, version: int) -> IndexCatalog:
+        """With all indexes as new ones that are building, in at least this version."""
+        version = max(self.version + 1, version)
+        indexes = tuple(
+            it if it.state == "dropping" else StoredIndex(*it[:5], "building", version)
+            for it in self.indexes
+        )
+        return IndexCatalog(version, indexes)
+
+    def _with(self, index: StoredIndex, version: int = 0) -> IndexCatalog:
+        indexes = [*{it.name: it for it in (*self.indexes, index)}.values()]
+        if len(indexes) > INDEXES_MAX and (dropped := [it for it in indexes if it.is_dropped]):
+            indexes.remove(dropped[0])
+        return _within_limits(IndexCatalog(version or self.version, tuple(indexes)))
+
+    def as_value(self) -> dict[str, Any]:
+        """The value of its key."""
+        indexes = [it._asdict() | {"sort_by": [*it.sort_by]} for it in self.indexes]
+        return {"format": FORMAT, "version": self.version, "indexes": indexes}
+
+
+def catalogs_of(scope: Scope) -> Scope:
+    """The settings of the bucket of all catalogs. They keep the clock and the timeout of these."""
+    return scope._replace(
+        prefix=atomic_name(CATALOG_BUCKET, b""),
+        ttl_ms=0,
+        serializer=CBOR,
+        evict=False,
+        kind=ORDINARY,
+        key_bytes_max=limits.KEY_BYTES_MAX,
+        intercept=None,
+        indexes=(),
+    )
+
+
+def catalog_key(scope: Scope) -> str:
+    """The key of a bucket's catalog. It is not the bare name, because that may be empty."""
+    return sort_key(shown(split_name(scope.prefix)[0]))
+
+
+def catalog_name(scope: Scope) -> bytes:
+    """The storage name of a bucket's catalog, by which a transaction reads it."""
+    return atomic_name(CATALOG_BUCKET, catalog_key(scope).encode())
+
+
+def fence_of(scope: Scope) -> int:
+    """A bucket's fence, as far as this process knows. A read of the catalog brings it up to date,
+    but members of 0.8.0 do not tell their clients."""
+    return scope.catalogs.ring().fences.get(split_name(scope.prefix)[0], 0)  # type: ignore[no-any-return]
+
+
+def new_version(scope: Scope) -> int:
+    """A version that passes the bucket's fence, and that no earlier ring has used."""
+    fence = fence_of(scope)
+    return max(fence + 1, fence - fence % ERA + scope.clock.wall_ms())
+
+
+def load(scope: Scope, timeout: Duration | None = None) -> Call[IndexCatalog]:
+    """The present catalog of the bucket with these settings."""
+    return change(scope, lambda it: it, timeout)
+
+
+def change(
+    scope: Scope, step: Callable[[IndexCatalog], IndexCatalog], timeout: Duration | None = None
+) -> Call[IndexCatalog]:
+    """Replace a bucket's catalog by ``step(catalog)``, and return that. An attempt is lost only to
+    the step of another caller, and each index has just four."""
+    catalogs, key = catalogs_of(scope), catalog_key(scope)
+    while True:
+        found = yield from calls.ask(catalogs, key, timeout, Action.READ)
+        after = before = catalog_in(scope, found.content)
+        if 0 < before.version < fence_of(scope):  # if it has only changed since, the write fails
+            after = before.renewed(new_version(scope))
+        if (after := step(after)) == before:
+            return after
+        write = calls.write(catalogs, key, after.as_value(), version=found.version, timeout=timeout)
+        if (yield from write).applied:
+            return after
+
+
+def catalog_in(scope: Scope, content: bytes) -> IndexCatalog:
+    """A bucket's catalog, from the content of its key.
+
+    Raises:
+        UpgradeRequired: a later release has written it.
+        SerializationError: it is no catalog.
+    """
+    if not content:
+        return IndexCatalog()
+    try:
+        return catalog_from(calls.decode(catalogs_of(scope), content))
+    except errors.SerializationError as error:
+        raise errors.SerializationError(
+            f"the indexes of the bucket {scope.bucket!r} cannot be read ({error}): the key "
+            f"{catalog_key(scope)!r} of the atomic bucket {CATALOG_BUCKET.decode()!r} was "
+            "overwritten. Put its value back, or restore a backup into a new ring"
+        ) from None
+
+
+def catalog_from(value: Any) -> IndexCatalog:
+    """The inverse of ``IndexCatalog.as_value``, with the errors of ``catalog_in``."""
+    if type(value) is dict and type(value.get("format")) is int and value["format"] > FORMAT:
+        raise errors.UpgradeRequired(
+            "a later release has defined the indexes of this bucket: upgrade dynamokv here"
+        )
+    try:
+        indexes = (StoredIndex(**it | {"sort_by": (*it["sort_by"],)}) for it in value["indexes"])
+        catalog = IndexCatalog(value["version"], tuple(indexes))
+        if catalog.as_value() == value and _is_valid(catalog):
+            return _within_limits(catalog)
+    except (TypeError, LookupError, ValueError):
+        pass
+    raise errors.SerializationError("the value is no catalog of indexes")
+
+
+def _is_valid(catalog: IndexCatalog) -> bool:
+    version, indexes = catalog
+    return (
+        type(version) is int
+        and 0 <= version <= _VERSION_MAX
+        and len({it.name for it in indexes}) == len(indexes)
+        and all(
+            [*map(type, (it.name, it.unique, it.created, it.was_declared))]
+            == [str, bool, int, bool]
+            and it.name
+            and it.state in ("building", "ready", "dropping")
+            and 0 < it.created <= version
+            and (it.definition or not it.sort_by)
+            for it in indexes
+        )
+    )
+
+
+def _within_limits(catalog: IndexCatalog) -> IndexCatalog:
+    if len(catalog.indexes) > INDEXES_MAX:
+        raise errors.UsageError(f"a bucket may have {INDEXES_MAX} stored indexes: drop one first")
+    for it in catalog.indexes:
+        paths = "".join([it.field or it.each or "", *it.sort_by])
+        sizes = [len(text.encode(errors="surrogatepass")) for text in (it.name, paths)]
+        if sizes[0] > NAME_BYTES_MAX or sizes[1] > PATHS_BYTES_MAX:
+            raise errors.UsageError(
+                f"the name of a stored index may have {NAME_BYTES_MAX} bytes, and its fields "
+                f"{PATHS_BYTES_MAX:,} together: shorten those of {it.name!r:.60}"
+            )
+    return catalog

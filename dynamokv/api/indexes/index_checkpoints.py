@@ -1,0 +1,92 @@
+"""The checkpoint of an index's build, by which its callers share the work.
+
+Many hosts may call ``create_index`` at their start. One of them builds, and saves a checkpoint at
+each step. The others wait, and one goes on from there if the checkpoint stops changing.
+
+Rules:
+    - It is no lock. Two builders do no harm, so a wrong clock only costs work.
+    - A builder gives way only to one that has got further. So even the slowest build ends.
+    - It counts only in its own ring, and only while the catalog's key has the same version. One
+      that a restore has brought back says nothing about the restored entries.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from dynamokv.api.atomic import calls
+from dynamokv.api.indexes.index_catalog import catalogs_of
+from dynamokv.api.indexes.index_checks import IndexTally
+from dynamokv.api.indexes.index_entries import place_of_entries
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.records.keys import BUILD_BUCKET, atomic_name
+from dynamokv.util.classes import NamedTuple
+
+FORMAT: Final = 1
+
+PATIENCE_MS: Final = 3000
+"""After this time without a checkpoint, a builder counts as dead. A step takes under a second."""
+
+KEPT_MS: Final = 7 * 86_400_000
+"""After this time, the checkpoint of an abandoned build expires."""
+
+
+class BuildCheckpoint(NamedTuple):
+    """How far a build is.
+
+    Attributes:
+        position: the row before which all items have their entries; empty at the start.
+        counts, left_out: the ``IndexTally`` up to there.
+        adding: the entries that the next step adds. Some may be stale if its builder dies.
+        saved_ms: the time of its builder; 0 if that has stopped.
+    """
+
+    position: bytes = b""
+    counts: Any = (0, 0, 0, 0)
+    left_out: Any = ()
+    adding: Any = ()
+    saved_ms: int = 0
+
+    def tally(self) -> IndexTally:
+        """The counts from which a builder goes on."""
+        return IndexTally(self.counts, self.left_out)
+
+
+class SharedCheckpoint:
+    """The key with the checkpoint of one index.
+
+    Attributes:
+        tag: names the ring, and the version of the catalog's key that was last read.
+    """
+
+    def __init__(self, items: Scope, name: str) -> None:
+        prefix, self._key = atomic_name(BUILD_BUCKET, b""), place_of_entries(items, name)[1]
+        self._scope = catalogs_of(items)._replace(prefix=prefix, ttl_ms=KEPT_MS)
+        self._version, self._unchanged_since = 0, 0.0
+        self.tag: list[object] = []
+
+    def read(self) -> Call[BuildCheckpoint]:
+        """The checkpoint; that of the start if there is none that counts."""
+        found = yield from calls.read(self._scope, self._key, None, None)
+        if found.version != self._version:
+            self._version, self._unchanged_since = found.version, self._scope.clock.monotonic()
+        is_valid = type(found.value) is list and found.value[:2] == [FORMAT, self.tag]
+        return BuildCheckpoint(*found.value[2:]) if is_valid else BuildCheckpoint()
+
+    def has_builder(self, found: BuildCheckpoint) -> bool:
+        """Whether the checkpoint that was last read is recent, by both clocks."""
+        clock = self._scope.clock
+        watched_ms = (clock.monotonic() - self._unchanged_since) * 1000
+        return max(watched_ms, clock.wall_ms() - found.saved_ms) < PATIENCE_MS
+
+    def save(self, checkpoint: BuildCheckpoint, *, goes_on: bool = True) -> Call[bool]:
+        """Replace the checkpoint that was last read. False if another caller has done so."""
+        saved = checkpoint._replace(saved_ms=goes_on * self._scope.clock.wall_ms())
+        value = [FORMAT, self.tag, *saved]
+        done = yield from calls.write(self._scope, self._key, value, version=self._version)
+        self._version = done.version if done.applied else self._version
+        return done.applied
+
+    def delete(self) -> Call[bool]:
+        """Remove it, once the build has ended."""
+        return calls.delete(self._scope, self._key)

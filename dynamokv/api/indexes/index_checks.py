@@ -1,0 +1,293 @@
+"""Checks and repairs an index, beside running writers: ``check_index``, and the base of a build.
+
+One pass examines each entry, and another each item.
+
+Rules:
+    - Each examination is a transaction, so a write that is under way neither counts as a fault nor
+      is undone.
+    - One that deletes or replaces an entry also reads the catalog. Otherwise a frozen caller could
+      damage a later index of the same name, whose writers trust that their entries exist.
+    - Below the ring level of transactions there are no entries. A check then reads only the items,
+      so that it leaves the way back to 0.6.0 open.
+    - An *odd* item, which cannot be indexed, is reported and left out. If a function has failed for
+      it, its entries stay, because the fault may be in this process alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from inspect import iscoroutinefunction
+from types import MappingProxyType
+from typing import Any, Final, Literal, TypeAlias, TypeVar
+
+from dynamokv import errors, limits
+from dynamokv.api.atomic.calls import decode, encode
+from dynamokv.api.atomic.pacing import each_of, paced
+from dynamokv.api.indexes.index_catalog import catalog_in, catalog_name
+from dynamokv.api.indexes.index_entries import MARGIN_MS, NO_ENTRY, FoundIndex, index_named
+from dynamokv.api.indexes.index_queries import keys_of
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing.calls import Call, Key, Scope
+from dynamokv.api.plumbing.ring_level import has_transactions, require_transactions
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.serializers.values import TypedSerializer
+from dynamokv.api.transactions.commit import run_step
+from dynamokv.api.transactions.workspace import KeyCopy, Workspace
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
+
+T = TypeVar("T")
+
+LEFT_OUT_MAX: Final = 100
+REASON_LENGTH_MAX: Final = 400
+"""The odd items that a report names, and the characters of each reason. All items may be odd."""
+
+ItemKeys: TypeAlias = tuple[Key | None, Key]
+Progress: TypeAlias = Callable[["IndexReport"], object] | None
+
+
+class _IndexCounts(NamedTuple):
+    items: int
+    missing: int
+    stale: int
+    duplicates: list[ItemKeys]
+
+
+class IndexReport(_IndexCounts):
+    """What ``check_index`` or ``create_index`` has found, before any repair. As a tuple, it has the
+    first four attributes.
+
+    Attributes:
+        items: how many items were examined.
+        missing: items without their entry, or whose entry would not expire with them.
+        stale: entries without a matching item. Queries skip them.
+        duplicates: the items that a unique index leaves out, because another item has their entry,
+            as pairs of partition key (or None) and key. Change or delete them.
+        left_out_count: items whose values cannot be indexed. No query finds them.
+        left_out: the first 100 of those, as such pairs, each with the reason.
+        lacking: items that have no keys in the index, as when a field is missing or None. A build
+            that goes on from another call counts only those that it reads itself.
+    """
+
+    left_out_count: int = 0
+    left_out: Mapping[ItemKeys, str] = MappingProxyType({})
+    lacking: int = 0
+
+    def __repr__(self) -> str:
+        more = "".join(f", {name}={it}" for name, it in vars(self).items() if it)
+        return f"{super().__repr__()[:-1]}{more})"
+
+
+class IndexTally:
+    """An ``IndexReport`` that is being counted. ``duplicates`` has, by the storage name of each
+    such item, that of the item which has its entry. ``left_out`` is by storage name too."""
+
+    def __init__(self, counts: Sequence[int] = (0, 0, 0, 0), left_out: Any = ()) -> None:
+        self.counts = dict(zip(("items", "missing", "stale", "odd"), counts, strict=True))
+        self.left_out: dict[bytes, str] = dict(left_out)
+        self.duplicates: dict[bytes, bytes] = {}
+        self.lacking = 0  # no checkpoint has it
+
+    def leave_out(self, item: bytes, reason: str) -> None:
+        """Count an odd item."""
+        self.counts["odd"] += 1
+        if len(self.left_out) < LEFT_OUT_MAX:
+            self.left_out[item] = reason[:REASON_LENGTH_MAX]
+
+    def report(self) -> IndexReport:
+        """The counts so far."""
+        items, missing, stale, odd = self.counts.values()
+        report = IndexReport(items, missing, stale, [*map(keys_of, self.duplicates)])
+        report.left_out_count = odd
+        report.left_out = {keys_of(item): reason for item, reason in self.left_out.items()}
+        report.lacking = self.lacking
+        return report
+
+
+class _Finding(NamedTuple):
+    """A fault, with the changes of entries that mend it."""
+
+    fault: Literal["missing", "stale", "duplicate", "odd"]
+    changes: dict[bytes, KeyCopy]
+    holder: bytes = b""
+    reason: str = ""
+
+
+_Examine: TypeAlias = Callable[[bytes, Workspace], _Finding | None]
+
+
+def check_index(
+    session: Access, scope: Scope, name: str, repair: bool, progress: Progress
+) -> Call[IndexReport]:
+    """``AtomicBucket.check_index``."""
+    if type(repair) is not bool:
+        raise errors.UsageError(f"repair must be True or False, not {errors.repr_of(repair)}")
+    check_progress(progress)
+    found = yield from index_named(scope, name)
+    if found.stored and found.stored.state == "dropping":
+        raise errors.UsageError(f"the index {name!r} is being dropped: let drop_index() finish")
+    if repair:
+        yield from require_transactions(session, scope, scope.budget_ms)
+    return (yield from IndexCheck(session, found, repair, progress).run())
+
+
+def check_progress(progress: object) -> None:
+    """Raise ``UsageError`` unless this is None or a plain function."""
+    if progress is not None and (not callable(progress) or iscoroutinefunction(progress)):
+        raise errors.UsageError(
+            f"progress must be a plain function, such as print, not {errors.repr_of(progress):.60}"
+        )
+
+
+class IndexCheck:
+    """One run over one index."""
+
+    _margin_ms = 0  # by which an entry has to outlive its item
+
+    def __init__(
+        self, session: Access, index: FoundIndex, repair: bool, progress: Progress
+    ) -> None:
+        self._session, self._repair, self._progress = session, repair, progress
+        self._entries, self._stored = index
+        self._tally = IndexTally()
+        self._claims: dict[bytes, bytes] = {}  # the unique entries that a repair would write
+        self._may_warn = type(self._entries.items.serializer) is TypedSerializer
+
+    def run(self) -> Call[IndexReport]:
+        """Make both passes."""
+        entries = self._entries
+        pages = Pages(entries.scope, entries.stem, of_items=True)
+        while not pages.over and has_transactions(self._session):
+            yield from self._examine_page(pages, self._of_entry)
+            self._report_progress()
+        pages = Pages(entries.items.of_any_kind())
+        while not pages.over:
+            yield from self._examine_page(pages, self._of_item)
+            self._tally.counts["items"] = pages.shown
+            self._report_progress()
+        return self._tally.report()
+
+    def _report_progress(self) -> None:
+        if self._progress is not None:
+            self._progress(self._tally.report())
+
+    def _persist(self, start: Callable[[], Call[T]]) -> Call[T]:
+        """Repeat a call while that is of use."""
+        return paced(self._entries.scope, start)
+
+    def _examine_page(self, pages: Pages, examine: _Examine) -> Call[None]:
+        names = yield from self._persist(partial(pages.names, self._session))
+        yield from self._examine_all(names, examine)
+
+    def _examine_all(self, names: Sequence[bytes], examine: _Examine) -> Call[object]:
+        starts = [partial(self._examine, name, examine) for name in names]
+        return each_of(starts, limits.TRANSACTIONS_AT_ONCE, self._persist)
+
+    def _examine(self, name: bytes, examine: _Examine) -> Call[None]:
+        def step(space: Workspace) -> _Finding | None:
+            content = space[name].content  # this read also brings a topology with a higher level
+            if is_empty := not has_transactions(self._session):
+                space.reads |= dict.fromkeys(
+                    self._entries.present_entries(name, content), KeyCopy()
+                )
+            found = examine(name, space)
+            if found is None or found.fault == "odd" or is_empty:
+                space.reads.clear()  # writers keep right what is right, so it needs no commit
+            elif self._repair:
+                if any(space[entry].content for entry in found.changes):
+                    self._check_catalog(space)
+                space.writes |= found.changes
+            return found
+
+        scope, tally = self._entries.scope, self._tally
+        if (found := (yield from run_step(scope, scope.budget_ms, step))) is None:
+            return
+        if found.fault == "duplicate":
+            tally.duplicates[name] = found.holder
+        elif found.fault == "odd":
+            tally.leave_out(name, found.reason)
+        else:
+            tally.counts[found.fault] += 1
+
+    def _check_catalog(self, space: Workspace) -> None:
+        items, name, before = self._entries.items, self._entries.index.name, self._stored
+        now = catalog_in(items, space[catalog_name(items)].content).named(name)
+        if (now and now.created) != (before and before.created):
+            raise changed_meanwhile(name)
+
+    def _of_entry(self, entry: bytes, space: Workspace) -> _Finding | None:
+        entries, found = self._entries, space[entry]
+        is_expiring = 0 < found.expires_ms <= entries.scope.clock.wall_ms() + 2 * MARGIN_MS
+        if not found.content or is_expiring:
+            return None
+        content = space[item := entries.item_in(found.content)].content
+        try:
+            is_stale = entry not in entries.entries_of(item, content)
+        except errors.UsageError:
+            is_stale = entries.index.key is None
+        return _Finding("stale", {entry: NO_ENTRY}) if is_stale else None
+
+    def _of_item(self, item: bytes, space: Workspace) -> _Finding | None:
+        entries, state, changes, rival = self._entries, space[item], {}, b""
+        try:
+            wanted = self._wanted(item, state.content)
+        except errors.UsageError as error:
+            return _Finding("odd", {}, reason=str(error))
+        for entry in wanted:
+            holder = entries.holder_of(space, entry)
+            stays_free = not holder and entries.is_unique and not self._repair
+            if stays_free and (claimant := self._claim(entry, item, space)) != item:
+                return _Finding("duplicate", {}, claimant)
+            if holder not in (None, item):
+                rival = holder
+            elif not holder or not self._outlives(space[entry].expires_ms, state):
+                changes[entry] = entries.pointer_to(item, state)
+        if rival:
+            return _Finding("duplicate", changes, rival)
+        return _Finding("missing", changes) if changes else None
+
+    def _wanted(self, item: bytes, content: bytes) -> list[bytes]:
+        """The entries that an item should have. Counts an item without any, and warns if this
+        bucket object reads it with the missing fields. Raises ``UsageError`` if it is odd."""
+        entries, items = self._entries, self._entries.items
+        wanted = sorted(entries.entries_of(item, content))
+        if content and not wanted:
+            self._tally.lacking += 1
+            with suppress(errors.UsageError):  # it does not fit the type
+                as_read = self._may_warn and encode(items, decode(items, content))
+                if as_read and entries.entries_of(item, as_read):
+                    self._may_warn = False
+                    get_logger("dynamokv.indexes").warning(
+                        "%s of the bucket %r leaves out items that are stored without a field, "
+                        "which their type reads from a default or an alias: write each item again, "
+                        "with update(key, lambda it: it), or use an index by a function",
+                        *(entries.index, items.bucket),
+                    )
+        return wanted
+
+    def _outlives(self, expires_ms: int, item: KeyCopy) -> bool:
+        """Whether an entry with this expiry suits an item."""
+        if not item.expires_ms:
+            return not expires_ms
+        return expires_ms >= item.expires_ms + self._margin_ms
+
+    def _claim(self, entry: bytes, item: bytes, space: Workspace) -> bytes:
+        """Give a missing entry to this item in memory only, unless another item has it there.
+        Returns the one that has it."""
+        rival = self._claims.get(entry, item)
+        if rival != item and entry in self._entries.present_entries(rival, space[rival].content):
+            # Otherwise all duplicates would compete to hold the missing entry.
+            space.reads = {name: space[name] for name in (item, rival)}
+            return rival
+        self._claims[entry] = item
+        return item
+
+
+def changed_meanwhile(name: str) -> errors.UsageError:
+    """The error of a call whose index is no longer the one with that name."""
+    return errors.UsageError(
+        f"another caller has dropped or created the index {name!r} during this call: see "
+        "indexes(), and repeat the call if it is still needed"
+    )

@@ -1,0 +1,169 @@
+"""The definition of a secondary index: which keys a value has in it.
+
+An index is defined by field names, which any process can apply, or by a function of the
+application. ``indexes`` turns the keys into entries, and ``index_catalog`` stores definitions.
+
+Rules:
+    - The keys of an index by fields depend on the stored bytes alone, and not on the ``type`` or
+      the serializer of a handle. Otherwise two processes would keep the same index differently.
+    - A ``type`` that does not suit such an index only gets a warning. Other types may share the
+      bucket, and the stored form of a type is a guess.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, Generic
+
+from dynamokv.api.generics import V
+from dynamokv.api.ordered.plain_bounds import is_first
+from dynamokv.api.plumbing.calls import Scope
+from dynamokv.api.serializers.values import TypedSerializer
+from dynamokv.errors import UsageError, repr_of
+from dynamokv.util.interrupts import ignoring
+from dynamokv.util.logs import get_logger
+
+ELEMENTS_MAX: Final = 100
+"""The distinct elements of a list in an index by ``each``. One transaction holds their entries."""
+
+_AS_TEXT: Final = ("timedelta", "fraction", "function-plain")
+"""The kinds of pydantic's schemas whose text has another order. IP addresses have the last."""
+
+
+class Index(Generic[V]):
+    """A secondary index, for ``create_index`` or for ``kv.atomic(name, indexes=[...])``. It takes
+    one of ``field``, ``each`` and ``key``.
+
+    A field is named by its path, such as ``"address.city"``, and may hold anything that
+    ``sort_key`` takes. If a field is missing or None, or the value is no dict, the index leaves the
+    item out. A write of anything else, such as a dict in that field or a list on the way to it,
+    raises ``UsageError``.
+
+    Fields are those of the stored value: for a dataclass or a pydantic model, what a bucket without
+    ``type`` reads. They need the default serializer; with another one, use ``key``. A bucket with
+    ``type`` logs a warning for a field that it never stores, or stores as text of another order.
+
+    Args:
+        name: what ``query`` and ``check_index`` call it.
+        key: takes a value, and returns its partition key, or the tuple of its partition key and its
+            sort key. Each may be anything that ``sort_key`` takes. With None for either, the index
+            leaves the item out. The result must depend on the value alone. A function is never
+            stored, so each process that writes or queries must declare it.
+        field: the field by which ``query`` finds an item.
+        each: a field with a list, tuple or set. ``query`` finds the item by each of its elements,
+            of which at most 100 may be distinct.
+        sort_by: the field, or a list of fields, by which the matches are sorted.
+        unique: a write raises ``UniqueViolation`` if another item has the same keys, including
+            those of ``sort_by``.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        key: Callable[[V], object] | None = None,
+        *,
+        field: str | None = None,
+        each: str | None = None,
+        sort_by: str | Sequence[str] | None = None,
+        unique: bool = False,
+    ) -> None:
+        is_named = isinstance(name, str) and name
+        has_one_source = (key is not None) + (field is not None) + (each is not None) == 1
+        if not (is_named and has_one_source and (key is None or callable(key))):
+            raise UsageError(
+                "an index takes a name, and one of field=, each= and a function, as in "
+                "Index('email', field='email') or Index('email', lambda user: user['email']). "
+                "For a range over all items, let the function return ('all', sort key)"
+            )
+        if type(unique) is not bool:
+            raise UsageError(f"unique must be True or False, not {repr_of(unique):.60}")
+        order: Any = () if sort_by is None else sort_by
+        self.name, self.key, self.field, self.each, self.unique = name, key, field, each, unique
+        self.sort_by: tuple[str, ...] = (*order,) if isinstance(order, (list, tuple)) else (order,)
+        if key is not None and self.sort_by:
+            raise UsageError(
+                "an index by a function takes no sort_by: return (partition key, sort key)"
+            )
+        paths = [] if key is not None else [each if field is None else field, *self.sort_by]
+        self._paths = [*map(_steps_of, paths)]
+        if any(it.startswith("-") for it in self.sort_by):  # it would leave out every item
+            raise UsageError(
+                f"sort_by={sort_by!r} takes no minus sign: leave it out, and query with "
+                "reverse=True. For a field whose name begins with one, use a function"
+            )
+
+    def __repr__(self) -> str:
+        given = {"field": self.field, "each": self.each, "sort_by": [*self.sort_by]}
+        fields = "".join(f"{name}={it!r}, " for name, it in given.items() if it)
+        return f"Index({self.name!r}, {fields}unique={self.unique})"
+
+
+def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
+    """The pairs of partition key and sort key that a value has in an index. Without a sort key,
+    that is ``()``. For a value that cannot be indexed, this may raise anything."""
+    if index.key is not None:
+        keys = index.key(value)
+        if isinstance(keys, tuple) and len(keys) != 2:
+            raise TypeError("a tuple must be (partition key, sort key); each may be a tuple too")
+        first, second = keys if isinstance(keys, tuple) else (keys, ())
+        return [] if first is None or second is None else [(first, second)]
+    fields = []
+    for steps in index._paths:
+        found: Any = value
+        for step in steps:
+            if type(found) is not dict or step not in found or (found := found[step]) is None:
+                if type(found) is list and found and found is not value:
+                    raise TypeError(
+                        f"{'.'.join(steps)!r} leads through a list, and a path only through "
+                        "dicts: copy those fields into a list of their own, for each="
+                    )
+                return []
+        fields += [found]
+    first, second = fields[0], (*fields[1:],)
+    if index.each is None:
+        if type(first) is list:
+            raise TypeError(f"{index.field!r} is a list, whose elements only each= can index")
+        return [(first, second)]
+    if not isinstance(first, (list, tuple, set)):
+        raise TypeError(f"{index.each!r} must be a list, not a {type(first).__name__}")
+    if len(elements := {*first} - {None}) > ELEMENTS_MAX:
+        raise ValueError(f"{len(elements):,} distinct elements, the limit is {ELEMENTS_MAX}")
+    return [(it, second) for it in elements]
+
+
+def warn_if_mistyped(index: Index[Any], scope: Scope) -> None:
+    """Say once which fields of an index do not suit the ``type`` of a bucket object."""
+    typed = scope.serializer
+    if type(typed) is not TypedSerializer or not is_first(scope, (typed.value_type, repr(index))):
+        return
+    from dynamokv.api.typed.declared import DeclaredType  # it imports pydantic
+
+    for path in index._paths:
+        kinds = {"any"}
+        with ignoring(Exception):  # the application's classes may bring any schema
+            kinds = {*DeclaredType([], {}).kinds_at(typed.value_type.schema, path)}
+        if not kinds:
+            problem = (
+                "is never stored, so the index leaves out each item that this type writes: index "
+                "a field by its present name and not by an alias, or use a function"
+            )
+        elif kinds.intersection(_AS_TEXT):
+            problem = (
+                "is stored as text, and so is sorted and found as text: index a field with a "
+                "number, or use a function"
+            )
+        else:
+            continue
+        get_logger("dynamokv.indexes").warning(
+            "%s does not suit the bucket %r with type=%s, whose field %r %s",
+            *(index, scope.bucket, typed.value_type.name, ".".join(path), problem),
+        )
+
+
+def _steps_of(path: object) -> list[str]:
+    if not isinstance(path, str) or not all(steps := path.split(".")):
+        raise UsageError(
+            f"a field of an index is a name or a path, as in 'address.city', not "
+            f"{repr_of(path):.60}: further fields go into sort_by, and a function into key"
+        )
+    return steps

@@ -1,0 +1,269 @@
+"""Secondary indexes of atomic buckets: their entries, and the index that has a name.
+
+An *entry* is an atomic item in a reserved bucket, whose value is the stored key of the indexed item
+(``docs/formats/indexes.md``).
+
+Rules:
+    - A write changes an item and its entries in one transaction (``index_upkeep``).
+    - An *odd* item, whose value cannot be indexed, has no entries. No write makes one, but one that
+      is there can be replaced or deleted, and blocks no other. But an item that a bucket object
+      cannot decode keeps its unique value, because that object may have another ``type``.
+    - An entry is only a pointer. It counts if the present value of its item has this very entry. So
+      one that is *stale*, after a write without the index, neither shows nor blocks anything.
+    - An entry expires a little after its item, because other members keep its time.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from xxhash import xxh3_128_hexdigest
+
+from dynamokv import errors
+from dynamokv.api.atomic import calls
+from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, catalogs_of, load
+from dynamokv.api.indexes.index_definitions import Index, keys_in
+from dynamokv.api.ordered.plain_bounds import is_first
+from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
+from dynamokv.api.plumbing.calls import ITEM, ORDINARY, Call, Scope
+from dynamokv.api.plumbing.key_errors import describe_key
+from dynamokv.api.serializers.key_names import shown, whole_key
+from dynamokv.api.serializers.values import CBOR
+from dynamokv.api.transactions.workspace import KeyCopy, Workspace
+from dynamokv.limits import DURATION_MS_MAX, KEY_BYTES_MAX
+from dynamokv.records.keys import INDEX_BUCKET, atomic_name, split_name
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import get_logger
+
+MARGIN_MS: Final = 5000
+"""By this much, an entry outlives its item."""
+
+_TIE_BYTES: Final = 48
+"""Entries with equal sort keys are ordered by this much of their items' keys."""
+
+_FIELDS_NEED_CBOR: Final = (
+    "an index by fields needs the default serializer, so use that, or an index by a function"
+)
+
+NO_ENTRY: Final = KeyCopy(version=1)
+"""The state of a deleted entry."""
+
+
+class IndexEntries:
+    """The entries of one index of one bucket. Items and entries are given by their storage names.
+
+    Attributes:
+        index: the definition.
+        items, scope: the settings of the bucket, and those of all entries.
+        stem: what the partition keys of its entries begin with.
+    """
+
+    def __init__(self, index: Index, items: Scope) -> None:
+        self.index, self.items, self.is_unique = index, whole_bucket(items), index.unique
+        self.scope, self.stem = place_of_entries(items, index.name)
+        self._values = self.scope if index.key is None else self.items  # fields are plain CBOR
+
+    def under(self, partition_key: SortKeyPart) -> Scope:
+        """The settings of the entries with this partition key."""
+        return self.scope.ordered(self.stem + sort_key(partition_key))
+
+    def entries_of(self, item: bytes, content: bytes) -> set[bytes]:
+        """The entries of an item with this content. Raises ``UsageError`` if it is odd."""
+        if not content:
+            return set()
+        key, entries = b"" if self.is_unique else split_name(item)[1], set()
+        tie = key[:_TIE_BYTES].hex() + (xxh3_128_hexdigest(key) if len(key) > _TIE_BYTES else "")
+        try:
+            for partition_key, order in keys_in(self.index, calls.decode(self._values, content)):
+                # The space sorts below any further part of a sort key.
+                entry = f"{sort_key(order) if order != () else ''} {tie}"
+                entries |= {self.under(partition_key).name(entry)}
+        except Exception as error:  # the application's function may raise anything
+            raise_interrupt(error)
+            raise self._refusal(item, error) from error
+        return entries
+
+    def present_entries(self, item: bytes, content: bytes) -> set[bytes]:
+        """``entries_of`` for a value that is stored already. An odd item has none."""
+        try:
+            return self.entries_of(item, content)
+        except errors.UsageError:
+            return set()
+
+    def _refusal(self, item: bytes, error: Exception) -> errors.UsageError:
+        cause = f"{type(error).__name__}: {error}"
+        cure = "correct the value, or let the index's function return None for it"
+        if self.index.key is None:
+            cure = f"correct the value, or set the field to None to leave it out of {self.index}"
+            if isinstance(error, errors.SerializationError):
+                cause, cure = "it has another serializer", _FIELDS_NEED_CBOR
+        return errors.UsageError(
+            f"the index {self.index.name!r} fails for {describe_key(item)} ({cause}): {cure}"
+        )
+
+    def item_in(self, entry_content: bytes) -> bytes:
+        """The item that an entry points at."""
+        key: bytes = calls.decode(self.scope, entry_content)
+        return self.items.prefix + key
+
+    def pointer_to(self, item: bytes, state: KeyCopy) -> KeyCopy:
+        """The state of the entry of an item in this state."""
+        return KeyCopy(
+            version=1,
+            content=calls.encode(self.scope, split_name(item)[1]),
+            expires_ms=state.expires_ms and state.expires_ms + MARGIN_MS,
+            ttl_ms=state.ttl_ms and min(state.ttl_ms + MARGIN_MS, DURATION_MS_MAX),
+        )
+
+    def holder_of(self, space: Workspace, entry: bytes) -> bytes | None:
+        """The item of an entry; None if the entry is missing or stale."""
+        if not (content := space[entry].content):
+            return None
+        item = self.item_in(content)
+        return item if entry in self.present_entries(item, space[item].content) else None
+
+    def changes(
+        self, space: Workspace, item: bytes, after: KeyCopy, *, is_complete: bool
+    ) -> dict[bytes, KeyCopy]:
+        """The new states of the entries that change with an item. Unless the index ``is_complete``,
+        those that should stay are looked at too. Raises ``UniqueViolation`` or ``UsageError``."""
+        before, is_unique, changes = space[item], self.is_unique, {}
+        new = old = self.present_entries(item, before.content)
+        if after.version != before.version:  # more than the expiry changes
+            new = self.entries_of(item, after.content)
+        keeps_expiry = not after.ttl_ms and after.expires_ms == before.expires_ms
+        if is_complete and keeps_expiry and new == old:
+            return {}
+        for entry in sorted(old - new):
+            if not is_unique or self.holder_of(space, entry) == item:
+                changes[entry] = NO_ENTRY
+        for entry in sorted(new):
+            pointer = self.pointer_to(item, after)
+            if entry in old and keeps_expiry and (is_complete or _serves(space[entry], pointer)):
+                continue
+            if is_unique and entry not in old:
+                self._check_decoding(space, entry, item)
+            if not is_unique or (holder := self.holder_of(space, entry)) in (None, item):
+                changes[entry] = pointer
+            elif (
+                holder and entry not in old
+            ):  # a duplicate from before the index may keep its value
+                raise errors.UniqueViolation(self.index.name, *whole_key(holder))
+        return changes
+
+    def _check_decoding(self, space: Workspace, entry: bytes, item: bytes) -> None:
+        """Raise ``UsageError`` if the entry points at another item that the function cannot get."""
+        if self.index.key is None or not (pointer := space[entry].content):
+            return
+        if (other := self.item_in(pointer)) != item and (content := space[other].content):
+            try:
+                calls.decode(self.items, content)
+            except errors.SerializationError as error:
+                raise self._refusal(other, error) from error
+
+
+def _serves(found: KeyCopy, pointer: KeyCopy) -> bool:
+    """Whether an entry points at the same item as this pointer, for at least as long."""
+    lasts = not found.expires_ms or 0 < pointer.expires_ms <= found.expires_ms + MARGIN_MS
+    return found.content == pointer.content and lasts
+
+
+class FoundIndex(NamedTuple):
+    """An index of a bucket object.
+
+    Attributes:
+        stored: its state and its identity; None if it is only declared.
+    """
+
+    entries: IndexEntries
+    stored: StoredIndex | None
+
+
+def index_named(scope: Scope, name: str, timeout: Duration | None = None) -> Call[FoundIndex]:
+    """The stored or declared index with this name, in whatever state, by the present catalog.
+    Mistakes in the arguments raise ``UsageError`` at once, and an unknown name in the call."""
+    check_whole_bucket(scope)
+    if not isinstance(name, str):
+        raise errors.UsageError(f"pass the name of an index, not {errors.repr_of(name):.60}")
+
+    def find() -> Call[FoundIndex]:
+        return index_in((yield from load(scope, timeout)), scope, name)
+
+    return find()
+
+
+def index_in(catalog: IndexCatalog, scope: Scope, name: str) -> FoundIndex:
+    """``index_named`` by this catalog. A declared index with the name of a stored one is that
+    index: it only supplies the function, if one is needed."""
+    declared = {it.name: it for it in scope.indexes}
+    index, stored = declared.get(name), catalog.named(name)
+    if stored is not None and stored.is_dropped:
+        index = None
+    elif stored is not None:
+        warn_if_overruled(index, stored, scope)
+        index = stored.definition or _with_function(stored, index, scope)
+    if index is None:
+        names = sorted({*declared, *(it.name for it in catalog.stored)} - {name})
+        raise errors.UsageError(
+            f"the bucket {scope.bucket!r} has the indexes {names}, and not {name!r}: call "
+            "create_index(), which is also the only way to bring back one that was dropped"
+        )
+    return FoundIndex(IndexEntries(index, scope), stored)
+
+
+def warn_if_overruled(declared: Index | None, stored: StoredIndex, scope: Scope) -> None:
+    """Say once that a stored index by fields takes the place of another declaration."""
+    if declared is None or not (stored.field or stored.each):
+        return
+    own = declared.name, declared.field, declared.each, declared.sort_by, declared.unique
+    if own != stored[: len(own)] and is_first(scope, (stored.name, "overruled")):
+        get_logger("dynamokv.indexes").warning(
+            "the bucket %r stores %s, which counts in place of the declared %s: remove the "
+            "declaration, or give it another name",
+            *(scope.bucket, stored.definition, declared),
+        )
+
+
+def _with_function(stored: StoredIndex, declared: Index | None, scope: Scope) -> Index:
+    if declared is None or declared.unique != stored.unique:
+        unique = ", unique=True" if stored.unique else ""
+        raise errors.UsageError(
+            f"the bucket {scope.bucket!r} has the index {stored.name!r} by a function, which this "
+            f"bucket object lacks, so the call was refused: declare it in kv.atomic("
+            f"{scope.bucket!r}, indexes=[Index({stored.name!r}, function{unique})])"
+        )
+    return declared
+
+
+def whole_bucket(scope: Scope) -> Scope:
+    """These settings for the keys of their bucket, also if they are those of ``ordered``."""
+    prefix = atomic_name(split_name(scope.prefix)[0], b"")
+    return scope._replace(prefix=prefix, kind=ORDINARY, key_bytes_max=KEY_BYTES_MAX, intercept=None)
+
+
+def place_of_entries(scope: Scope, name: str) -> tuple[Scope, str]:
+    """``scope`` and ``stem`` of ``IndexEntries``, which need no more of an index than its name."""
+    entries = catalogs_of(scope)._replace(prefix=atomic_name(INDEX_BUCKET, b""))
+    return entries, sort_key(shown(split_name(scope.prefix)[0]), name)
+
+
+def check_serializer(scope: Scope, index: Index) -> None:
+    """Raise ``UsageError`` if this index could take no value of this bucket object."""
+    if index.key is None and scope.untyped().serializer is not CBOR:
+        raise errors.UsageError(f"{index} cannot read this bucket's values: {_FIELDS_NEED_CBOR}")
+
+
+def check_whole_bucket(scope: Scope) -> None:
+    """Raise ``UsageError`` for a bucket object that cannot query, check, create or drop indexes."""
+    if scope.intercept is not None:
+        raise errors.UsageError(
+            "a transaction cannot query, check or change an index: do that without tx, and pass it "
+            "the keys"
+        )
+    if scope.kind is ITEM:
+        raise errors.UsageError(
+            "an index covers the items of all partition keys: call this on the bucket, without "
+            "ordered(). To search within one partition key, make that the index's partition key too"
+        )

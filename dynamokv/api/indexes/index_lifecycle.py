@@ -1,0 +1,265 @@
+"""Creates and drops stored indexes: the order of the steps in the catalog and at the fence. ::
+
+    create:  building -> raise the fence -> backfill (``index_builds``) -> ready
+    drop:    dropping -> raise the fence -> delete the entries -> dropped -> lift the fence
+
+Rules:
+    - Each step may be repeated, so any caller finishes the work of one that died.
+    - A creation always raises the fence. If a ready index had none, as after a restore by 0.7.0, no
+      writer has kept it, so it is built again.
+    - A creation checks a ready index whose function has failed for some items, and a drop deletes
+      the entries of a dropped name again: a declaration may have written some since.
+    - The fence is lifted once the bucket has no index, so that it takes plain writes again.
+    - A drop first waits for the items that are held. Their transactions may still write entries.
+    - Entries are deleted in transactions that read the catalog. Otherwise a frozen caller could
+      damage a later index of the same name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from dynamokv import errors
+from dynamokv.api.atomic.pacing import Persistence
+from dynamokv.api.indexes import index_catalog as catalogs
+from dynamokv.api.indexes.index_builds import IndexBuild
+from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex
+from dynamokv.api.indexes.index_checkpoints import SharedCheckpoint
+from dynamokv.api.indexes.index_checks import (
+    IndexCheck,
+    IndexReport,
+    IndexTally,
+    Progress,
+    check_progress,
+)
+from dynamokv.api.indexes.index_definitions import Index, warn_if_mistyped
+from dynamokv.api.indexes.index_entries import (
+    NO_ENTRY,
+    FoundIndex,
+    IndexEntries,
+    check_serializer,
+    check_whole_bucket,
+    place_of_entries,
+    whole_bucket,
+)
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.drivers import seconds_to_wait
+from dynamokv.api.plumbing.ring_level import lift_fence, raise_fence, require_stored_indexes
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.transactions.commit import run_step
+from dynamokv.api.transactions.workspace import Workspace
+from dynamokv.util.durations import Duration
+from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.features import Feature
+
+DELETES_AT_ONCE: Final = 128
+"""Entries that one transaction deletes. It is halved after each failure, as under a rate limit."""
+
+_RESERVED: Final = "dynamokv."
+
+
+def stored_indexes(scope: Scope, timeout: Duration | None) -> Call[list[StoredIndex]]:
+    """``AtomicBucket.indexes``."""
+    check_whole_bucket(scope)
+    return (yield from catalogs.load(scope, timeout)).stored
+
+
+def create_index(
+    session: Access, scope: Scope, index: Index[Any], timeout: Duration | None, progress: Progress
+) -> Call[IndexReport]:
+    """``AtomicBucket.create_index``."""
+    if not isinstance(index, Index):
+        raise errors.UsageError(
+            "create_index() takes an Index, as in create_index(Index('email', field='email')), not "
+            f"{errors.repr_of(index):.60}"
+        )
+    if scope.evict:
+        raise errors.UsageError("an eviction would leave entries behind: drop evict or the index")
+    check_serializer(scope, index)
+    warn_if_mistyped(index, scope)
+    change = _IndexChange(session, scope, index.name, "is not ready", timeout, progress)
+    return change.create(index, progress)
+
+
+def begin_index(session: Access, scope: Scope, index: StoredIndex) -> Call[StoredIndex]:
+    """``create_index`` without the build, for a restore, which has no function of an index."""
+    return _IndexChange(session, scope, index.name, "is not stored", None, None).begin(index)
+
+
+def drop_index(
+    session: Access,
+    scope: Scope,
+    name: str,
+    timeout: Duration | None,
+    progress: Callable[[int], object] | None,
+) -> Call[bool]:
+    """``AtomicBucket.drop_index``."""
+    if not isinstance(name, str):
+        raise errors.UsageError(f"pass the name of an index, not {errors.repr_of(name):.60}")
+    return _IndexChange(session, scope, name, "is not dropped", timeout, progress).drop(progress)
+
+
+class _IndexChange:
+    """One call that creates or drops the index of this name."""
+
+    def __init__(
+        self,
+        session: Access,
+        scope: Scope,
+        name: str,
+        unfinished: str,
+        timeout: Duration | None,
+        progress: object,
+    ) -> None:
+        check_whole_bucket(scope)
+        check_progress(progress)
+        self._subject = f"the index {name!r} of the bucket {scope.bucket!r}"
+        seconds, scope = seconds_to_wait(timeout), whole_bucket(scope)
+        self._persist = Persistence(scope, f"{self._subject} {unfinished}", seconds)
+        self._session, self._scope, self._name = session, self._persist.scope, name
+        self._deleted, self._at_once = 0, DELETES_AT_ONCE
+
+    def begin(self, index: Index[Any] | StoredIndex) -> Call[StoredIndex]:
+        """Return once every write keeps this index."""
+        if self._scope.bucket.startswith(_RESERVED):
+            raise errors.UsageError(
+                f"names that begin with {_RESERVED!r} are reserved: use another"
+            )
+        catalog = yield from self._mended()
+        while (stored := catalog.named(self._name)) is None or stored.state == "dropping":
+            if stored is not None:
+                catalog = yield from self._finish_drop(catalog, stored, None)
+            catalog.with_index(index)  # an index beyond the limits does not end an upgrade
+            yield from self._persist(partial(require_stored_indexes, self._session, self._scope))
+            catalog = yield from self._change(
+                lambda it: it.with_index(index, catalogs.new_version(self._scope))
+            )
+        catalog.with_index(index)  # refuses another definition
+        yield from self._raise_fence(catalog, stored)
+        return stored
+
+    def _mended(self) -> Call[IndexCatalog]:
+        """The catalog. A worker's fences may lag, so it fetches them before it renews that."""
+        seen = yield from self._change(lambda it: it)
+        if self._renewed_if_unkept(seen) == seen:
+            return seen
+        yield from self._persist(partial(raise_fence, self._session, self._scope, 0))
+        mend = self._renewed_if_unkept
+        return (yield from self._change(lambda it: mend(it) if it == seen else it))
+
+    def _renewed_if_unkept(self, catalog: IndexCatalog) -> IndexCatalog:
+        """Mends a catalog that is lost, or one whose ready indexes lack their fence. Only in a ring
+        of this level is a client sure to know the fences."""
+        fence = catalogs.fence_of(self._scope)
+        if catalog.version < fence or (
+            any(it.state == "ready" and it.created > fence for it in catalog.indexes)
+            and self._scope.catalogs.ring().record.level >= Feature.RELEASE_0_9
+        ):
+            return catalog.renewed(catalogs.new_version(self._scope))
+        return catalog
+
+    def create(self, index: Index[Any], progress: Progress) -> Call[IndexReport]:
+        """Return once this index is ready."""
+        stored = yield from self.begin(index)
+        if (is_ready := stored.state == "ready") and not stored.was_declared:
+            return IndexTally().report()
+        found = FoundIndex(IndexEntries(index, self._scope), stored)
+        build = IndexBuild(self._session, found, progress, self._persist)
+        try:
+            report = yield from IndexCheck.run(build) if is_ready else build.run()
+        except errors.UsageError:  # if it was dropped, this call may have come after the drop
+            with suppress(errors.DynamoKVError):
+                yield from self._delete(build.last_entries, None)
+                yield from self._lift_unused((yield from catalogs.load(self._scope)))
+            raise
+        if report.duplicates:  # among the items that were left out
+            raise build.violation()
+        if report.left_out:
+            get_logger("dynamokv.indexes").warning(
+                "%s leaves out %d items, which the report of create_index() or check_index() names",
+                *(self._subject, report.left_out_count),
+            )
+        elif is_ready:
+            yield from self._change(lambda it: it.with_ready(stored))
+        return report
+
+    def drop(self, progress: Callable[[int], object] | None) -> Call[bool]:
+        """Return once the index is gone: whether there was one."""
+        before = yield from self._mended()
+        catalog = yield from self._change(lambda it: it.with_dropping(self._name))
+        if (stored := catalog.named(self._name)) is not None:
+            # Writers that declare an unknown name learn of its drop only by the fence.
+            index = stored if before.named(self._name) else stored._replace(was_declared=False)
+            catalog = yield from self._finish_drop(catalog, index, progress)
+        yield from self._persist(partial(self._lift_unused, catalog))
+        return bool(stored and not stored.is_dropped)
+
+    def _change(self, step: Callable[[IndexCatalog], IndexCatalog]) -> Call[IndexCatalog]:
+        return self._persist(partial(catalogs.change, self._scope, step))
+
+    def _raise_fence(self, catalog: IndexCatalog, index: StoredIndex) -> Call[None]:
+        """If the ring has no room for the bucket's fence, no writer has ever kept this index. So it
+        is removed, and the entries of a declared one stay."""
+        try:
+            yield from self._persist(
+                partial(raise_fence, self._session, self._scope, catalog.version)
+            )
+        except errors.UpgradeRequired:
+            raise
+        except errors.UsageError:
+            if index.state != "dropping":
+                yield from self._change(
+                    lambda it: it._replace(indexes=tuple(filter(index.__ne__, it.indexes)))
+                )
+                raise
+
+    def _lift_unused(self, catalog: IndexCatalog) -> Call[None]:
+        if catalog.version and not catalog.stored:
+            yield from lift_fence(self._session, self._scope, catalog.version)
+
+    def _finish_drop(
+        self, catalog: IndexCatalog, index: StoredIndex, progress: Callable[[int], object] | None
+    ) -> Call[IndexCatalog]:
+        if not index.is_dropped:
+            yield from self._raise_fence(catalog, index)
+            items = Pages(self._scope.of_any_kind())
+            while not items.over:  # a listing waits for held keys
+                yield from self._persist(partial(items.names, self._session))
+        entries = Pages(*place_of_entries(self._scope, self._name), of_items=True)
+        while not entries.over:
+            names = yield from self._persist(partial(entries.names, self._session))
+            if not (yield from self._delete(names, progress)):
+                break  # another caller has finished
+        yield from self._persist(SharedCheckpoint(self._scope, index.name).delete)
+        return (yield from self._change(lambda it: it.with_dropped(index)))
+
+    def _delete(self, entries: list[bytes], progress: Callable[[int], object] | None) -> Call[bool]:
+        """Delete entries while the index of this name is dropping, or dropped. Returns whether all
+        are deleted."""
+        scope = self._scope
+
+        def step(space: Workspace) -> int:
+            catalog = catalogs.catalog_in(scope, space[catalogs.catalog_name(scope)].content)
+            found = catalog.named(self._name)
+            if found and found.state == "dropping":
+                space.writes |= dict.fromkeys(entries[: self._at_once], NO_ENTRY)
+            return len(space.writes)
+
+        def attempt() -> Call[int]:
+            try:
+                return (yield from run_step(scope, scope.budget_ms, step))
+            except errors.DynamoKVError:
+                self._at_once = max(1, self._at_once // 2)
+                raise
+
+        while entries and (count := (yield from self._persist(attempt))):
+            entries, self._at_once = entries[count:], min(self._at_once + 1, DELETES_AT_ONCE)
+            self._deleted += count
+            if progress is not None:
+                progress(self._deleted)
+            yield from self._persist.wait(0.0, f"{self._deleted:,} entries are deleted")
+        return not entries

@@ -1,0 +1,24 @@
+"""A listing of the stored indexes of all buckets, for ``dynamokv index`` and the live page."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.api.indexes import index_catalog
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.ordered.sort_keys import sort_key_parts
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.sessions.access import Access
+
+
+def stored_indexes(session: Access, scope: Scope) -> Call[list[dict[str, Any]]]:
+    """The ``bucket`` and the fields of each ``StoredIndex``, sorted by bucket and name."""
+    pages, found = Pages(index_catalog.catalogs_of(scope)), []
+    keys: list[Any] = []
+    while not pages.over:
+        keys += yield from pages.keys(session)
+    for key in sorted(keys):
+        bucket = sort_key_parts(key)[0]
+        catalog = yield from index_catalog.load(scope.atomic(bucket, None, None))
+        found += [{"bucket": bucket} | it._asdict() for it in sorted(catalog.stored)]
+    return found

@@ -1,0 +1,274 @@
+"""Queries of an index: a range of its entries, and then a read of the items that they point at.
+
+Rules:
+    - The present value of an item decides whether it matches, and where. An entry only finds it.
+    - An item whose sort key has changed since the entries were listed takes its new place, if that
+      is within the page.
+    - An entry is read only if its key does not name its item. That saves a round, in which the
+      entry of a moving item could vanish.
+    - An item that cannot be decoded or indexed is left out with a warning, or one write would fail
+      the queries for all its neighbours. But if no item of a query can be decoded, the bucket
+      object may have the wrong type or serializer, so that raises.
+    - A page of a stored index counts only if the catalog shows the same index as ready before and
+      after it. Otherwise a build or a drop could leave a part of the matches. The first look may
+      be that of an earlier call. An index that is only declared needs only the second.
+    - Once a name is stored, a declaration changes nothing: nobody knows that it was complete.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from types import EllipsisType
+from typing import Any, Final, Generic, cast
+
+from dynamokv.api.atomic import calls
+from dynamokv.api.atomic.ranges import AtomicRangePages, contents_of
+from dynamokv.api.generics import V
+from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, fence_of, load
+from dynamokv.api.indexes.index_definitions import warn_if_mistyped
+from dynamokv.api.indexes.index_entries import IndexEntries, index_in, index_named, place_of_entries
+from dynamokv.api.indexes.index_upkeep import IndexUpkeep
+from dynamokv.api.indexes.query_hints import QueryHints
+from dynamokv.api.ordered.plain_bounds import is_first
+from dynamokv.api.ordered.ranges import crossed_bounds
+from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
+from dynamokv.api.plumbing.calls import ITEM, Call, Key, Scope
+from dynamokv.api.plumbing.key_errors import name_key
+from dynamokv.api.plumbing.ring_level import has_transactions
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.errors import IndexNotReady, SerializationError, UsageError, repr_of
+from dynamokv.records import key_kinds
+from dynamokv.records.keys import split_name
+from dynamokv.ring.record import ERA
+from dynamokv.util.durations import Duration
+from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.ranges import ListRange
+
+_CURSOR: Final = "ix-"
+"""Begins a cursor, so that a key is not taken for one. The rest is hex, which suits a URL."""
+
+_WHOLE_KEY: Final = re.compile(rb" ((?:[0-9a-f]{2}){1,48})\Z")
+"""The end of an entry that names its item: the index is not unique, and the key is short."""
+
+PAUSE_SECONDS: Final = 0.1
+"""Between two looks at an index that is building."""
+
+_log: Final = get_logger("dynamokv.ranges")
+
+
+class IndexMatch(Generic[V]):
+    """One result of ``query``.
+
+    Attributes:
+        key, value: the item. As in ``keys()``, a key is ``bytes`` only if it is not valid UTF-8.
+        partition_key: what to pass to ``ordered`` for this item; None for a plain key.
+        cursor: pass it as ``after`` to go on behind this item.
+    """
+
+    __slots__ = ("cursor", "key", "partition_key", "value")
+
+    def __init__(self, partition_key: str | None, key: str, value: V, cursor: str) -> None:
+        self.partition_key, self.key, self.value, self.cursor = partition_key, key, value, cursor
+
+    def __repr__(self) -> str:
+        under = "" if self.partition_key is None else f"partition_key={self.partition_key!r}, "
+        return f"IndexMatch({under}key={self.key!r}, value={self.value!r})"
+
+
+class QueryPages(AtomicRangePages):
+    """One query, and what is left of it. The arguments are those of ``AtomicBucket.query``;
+    ``bounds`` has its ``prefix``, ``start``, ``stop`` and ``through``."""
+
+    def __init__(
+        self,
+        bucket: Scope,
+        index: str,
+        partition_key: SortKeyPart,
+        equals: SortKeyPart | EllipsisType,
+        bounds: Mapping[str, SortKeyPart | None],
+        after: str | None,
+        limit: int | None,
+        reverse: bool,
+        timeout: Duration | None,
+    ) -> None:
+        index_named(bucket, index).close()  # checks these arguments
+        self._bucket, self._index = bucket._replace(budget_ms=bucket.budget_of(timeout)), index
+        self._catalog = IndexCatalog()  # the last one that was read
+        self._has_begun = False
+        encoded = _encoded_bounds(equals, bounds)
+        # A space ends the sort key of an entry.
+        stem = encoded["equals"] + " " if "equals" in encoded else encoded.get("prefix", "")
+        if isinstance(bounds["prefix"], (str, bytes)) and "prefix" in encoded:
+            stem = stem[:-1]  # without the end of the part, so that longer ones match
+        start, stop, through = map(encoded.get, ("start", "stop", "through"))
+        place, index_stem = place_of_entries(bucket, index)
+        scope, cursor = place.ordered(index_stem + sort_key(partition_key)), _entry_key(after)
+        super().__init__(scope, stem, start, stop, cursor, limit, reverse, None, timeout, through)
+        self._hints = QueryHints(bucket, index, sort_key(partition_key), encoded)
+        self._is_unchecked = True
+        self._has_decoded = False
+        self._undecoded: SerializationError | None = None
+
+    def matches(self, session: Access) -> Call[list[IndexMatch[Any]]]:
+        """The next page. It may be empty."""
+        session.running()  # raises within a transaction
+        if not has_transactions(session):
+            yield from self._look_up()  # its read also brings a topology with a higher level
+            if not has_transactions(session):  # so no entry has been written yet
+                index_in(self._catalog, self._bucket, self._index)  # raises for an unknown name
+                self.over = True
+                return []
+        upkeep = IndexUpkeep(self._bucket)
+        if not self._has_begun:
+            self._catalog = upkeep.known.catalog
+            if not self._is_usable():
+                yield from self._look_up()
+        while True:
+            before, rest = self._stored, (self._start, self._stop, self.over)
+            entries = index_in(self._catalog, self._bucket, self._index).entries
+            warn_if_mistyped(entries.index, self._bucket)
+            page = yield from self._page(session, entries)
+            yield from self._look_up()
+            upkeep.note(self._catalog)
+            if self._stored == before:
+                self._has_begun = True
+                wanted = self._take(sorted(page, reverse=self._reverse))
+                return [_match(key, *page[key]) for key in wanted]
+            self._start, self._stop, self.over = rest  # it was not the index we thought
+
+    @property
+    def _stored(self) -> StoredIndex | None:
+        return self._catalog.named(self._index)
+
+    def _is_usable(self) -> bool:
+        """Whether the last catalog would allow the query. It may be too old to refuse one."""
+        try:
+            stored = index_in(self._catalog, self._bucket, self._index).stored
+        except UsageError:
+            return False
+        return not stored or stored.state == "ready"
+
+    def _look_up(self) -> Call[None]:
+        """Read the catalog, and wait for a build. Raises ``IndexNotReady``."""
+        bucket, now = self._bucket, self._bucket.clock.monotonic
+        deadline, name = now() + bucket.budget_ms / 1000, self._index
+        begun = self._stored if self._has_begun else None
+        while True:
+            self._catalog = yield from load(bucket)
+            state = self._stored.state if self._stored else None
+            is_declared = any(it.name == name for it in bucket.indexes)
+            if not self._catalog.version and fence_of(bucket):  # its catalog is lost
+                state = "building"
+            elif is_declared and not state and fence_of(bucket) >= ERA:
+                state = "building"  # a loss has taken entries, and perhaps its definition
+            if state == "dropping" or (begun and not self._catalog.state_of(begun)):
+                raise IndexNotReady(
+                    f"the index {name!r} of the bucket {bucket.bucket!r} has been dropped, or "
+                    "has lost entries: query another one, or call create_index()"
+                )
+            if state != "building":
+                return
+            if now() >= deadline:
+                raise IndexNotReady(
+                    f"the index {name!r} of the bucket {bucket.bucket!r} is still building: pass a "
+                    "longer timeout, or call create_index(), which finishes the build or says what "
+                    "stops it"
+                )
+            yield PAUSE_SECONDS
+
+    def _page(self, session: Access, entries: IndexEntries) -> Call[dict[bytes, tuple[bytes, Any]]]:
+        """The storage name and the value of each match, by the key of its entry."""
+        scope, start, stop = self._scope, self._start, self._stop
+        keys = yield from self._listed(session)
+        if not self.over:  # the page ends where the rest begins
+            start, stop = (self._stop, stop) if self._reverse else (start, self._start)
+        items = yield from self._items_of(session, entries, keys)
+        bucket = entries.items._replace(kind=None, budget_ms=scope.budget_ms)
+        names = dict.fromkeys(split_name(it)[1] for it in items.values())
+        found = yield from contents_of(session, bucket, [*names])
+        page: dict[bytes, tuple[bytes, Any]] = {}
+        for listed, item in items.items():
+            value, present = self._read(entries, item, found.get(split_name(item)[1]))
+            for entry in present:
+                key = entry.removeprefix(scope.prefix)
+                is_here = key != entry and start <= key and (not stop or key < stop)
+                if entry == listed or (is_here and key not in page):
+                    page[key] = item, value
+        if self.over and self._undecoded and not self._has_decoded:
+            raise self._undecoded
+        return page
+
+    def _items_of(
+        self, session: Access, entries: IndexEntries, keys: list[Key]
+    ) -> Call[dict[bytes, bytes]]:
+        """The items of these entries, both by their storage names."""
+        name, items = self._scope.name, {}
+        for entry in map(name, keys):
+            if whole := _WHOLE_KEY.search(entry):
+                items[entry] = entries.items.prefix + bytes.fromhex(whole[1].decode())
+        others = [key for key in keys if name(key) not in items]
+        for key, pointer in (yield from contents_of(session, self._scope, others)).items():
+            items[name(key)] = entries.item_in(pointer)
+        return items
+
+    def _read(
+        self, entries: IndexEntries, item: bytes, content: bytes | None
+    ) -> tuple[Any, Iterable[bytes]]:
+        """The value of an item, and its entries; none if the query leaves it out."""
+        try:
+            if content:
+                value, self._has_decoded = calls.decode(entries.items, content), True
+                return value, entries.entries_of(item, content)
+        except UsageError as error:
+            if isinstance(error, SerializationError):
+                name_key(error, item)
+                self._undecoded = self._undecoded or error
+            if is_first(self._bucket, (self._index, "odd item")):
+                _log.warning("a query of the index %r leaves out an item: %s", self._index, error)
+        return None, ()
+
+    def _check_bounds(self, request: ListRange, keys: list[bytes]) -> Call[None]:
+        return self._hints.check(request, keys)
+
+
+def _encoded_bounds(
+    equals: SortKeyPart | EllipsisType, bounds: Mapping[str, SortKeyPart | None]
+) -> dict[str, str]:
+    """The ``sort_key`` of each bound that is set. Raises ``UsageError`` for a contradiction."""
+    given = {name: it for name, it in bounds.items() if it is not None}
+    if given.get("prefix") == "":
+        del given["prefix"]
+    if equals is None:  # as "no bound", a missing form field would select everybody
+        raise UsageError("equals is None, which no entry has: pass a sort key, or leave equals out")
+    if equals is not ...:
+        if given:
+            raise UsageError(f"equals selects one sort key: leave out {' and '.join(given)}")
+        given["equals"] = equals
+    encoded = {name: sort_key(it) for name, it in given.items()}
+    start, stop, through = (encoded.get(it, "") for it in ("start", "stop", "through"))
+    if (stop and start > stop) or (through and start[: len(through)] > through):
+        raise UsageError(crossed_bounds(bounds["start"], bounds["stop"], bounds["through"]))
+    return encoded
+
+
+def _match(entry_key: bytes, item: bytes, value: Any) -> IndexMatch[Any]:
+    partition_key, key = cast("tuple[str | None, str]", keys_of(item))
+    return IndexMatch(partition_key, key, value, _CURSOR + entry_key.hex())
+
+
+def keys_of(name: bytes) -> tuple[Key | None, Key]:
+    """The partition key in a storage name, if it has one, and the key."""
+    is_item = key_kinds.kind_of(name) is ITEM
+    return shown(key_kinds.split_item(name)[0]) if is_item else None, shown(key_kinds.own_key(name))
+
+
+def _entry_key(cursor: str | None) -> bytes | None:
+    if cursor is None or cursor == "":
+        return None
+    if isinstance(cursor, str) and cursor.startswith(_CURSOR):
+        with suppress(ValueError):
+            return bytes.fromhex(cursor.removeprefix(_CURSOR))
+    raise UsageError(f"after must be the .cursor of the last match, not {repr_of(cursor):.60}")

@@ -1,0 +1,153 @@
+"""A write outside ``transact`` to a bucket with indexes: one transaction for item and entries.
+
+``atomic_request.ask`` passes its request here if the bucket object declares indexes, if the handle
+knows of stored ones, or if the bucket's fence has refused the request.
+
+Rules:
+    - The writes of one item by one handle take turns, so that they keep their order. Earlier writes
+      that are still on their way as plain ones are queued first, because the fence may refuse them.
+    - Of many writes that run together, as in a batch, only a group at a time begins its
+      transaction. Otherwise they hold their keys too long, and other callers abort them.
+    - The token of a ``request`` id is that of the commit, whose primary is the item. So the item
+      remembers it exactly if the write took effect, as it remembers that of a plain write. Each
+      attempt asks for the token after its reads, which therefore cannot show an unnoticed twin.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv import errors, limits
+from dynamokv.api.indexes.index_upkeep import REFUSALS, IndexUpkeep
+from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES, FenceRefusal, ask
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.concurrent_calls import IN_GROUPS
+from dynamokv.api.plumbing.held_keys import HeldKeys
+from dynamokv.api.plumbing.pending_writes import PendingWrite
+from dynamokv.api.plumbing.ring_level import (
+    has_release_0_8,
+    require_entries,
+    require_stored_indexes,
+)
+from dynamokv.api.transactions.commit import attempt_of, run_transaction
+from dynamokv.api.transactions.queueing import TransactionTurn
+from dynamokv.api.transactions.workspace import Workspace
+from dynamokv.protocol.extensions.paxos.decision import REFUSED
+from dynamokv.records.intents import Release
+from dynamokv.util.durations import Duration
+from dynamokv.wire.messages.atomic import Action, AtomicDone, AtomicRequest, date_of, integer_in
+
+
+class IndexedWrite:
+    """One call. ``until`` is its deadline, which the default timeout moves while it is queued."""
+
+    def __init__(
+        self,
+        scope: Scope,
+        name: bytes,
+        pending: PendingWrite,
+        timeout: Duration | None,
+        until: float,
+    ) -> None:
+        if not scope.prefix:  # its keys are storage names
+            scope = scope._replace(prefix=name[: name[0] - TO_PREFIX_BYTES])
+        self._scope, self._pending, self._timeout, self.until = scope, pending, timeout, until
+        self._now, self._has_turn, self.has_run = scope.clock.monotonic, False, False
+        self._upkeep = IndexUpkeep(scope)
+
+    def run(self, request: AtomicRequest, was_refused: bool) -> Call[AtomicDone | None]:
+        """The answer; None if the request has to be sent as a plain one."""
+        upkeep, self._pending.is_indexed, self.has_run = self._upkeep, True, True
+        if not self._has_turn:
+            yield from self._wait_for_turn(request.names[0])
+        if was_refused:
+            yield from upkeep.learn(0, self.until)
+        elif upkeep.is_plain:
+            # It has only followed an earlier write. A busy key's queue would otherwise never end.
+            self._pending.leave_queue()
+            self._has_turn = False
+        elif upkeep.is_due():
+            yield from upkeep.refresh()
+        while not upkeep.is_plain:
+            try:
+                done = yield from self._commit(request)
+            except FenceRefusal:
+                yield from upkeep.learn(upkeep.known.version, self.until)
+            except REFUSALS:
+                if not (yield from upkeep.has_changed(self.until)):
+                    raise
+            else:
+                self._pending.leave_queue(is_served=True)
+                return done
+        return None
+
+    def _wait_for_turn(self, name: bytes) -> Call[None]:
+        scope, self._has_turn = self._scope, True
+        if len(scope.pending.latest) > limits.TRANSACTIONS_AT_ONCE:
+            yield IN_GROUPS
+            if self._timeout is None:
+                self.until = self._now() + scope.budget_ms / 1000
+        unqueued: list[PendingWrite] = []
+        write: PendingWrite | None = self._pending
+        while write is not None and write.turn is None and not write.is_over:
+            unqueued += [write]
+            write = write.earlier
+        for write in unqueued[::-1]:
+            write.turn = TransactionTurn(scope)
+            write.turn.enter(name)
+        if (turn := self._pending.turn).is_behind:
+            turn.timeout = self._timeout
+            self.until = yield from turn.wait(scope, self.until)
+            self._upkeep.recall()
+
+    def _commit(self, request: AtomicRequest) -> Call[AtomicDone]:
+        scope, item = self._scope, request.names[0]
+        has_id = request.action != Action.TOUCH and date_of(request.token) is None
+        if has_id and scope.indexes:
+            yield from require_stored_indexes(scope.catalogs.session(), scope)
+
+        def step(space: Workspace) -> tuple[AtomicDone, Workspace]:
+            done, after = space.decide(request._replace(again=False) if request.again else request)
+            if after is not None:
+                self._upkeep.write(space, item, after)
+                if len(space.writes) == 1:
+                    # Its entries are right, and stay so for as long as the item does not change.
+                    space.reads = {item: space.reads[item]} if item in space.reads else {}
+            return done, space
+
+        def attempt_with_id(space: Workspace) -> Call[tuple[Any, Exception | None]]:
+            outcome = yield from attempt_of(step)(space)
+            if (first := (yield from self._first_answer(request))) is None:
+                if item in space.writes:  # a refusal commits too, to check its reads
+                    space.decisive = item, request.token
+                return outcome
+            space.reads, space.writes = {}, {}
+            return (first, space), None
+
+        # A catalog is known only after a fence has refused a write, which needs that level.
+        is_upgraded = bool(self._upkeep.known.version) or has_release_0_8(scope.catalogs.session())
+        if not is_upgraded:
+            yield from require_entries(scope.catalogs.session(), scope)
+        attempt = attempt_with_id if has_id else attempt_of(step)
+        done: AtomicDone
+        done, space = yield from run_transaction(
+            scope, request.budget_ms, attempt, is_upgraded=is_upgraded, until=self.until
+        )
+        if done.applied and request.action != Action.TOUCH and item in space.versions:
+            return done._replace(version=space.versions[item])
+        return done
+
+    def _first_answer(self, request: AtomicRequest) -> Call[AtomicDone | None]:
+        """What an earlier write with the same ``request`` id was told, if there was one."""
+        keys, item = HeldKeys(ask, self._scope, self.until), request.names[0]
+        options = b"", Release.UNDO.value, 0, False, request.token
+        try:
+            found = yield from keys.send(item, Action.RELEASE, *options)
+        except errors.Indeterminate as error:  # it only asks
+            raise errors.Unavailable(*error.args) from None
+        if not found.applied:
+            return None
+        if integer_in(found.content) == REFUSED:
+            return found._replace(applied=False, version=0, content=b"")
+        is_increment = request.action == Action.INCREMENT
+        return found if is_increment else found._replace(content=request.content)

@@ -1,0 +1,173 @@
+"""Warnings for a query whose arguments have other types than the entries of its index.
+
+``start=20`` selects all of the totals ``"5"`` and ``"30"``, and the partition key ``7`` does not
+find ``"7"``. That is no error, because an index may have entries of several types.
+
+Rules:
+    - Bounds are compared with the ends of the first page. If that is empty, further requests list
+      the partition key without bounds, and its *lookalikes*: the same value in other types, and
+      the first parts of a tuple.
+    - Those requests end once a query with the same types has listed entries, or after ``LOOKS``
+      queries. Otherwise each miss would cost twice as much.
+    - A warning is logged once, as in ``ordered/plain_bounds.py``. It names types and no values,
+      which may be secrets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import date, datetime
+from decimal import Decimal
+from itertools import islice
+from typing import Any, Final
+
+from dynamokv.api.indexes.index_entries import place_of_entries
+from dynamokv.api.ordered.plain_bounds import SAMPLE_BUDGET_MS, SAMPLE_KEYS, is_first
+from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key, sort_key_parts
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.ranges import ListRange, RangeListed
+
+LOOKS: Final = 8
+"""Empty queries that are examined, for one index and the same types. The first may be true ones."""
+
+LOOKALIKES_MAX: Final = 6
+"""Other partition keys that are tried for one query."""
+
+_TYPES: Final = {"s": "text", "b": "bytes", "t": "time", "d": "timedelta", "u": "UUID"}
+"""By the first letter of an encoded part. All other letters are numbers."""
+
+_log: Final = get_logger("dynamokv.ranges")
+
+
+class QueryHints:
+    """The check of one query. ``bounds`` has encoded sort keys, by the names of their arguments."""
+
+    def __init__(
+        self, bucket: Scope, index: str, partition_key: str, bounds: dict[str, str]
+    ) -> None:
+        self._bucket, self._index = bucket, index
+        self._partition_key, self._bounds = partition_key, bounds
+        types = [(name, *_types(bound)) for name, bound in bounds.items()]
+        self._shape = (index, *_types(partition_key), *types)
+
+    def check(self, request: ListRange, keys: list[bytes]) -> Call[None]:
+        """Log what is wrong, given the first request and the entries that it has listed."""
+        scope = self._bucket
+        if keys:
+            if is_first(scope, (self._shape, "listed")):
+                self._has_looks(LOOKS)
+            mistake = self._wrong_bound(keys)
+        elif self._has_looks(1):
+            mistake = yield from self._look_around(request)
+        else:
+            return
+        if mistake and is_first(scope, (self._shape, "warning")):
+            _log.warning(
+                "a query of the index %r of the bucket %r is probably wrong: %s",
+                *(self._index, scope.bucket, mistake),
+            )
+
+    def _has_looks(self, count: int) -> bool:
+        """Use up this many of the ``LOOKS``. False if none was left."""
+        unused = (it for it in range(LOOKS) if is_first(self._bucket, (self._shape, it)))
+        return bool([*islice(unused, count)])
+
+    def _look_around(self, request: ListRange) -> Call[str]:
+        budget_ms = min(request.budget_ms, SAMPLE_BUDGET_MS)
+        sample = request._replace(start=b"", stop=b"", limit=SAMPLE_KEYS, budget_ms=budget_ms)
+        given = sort_key_parts(self._partition_key)
+        names = {given: request.names[0]} if self._bounds else {}
+        place, stem = place_of_entries(self._bucket, self._index)
+        for other in islice(_lookalikes(given), LOOKALIKES_MAX):
+            with suppress(ValueError):  # no valid key
+                names[other] = place.ordered(stem + sort_key(other)).prefix
+        replies = (yield [sample._replace(names=[it]) for it in names.values()]) if names else []
+        for parts, reply in zip(names, replies, strict=True):
+            if type(reply) is not RangeListed or not reply.sort_keys:
+                continue
+            if parts == given:
+                return self._wrong_bound(reply.sort_keys)
+            cure = "pass the same types"
+            if len(parts) < len(given):
+                cure = "pass the partition key alone, and the sort key as equals="
+            return (
+                f"its partition key is {_described(self._partition_key)}, but the index has it as "
+                f"{_described(sort_key(parts))}: {cure}"
+            )
+        return ""
+
+    def _wrong_bound(self, keys: list[bytes]) -> str:
+        for name, bound in self._bounds.items():
+            for key in keys[0], keys[-1]:  # entries of one type stand together
+                order = key.decode(errors="replace").partition(" ")[0]
+                if cure := _cure(name, bound, order):
+                    found = f"the sort key {_described(order)}" if order else "no sort key"
+                    given = f"the bound {name}= is {_described(bound)}"
+                    return f"{given}, and entries have {found}: {cure}"
+        return ""
+
+
+def _cure(argument: str, bound: str, order: str) -> str:
+    """What to do if a bound does not fit the sort key of an entry; otherwise empty."""
+    given, found = _types(bound), _types(order)
+    if not found:
+        return "leave the bound out, or give the index a sort key"
+    if _is_encoded_twice(bound) and not _is_encoded_twice(order):
+        return "pass plain values, without sort_key(), and an included end as through="
+    if argument == "equals" and len(given) != len(found):
+        return "pass all parts as a tuple, or the first ones as prefix=(part,)"
+    # A date precedes the times of its day. So it can begin or stop a range of those, and no more.
+    alike = {"date", "time"} if argument in ("start", "stop") else set()
+    if any(a != b and {a, b} != alike for a, b in zip(given, found, strict=False)):
+        return "pass the same types, or convert the values in the items"
+    return ""
+
+
+def _types(encoded: str) -> list[str]:
+    return [
+        "date" if it[:1] == "t" and "T" not in it else _TYPES.get(it[:1], "number")
+        for it in encoded.split("!")[:-1]
+    ]
+
+
+def _described(encoded: str) -> str:
+    return f"({', '.join(_types(encoded))})"
+
+
+def _is_encoded_twice(encoded: str) -> bool:
+    """Whether this is one text, which came from ``sort_key`` itself."""
+    if _types(encoded) != ["text"] or "$21" not in encoded or not is_sort_key(encoded):
+        return False
+    return is_sort_key(sort_key_parts(encoded)[0].rpartition("!")[0] + "!")
+
+
+def _lookalikes(parts: tuple[Any, ...]) -> Iterator[tuple[Any, ...]]:
+    yield from (parts[:length] for length in range(1, len(parts)))
+    for at, part in enumerate(parts):
+        for other in _in_other_types(part):
+            yield (*parts[:at], other, *parts[at + 1 :])
+
+
+def _in_other_types(part: object) -> Iterator[object]:
+    if isinstance(part, bytes):
+        yield part.decode(errors="replace")
+    elif isinstance(part, date):
+        yield part.isoformat()
+    elif not isinstance(part, str):
+        yield str(part)
+    else:
+        for parse in Decimal, _uuid, date.fromisoformat, datetime.fromisoformat, str.encode:
+            try:
+                other: Any = parse(part)
+                sort_key(other)  # refuses NaN, and a time without a zone
+            except (ValueError, ArithmeticError) as error:
+                raise_interrupt(error)
+            else:
+                yield other
+
+
+def _uuid(text: str) -> object:
+    return sort_key_parts(f"u{text.lower()}!")[0]

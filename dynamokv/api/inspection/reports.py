@@ -1,0 +1,97 @@
+"""The calls that ask a member for its status and its metrics.
+
+Rules:
+    - ``healthy``, ``ready`` and ``not_ready_because`` refer to the caller's default level, which
+      may differ from the member's own.
+    - A member judges ``LOCAL_QUORUM`` for its own region. A client asks the members in turn, so it
+      asks again until one of its region has answered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.types import LOCAL_MAJORITIES, REGIONAL, SLOPPY, Consistency
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.wire import codec
+from dynamokv.wire import messages as m
+from dynamokv.wire.status import Status
+
+TOO_FEW_OWNERS: Final = (
+    "too few owners of some keys are reachable for this process's setting consistency: start the "
+    "members that are down, or choose a lower level"
+)
+
+NO_SLOPPY_LEVELS: Final = (
+    "a member runs a release without this process's setting consistency, or has the setting "
+    "rollback_to: upgrade all members of the ring first, and use QUORUM until then"
+)
+
+
+def ask_status(scope: Scope) -> Call[Status]:
+    """The status of any member."""
+    return status_in((yield from _ask(scope)), scope.level)
+
+
+def status_in(document: Mapping[str, Any], level: int) -> Status:
+    """The status in a member's answer, for a caller with this default level."""
+    found: Status = document["status"].copy()
+    # Members of earlier releases know no regions, and the earliest ones report no levels.
+    is_quorum = level in REGIONAL - SLOPPY and "regions" not in found
+    level = Consistency.QUORUM if is_quorum else level
+    if "healthy_at" in document:
+        found["healthy"] = level in document["healthy_at"] and not found.get("split")
+        found["ready"] = level in found.get("ready_at", document["healthy_at"])
+        # The member's reason refers to its own level.
+        reason = found.get("not_ready_because") or TOO_FEW_OWNERS
+        # A ring that has the sloppy levels serves ``ANY`` whenever it serves some level.
+        if level in SLOPPY and document["healthy_at"] and SLOPPY.isdisjoint(document["healthy_at"]):
+            reason = NO_SLOPPY_LEVELS
+        found["not_ready_because"] = "" if found["healthy"] else reason
+    return found
+
+
+def ask_own_region(session: Access, scope: Scope) -> Call[Status]:
+    """The status of a member in this client's region, or of any other if it reaches none."""
+    found = yield from ask_status(scope)
+    state = session.running().state
+    # Other calls may take turns in between.
+    for _ in range(2 * len(state.ring.member_ids)):
+        if (
+            bytes.fromhex(found["node_id"]) not in state.ring.abroad
+            or state.peers.up <= state.ring.abroad
+        ):
+            break
+        found = yield from ask_status(scope)
+    if not (state.ring.regional and state.peers.up <= state.ring.abroad):
+        return found
+    found["ready_at"] = [it for it in found["ready_at"] if it not in LOCAL_MAJORITIES]
+    if scope.level in LOCAL_MAJORITIES:
+        reason = (
+            f"{Consistency(scope.level).name} needs members in this client's region, "
+            f"{state.ring.region!r}, and it reaches none: start them, or correct the setting region"
+        )
+        found |= {"healthy": False, "ready": False, "not_ready_because": reason}
+    return found
+
+
+def ask_metrics(scope: Scope) -> Call[dict[str, Any]]:
+    """The metrics of any member."""
+    found: dict[str, Any] = (yield from _ask(scope))["metrics"]
+    return found
+
+
+def _ask(scope: Scope) -> Call[dict[str, Any]]:
+    reply = yield m.StatusRequest(0, 0, scope.budget_ms)
+    if type(reply) is not m.StatusReply:
+        raise error_of(reply)
+    try:
+        document: dict[str, Any] = codec.decode(reply.document)
+    except ValueError as error:
+        raise_interrupt(error)
+        raise
+    return document

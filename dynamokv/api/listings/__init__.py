@@ -1,0 +1,1 @@
+"""Listings: ``keys``, ``items`` and ``estimated_count``, page by page."""

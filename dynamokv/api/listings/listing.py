@@ -1,0 +1,348 @@
+"""Listings: the keys of a store or bucket, page by page, and what follows from them.
+
+Keys come ordered by partition, which is a hash, and then by name. This order is fixed when the ring
+is founded. So the last key of a page is enough to resume after it, in any process and at any time.
+
+Rules:
+    - A page has a bounded size, and only a few are read ahead (``read_ahead.py``). So a listing
+      needs the same memory for any number of keys.
+    - A call that deletes what it lists also lists the keys that have expired by this process's
+      clock. For readers whose clocks are behind it, those keys still have their values.
+    - A listing shows one kind of key: ordinary ones, the items of ordered buckets, or counters.
+    - An atomic key that is listed with siblings is read. They are proposals, and the newest one may
+      never be chosen (``protocol/coordinator/undecided_rows.py``). So is a key that a transaction
+      holds, or an aborted insert would show.
+"""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Callable
+from functools import partial
+from itertools import compress
+from typing import Any, Final, Protocol
+
+from dynamokv import limits
+from dynamokv.api.batches import batches
+from dynamokv.api.listings.read_ahead import ReadAhead
+from dynamokv.api.plumbing.atomic_request import ask
+from dynamokv.api.plumbing.calls import ITEM, ORDINARY, Call, Key, Scope, is_shown, writing
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.plumbing.key_errors import raise_for_page
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.api.siblings.resolvers import keep_all, latest
+from dynamokv.errors import UsageError
+from dynamokv.records import key_kinds
+from dynamokv.records import keys as row_keys
+from dynamokv.records import record as records
+from dynamokv.records.intents import HELD_MS
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import Action
+
+COUNTED: Final = 4096
+"""Keys from which the number of all keys is estimated. Its standard error is then 1.6 %."""
+
+FULL_PAGE_ROWS: Final = 8 * limits.SCAN_PAGE_ITEMS
+"""What a full page from one copy counts as, however few rows it shows."""
+
+WILDCARD: Final = "*"
+"""What users of Redis put into the argument of ``keys``. Here it is an ordinary character."""
+
+_GONE: Final = object()
+
+_ATOMIC: Final = row_keys.atomic_name(b"", b"")[0]
+"""Added to the length of the bucket's name in the storage name of an atomic key."""
+
+
+class Paged(Protocol):
+    """Any listing. It has no more pages when it is ``over``."""
+
+    over: bool
+
+
+class Pages:
+    """One listing, and how far it is.
+
+    Args:
+        prefix: of the keys. If it is bytes, all keys are shown as bytes. Text with a ``*`` that
+            no key begins with gives a ``UserWarning``, because it was probably meant as a pattern.
+        after: a key; those up to it are left out.
+        with_hidden: also list the keys whose values only their expiry or a clear mark hides.
+        of_items: list the items whose partition keys have the prefix, by their stored keys.
+
+    Attributes:
+        over: there are no more pages.
+        start: where the next page begins; empty for the first one.
+        partitions: the number of partitions of the ring.
+        shown: how many keys have been listed that are not hidden.
+        rows: about how many the members have read so far, also those of deleted keys.
+
+    Raises:
+        InvalidKey, KeyTooLarge: one of the arguments is no valid key.
+    """
+
+    def __init__(
+        self,
+        scope: Scope,
+        prefix: Key = "",
+        after: Key | None = None,
+        *,
+        with_hidden: bool = False,
+        of_items: bool = False,
+    ) -> None:
+        self.over = False
+        self.start = b""
+        self.partitions = self.rows = self.shown = 0
+        self._scope = scope
+        self._is_shown, self._with_hidden = partial(is_shown, scope), with_hidden
+        self._text = isinstance(prefix, str)
+        everything = isinstance(prefix, (str, bytes)) and not prefix
+        self._prefix = scope.prefix if everything else scope.name(prefix)
+        self._kind = ITEM if of_items else scope.kind
+        self._stem = self._prefix[len(scope.prefix) :]
+        if of_items:
+            self._prefix = scope.prefix + key_kinds.ITEMS + self._stem[: key_kinds.KEY_BYTES_MAX]
+        self._after = None if after is None else scope.name(after)
+        self._ahead: ReadAhead | None = None
+        self._taken: m.Scanned | m.Page | None = None  # while its undecided keys are read
+        self._pattern = prefix if isinstance(prefix, str) and WILDCARD in prefix else None
+        if after is not None or of_items:
+            self._pattern = None  # an earlier listing may have found its keys
+
+    def names(self, session: Access, skipped: int = 0) -> Call[list[bytes]]:
+        """The storage names of the next page, without their first ``skipped`` bytes. After an
+        error, the next call gives the same page."""
+        state = session.running().state
+        self.partitions = len(state.ring.owners)
+        if self._ahead is None:
+            self.start = row_keys.partition_range(0)[0]
+            if self._after is not None:
+                self.start = state.ring.locate(self._after)[0] + b"\0"
+            self._ahead = ReadAhead([(self.start, self.partitions)], self._request)
+        if (page := self._taken) is None:
+            _, page = yield from self._ahead.next_page()
+            self.start = page.following
+            # A page that ends inside a partition is full, perhaps of dead rows that it leaves out.
+            is_full = row_keys.is_data_row(page.following)
+            self.rows += max(len(page.keys), is_full * FULL_PAGE_ROWS)
+            # One search spares the usual page, which has only ordinary keys, a check of each.
+            if self._kind and (self._kind is ITEM or key_kinds.SEPARATOR in b"".join(page.keys)):
+                page = self._of_own_kind(page)
+        keys, first = page.keys, row_keys.ROW_PREFIX_BYTES + skipped
+        if not records.are_lasting(page.records):
+            self._taken = page
+            keys = yield from self._existing(page)
+        self._taken, self.over = None, self._ahead.over
+        self.shown += len(keys)
+        if self._with_hidden and len(keys) < len(page.keys):
+            keys = list(compress(page.keys, map(records.has_value, page.records)))
+        return [key[first:] for key in keys]
+
+    def _existing(self, page: m.Scanned | m.Page) -> Call[list[bytes]]:
+        """The rows of a page for which ``get`` would return a value."""
+        exists = [*map(self._is_shown, page.records)]
+        # A call that deletes what it lists decides each key by that.
+        if not self._with_hidden and _may_be_undecided(page.records):
+            undecided = [*compress(range(len(exists)), map(_is_undecided, page.keys, page.records))]
+            for start in range(0, len(undecided), limits.CALLS_AT_ONCE):
+                part = undecided[start : start + limits.CALLS_AT_ONCE]
+                found = yield from together([self._read(page.keys[at]) for at in part])
+                for at, done in zip(part, found, strict=True):
+                    exists[at] = done.applied
+        return [*compress(page.keys, exists)]
+
+    def _read(self, row: bytes) -> Call[m.AtomicDone]:
+        name = row[row_keys.ROW_PREFIX_BYTES :]
+        bucket = self._scope._replace(prefix=_bucket_prefix(name)).of_any_kind()
+        # No rate limit refuses a read that is made ``again``: its page was admitted.
+        return ask(bucket, name.removeprefix(bucket.prefix), None, Action.READ, again=True)
+
+    def _of_own_kind(self, page: m.Scanned | m.Page) -> m.Scanned:
+        wanted = [self._is_wanted(key[row_keys.ROW_PREFIX_BYTES :]) for key in page.keys]
+        if wanted and not wanted[-1]:
+            self.skip_neighbours(page.keys[-1][row_keys.ROW_PREFIX_BYTES :])
+        keys, found = [*compress(page.keys, wanted)], [*compress(page.records, wanted)]
+        return m.Scanned(page.id, page.following, keys, found)
+
+    def _is_wanted(self, name: bytes) -> bool:
+        kind = key_kinds.kind_of(name)
+        if kind is ITEM and self._scope.kind is not ITEM:
+            # A prefix may run past the end of a shorter partition key, into the separator.
+            return self._kind is ITEM and key_kinds.split_item(name)[0].startswith(self._stem)
+        return kind is self._kind
+
+    def skip_neighbours(self, name: bytes) -> None:
+        """If the next page begins among the items of this name's partition key, or among the
+        counters of its bucket, leave those out."""
+        shared = name.removesuffix(key_kinds.own_key(name))
+        is_marked = key_kinds.kind_of(name) is not ORDINARY
+        if is_marked and self.start.startswith(shared, row_keys.ROW_PREFIX_BYTES):
+            self.skip_to(row_keys.prefix_range(row_keys.partition_of(self.start), shared)[1])
+
+    def skip_to(self, position: bytes) -> None:
+        """Say that the rows before a later position in the present partition are not needed."""
+        assert self._ahead is not None
+        self._ahead.skip_to(position)
+
+    def keys(self, session: Access) -> Call[list[Key]]:
+        keys: list[Any] = yield from self.names(session, len(self._scope.prefix))
+        if keys:
+            self._pattern = None
+        elif self.over and self._pattern:
+            # Not an error: an application may have keys with this character, and none just now.
+            warnings.warn(not_a_pattern(self._pattern), stacklevel=_depth_in_library())
+        try:
+            return list(map(bytes.decode, keys)) if self._text else keys
+        except UnicodeDecodeError:
+            return list(map(shown, keys))
+
+    def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
+        """The next page of keys, with their values."""
+        keys = yield from self.keys(session)
+        found = yield from batches.batch_get(session, self._scope, keys, _GONE, None, None)
+        raise_for_page(self._scope.prefix, keys, found.errors)
+        return [(key, value) for key in keys if (value := found[key]) is not _GONE]
+
+    def _request(self, start: bytes, until: int) -> m.Scan:
+        return m.Scan(0, 0, self._scope.budget_ms, False, start, until, self._prefix)
+
+
+class PartitionKeys:
+    """A listing of the partition keys that have items. It reads little of a wide one."""
+
+    def __init__(self, scope: Scope, prefix: Key) -> None:
+        if scope.kind is ITEM:
+            raise UsageError("an ordered bucket has one partition key: list those of its parent")
+        self.over, self._last = False, b""
+        self._pages, self._text = Pages(scope, prefix, of_items=True), isinstance(prefix, str)
+
+    def keys(self, session: Access) -> Call[list[Key]]:
+        names = yield from self._pages.names(session)
+        self.over = self._pages.over
+        found = dict.fromkeys([key_kinds.split_item(name)[0] for name in names])
+        found.pop(self._last, None)
+        if names:
+            self._last = key_kinds.split_item(names[-1])[0]
+            self._pages.skip_neighbours(names[-1])
+        return [*map(shown, found)] if self._text else [*found]
+
+
+def _may_be_undecided(heads: list[bytes]) -> bool:
+    """A quick test of a whole page."""
+    return not records.are_single(heads) or HELD_MS.to_bytes(6) in b"".join(heads)
+
+
+def _is_undecided(row: bytes, record: bytes) -> bool:
+    is_atomic = row_keys.is_atomic_row(row) and not row_keys.is_lock_row(row)
+    is_single = records.are_single([record])
+    return is_atomic and (not is_single or records.last_expiry_ms(record) == HELD_MS)
+
+
+def not_a_pattern(prefix: str, quoted: Callable[[str], str] = repr) -> str:
+    """The hint for a prefix with a wildcard that no key begins with."""
+    meant = prefix.partition(WILDCARD)[0]
+    cure = f"use the prefix {quoted(meant)}" if meant else "leave it out to list all keys"
+    if prefix.rstrip(WILDCARD) != meant:
+        cure += ", and filter the result"
+    return f"no key begins with {prefix!r}: this is a prefix, not a pattern; {cure}"
+
+
+def _depth_in_library() -> int:
+    """The ``stacklevel`` at which a warning of the caller names a line of the application."""
+    depth, frame = 1, sys._getframe(1)
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith("dynamokv."):
+        depth, frame = depth + 1, frame.f_back
+    return depth
+
+
+def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
+    """The names of all ordinary buckets with keys, or of all atomic ones, sorted by their bytes."""
+    # The resolvers of other buckets are unknown, and most show a value beside a newer delete.
+    scope = scope._replace(resolver=latest if atomic else keep_all)
+    found = yield from bucket_prefixes(session, scope)
+    wanted = [it for it in found if (it[0] >= _ATOMIC) == atomic and not row_keys.is_lease_name(it)]
+    return [shown(bucket) for bucket in sorted(it[1:] for it in wanted) if bucket]
+
+
+def bucket_prefixes(session: Access, scope: Scope, keys_max: int = sys.maxsize) -> Call[set[bytes]]:
+    """The storage prefixes of the buckets with keys, as far as ``keys_max`` keys show them."""
+    pages = Pages(scope._replace(prefix=b"").of_any_kind())
+    found: set[bytes] = set()
+    while not pages.over and keys_max > 0:
+        names = yield from pages.names(session)
+        keys_max -= len(names)
+        found.update(map(_bucket_prefix, names))
+        if row_keys.is_data_row(pages.start):
+            # The page ended within a bucket of this partition. If it is known, skip the rest.
+            prefix = _bucket_prefix(pages.start[row_keys.ROW_PREFIX_BYTES :])
+            if prefix in found:
+                partition = row_keys.partition_of(pages.start)
+                pages.skip_to(row_keys.prefix_range(partition, prefix)[1])
+    return found
+
+
+def _bucket_prefix(name: bytes) -> bytes:
+    """The part of a storage name that all keys of its bucket share."""
+    return name[: 1 + name[0] % _ATOMIC]
+
+
+def estimated_count(session: Access, scope: Scope) -> Call[int]:
+    """The number of keys, and of the items of ordered buckets. Those are all counted, because one
+    partition may have any share of them."""
+    count = yield from _extrapolated_count(session, scope)
+    if scope.kind is ORDINARY:
+        items = Pages(scope, of_items=True)
+        while not items.over:
+            yield from items.names(session)
+        count += items.shown
+    return count
+
+
+def _extrapolated_count(session: Access, scope: Scope) -> Call[int]:
+    """The number of keys, estimated from those in the first partitions. Hashing spreads the keys
+    evenly over all partitions, so every part of them is a fair sample."""
+    pages, count = Pages(scope), 0
+    while not pages.over:
+        count += len((yield from pages.names(session)))
+        whole = row_keys.partition_of(pages.start)
+        if count >= COUNTED and pages.start == row_keys.partition_range(whole)[0]:
+            return round(count * pages.partitions / whole)
+    return count
+
+
+def clear_bucket(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
+    """Delete the keys of an ordinary bucket that have this prefix, and the items of such partition
+    keys. Returns their number."""
+    yield from warn_of_other_partition_keys(session, scope, prefix)
+    items = Pages(scope, prefix, with_hidden=True, of_items=True)
+    count = yield from _delete_all(session, scope, Pages(scope, prefix, with_hidden=True))
+    return count + (yield from _delete_all(session, scope, items))
+
+
+def warn_of_other_partition_keys(session: Access, scope: Scope, prefix: Key) -> Call[None]:
+    """Give a ``UserWarning`` if the prefix of a clear is a whole partition key, and selects others
+    too. It comes before the first delete, so a filter that makes it an error saves the data."""
+    if not prefix:
+        return
+    listed, is_whole, others = PartitionKeys(scope, prefix), False, list[Key]()
+    while not (listed.over or (is_whole and others)):
+        keys = yield from listed.keys(session)
+        is_whole = is_whole or prefix in keys
+        others = others or [key for key in keys if key != prefix]
+    if is_whole and others:
+        warnings.warn(
+            f"clear({prefix!r}) takes a prefix, so it also deletes the items of other partition "
+            f"keys, such as {others[0]!r}: to delete only those of {prefix!r}, use "
+            f"ordered({prefix!r}).clear()",
+            stacklevel=_depth_in_library(),
+        )
+
+
+def _delete_all(session: Access, scope: Scope, pages: Pages) -> Call[int]:
+    options = writing(scope.of_any_kind(), None, None, None, None)
+    while not pages.over:
+        keys = yield from pages.keys(session)
+        (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()
+    return pages.shown

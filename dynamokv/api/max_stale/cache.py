@@ -1,0 +1,351 @@
+"""The local copies of one handle: which keys have one, and whether it is recent enough to use.
+
+Rules:
+    - A copy is used only if its watch was confirmed within ``max_stale``. The caller's own clock
+      decides that, so a blocked loop or a paused process needs no other check.
+    - The monotonic clock stands still while the machine is suspended, and the wall clock does not.
+      So when the two move apart, earlier confirmations no longer count.
+    - Callers look copies up and add them, without a lock. Only the scheduler removes them.
+    - A copy is added before its first read begins, so that it notices concurrent writes. Its watch
+      begins after that read, so that it does not take the read's share of a rate limit.
+    - While the ring refuses watches, or a scan replaces copies quickly, no copies are added.
+"""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+from math import inf
+from typing import Final
+from weakref import ref
+
+from dynamokv.api.max_stale.copy import Copy, CopyState
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.calls import Call, Key, Scope
+from dynamokv.api.plumbing.feeds.keys import WatchedKeys
+from dynamokv.api.plumbing.feeds.subscriptions import HOLD_SECONDS, FeedSubscription
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler
+from dynamokv.errors import ClosedError, DynamoKVError, Overloaded, ReadFailed, Unavailable
+from dynamokv.types import Consistency
+from dynamokv.util.durations import Duration
+from dynamokv.util.logs import get_logger
+from dynamokv.wire import messages as m
+
+log = get_logger("dynamokv.copies")
+
+CLOCK_STEP_SECONDS: Final = 0.01
+"""The two clocks may move apart by this much without notice, so copies count as older by it."""
+
+BATCH_SECONDS: Final = 0.025
+"""Watches begin at most this often, together. One that begins alone costs as much as four gets."""
+
+WAITING_MAX: Final = 1000
+"""Copies beyond the limit that may wait for their watches, and for the evictions that follow."""
+
+EVICTIONS_PER_SECOND: Final = 250
+"""Beyond this, no copies are added for the rest of the second. So a scan starts few watches, and
+needs 40 s to replace 10,000 copies: those that are in use survive it."""
+
+OVERLOADED_SECONDS: Final = 2.0
+"""No copies are added for this long after a watch was refused for a rate limit or lack of room."""
+
+REFUSED_SECONDS: Final = 30.0
+"""The same after any other refusal, such as by a member of an earlier release."""
+
+QUORUM_SECONDS: Final = 1.0
+"""How long a miss at ``ANY`` waits for a quorum: a few round trips between regions."""
+
+_COPY_LEVELS: Final = {int(it): it for it in (Consistency.ALL, Consistency.SLOPPY_QUORUM)}
+"""The levels of buckets whose misses are not read at ``QUORUM``."""
+
+
+class LocalCopies:
+    """The copies of the handle that this scheduler runs. Any thread may call the public methods.
+
+    Attributes:
+        hits, misses: the gets that were answered from a copy, and those that had to ask the ring.
+        size_bytes: the size of the copies' records.
+    """
+
+    def __init__(self, scheduler: Scheduler, scope: Scope) -> None:
+        self.hits = self.misses = self.size_bytes = 0
+        self._scheduler = scheduler
+        self._registry = scope.copies
+        # Weak, because a handle whose event loop has ended is never closed.
+        self._reference: ref[calls.Copies] = ref(self, lambda it: scope.copies.pop(it, None))
+        self._count_max, self._bytes_max = scope.copy_limits
+        clock = scope.clock
+        self._now = clock.monotonic
+        # The bare function, because ``wall_ms`` would be a tenth of a hit.
+        self._wall = time.time if clock is calls.SYSTEM_CLOCK else lambda: clock.wall_ms() / 1000
+        self._copies: dict[bytes, Copy] = {}
+        self._listeners: dict[Copy, _Listener] = {}
+        self._clock_offset = self._wall() - self._now()
+        self._trusted_from = -inf
+        self._adds_from = -inf if self._count_max else inf
+        # The copies of the next batch of watches, with their hold times. None: it may begin now.
+        self._batch: dict[Copy, float] | None = None
+        # The next copies to evict, the least recently used last: when each was used, and its name.
+        self._victims: list[tuple[float, bytes]] = []
+        self._evictions, self._evictions_until = 0, -inf
+        self._logged: set[type[DynamoKVError]] = set()
+
+    @classmethod
+    def of(cls, scheduler: Scheduler, scope: Scope) -> LocalCopies:
+        """Those of the handle that this scheduler runs. They are listed under their protocol, so
+        that they can be looked for without loading this module."""
+        if calls.Copies not in scheduler.parts:
+            scheduler.parts.setdefault(calls.Copies, cls(scheduler, scope))
+        copies: LocalCopies = scheduler.parts[calls.Copies]
+        return copies
+
+    @property
+    def count(self) -> int:
+        """The number of copies."""
+        return len(self._listeners)
+
+    # --- in the caller's thread -------------------------------------------------------------------
+
+    def find(
+        self, name: bytes, max_stale: float, session: Access, scope: Scope
+    ) -> CopyState | None:
+        """The state of a key, if it has a copy that may be used at the level of this scope."""
+        copy = self._copies.get(name)
+        if copy is None:
+            return None
+        if scope.level in calls.RING_DEPENDENT_LEVELS and not session.reads_locally_at(scope.level):
+            return None  # the copy was made at another level, or before the ring had regions
+        copy.used = now = self._now()
+        step = self._wall() - now - self._clock_offset
+        if not -CLOCK_STEP_SECONDS < step < CLOCK_STEP_SECONDS:
+            self._compare_clocks()
+        subscription = copy.subscription
+        if subscription is None or (copy.doubts and not copy.settle()):
+            return None
+        confirmed = subscription.confirmed
+        state = copy.state  # last, so that it is at least as recent as all that was checked
+        if now - confirmed + CLOCK_STEP_SECONDS > max_stale or confirmed < self._trusted_from:
+            return None
+        if state is not None:
+            self.hits += 1
+        return state
+
+    def has(self, name: bytes, max_stale: float) -> bool:
+        """Whether ``find`` would return a state. It counts as no hit and no use."""
+        copy = self._copies.get(name)
+        if copy is None or copy.state is None or (subscription := copy.subscription) is None:
+            return False
+        oldest = max(self._trusted_from, self._now() + CLOCK_STEP_SECONDS - max_stale)
+        return subscription.confirmed >= oldest and (not copy.doubts or copy.settle())
+
+    def after_miss(
+        self, session: Access, scope: Scope, key: Key, max_stale: float, timeout: Duration | None
+    ) -> Call[CopyState]:
+        """Ask the ring for the state of a key that ``find`` did not have.
+
+        Watches count the owners of all regions together. So a read at a regional level keeps no
+        copy: that could miss its region's writes, and would stop in a cut."""
+        if scope.level in calls.RING_DEPENDENT_LEVELS and not session.reads_locally_at(scope.level):
+            return self._read_without_copy(scope, key, timeout)
+        if scope.level == Consistency.ANY:
+            return self._read_at_any(scope, key, max_stale, timeout)
+        return self.read(scope, key, max_stale, timeout)
+
+    def _read_at_any(
+        self, scope: Scope, key: Key, max_stale: float, timeout: Duration | None
+    ) -> Call[CopyState]:
+        """Read by a quorum, which a copy needs. Without one, any member's answer will do."""
+        seconds = scope.budget_of(timeout) / 1000
+        patience = min(seconds / 2, QUORUM_SECONDS)
+        try:
+            return (yield from self.read(scope, key, max_stale, patience))
+        except (Unavailable, ReadFailed, Overloaded):
+            self.misses -= 1  # both reads are one miss
+        return (yield from self._read_without_copy(scope, key, seconds - patience))
+
+    def _read_without_copy(
+        self, scope: Scope, key: Key, timeout: Duration | None
+    ) -> Call[CopyState]:
+        request = calls.get_request(scope, key, None, timeout)
+        self.misses += 1
+        state = _state_in((yield request))
+        self.note_read(request.names[0], state.record)
+        return state
+
+    def read(
+        self, scope: Scope, key: Key, max_stale: float, timeout: Duration | None
+    ) -> Call[CopyState]:
+        """Ask the ring for the state of a key, and keep a copy from now on. A lower level than
+        ``QUORUM`` could miss a write of any age, so it is not used. So could a sloppy answer, which
+        confirms no copy."""
+        level = _COPY_LEVELS.get(scope.level, Consistency.QUORUM)
+        request = calls.get_request(scope, key, level, timeout)
+        self.misses += 1
+        copy, hold = self._copy_of(request.names[0]), inf
+        earlier = copy.doubts.copy() if copy else {}
+        try:
+            reply = yield request
+            state = _state_in(reply)
+            record = state.record
+            if reply.sloppy:
+                self.note_read(request.names[0], record)
+                return state
+            if copy is None:
+                self.note_read(request.names[0], record)
+            else:
+                copy.note_quorum_read(earlier, record)
+                if self._copies.get(copy.name) is not copy:
+                    self.note_read(copy.name, record)
+            if len(record) <= self._bytes_max:
+                hold = min(max_stale / 3, HOLD_SECONDS)
+            return state
+        finally:
+            if copy is not None and (hold < copy.hold or copy.hold == inf):
+                self._scheduler.post_if_open(partial(self._follow, copy, hold))
+
+    def note_read(self, name: bytes, record: bytes) -> None:
+        """A read that has bypassed the copies has returned this record."""
+        if copy := self._copies.get(name):
+            copy.note_other_read(record)
+
+    def note_writes(self, names: list[bytes]) -> None:
+        """``calls.Copies``."""
+        for name in names:
+            if copy := self._copies.get(name):
+                copy.doubt()
+
+    def _copy_of(self, name: bytes) -> Copy | None:
+        """The copy of a key, which is added if that is allowed."""
+        copy, now = self._copies.get(name), self._now()
+        has_room = len(self._copies) < self._count_max + WAITING_MAX
+        if copy is None and has_room and now >= self._adds_from:
+            self._registry[self._reference] = None
+            copy = self._copies.setdefault(name, Copy(name, now))
+        return copy
+
+    def _compare_clocks(self) -> None:
+        """Measure again, because the thread may only have been interrupted between two readings."""
+        before, wall, after = self._now(), self._wall(), self._now()
+        offset = self._clock_offset
+        if not wall - after - CLOCK_STEP_SECONDS < offset < wall - before + CLOCK_STEP_SECONDS:
+            # An answer that has waited in a socket seems newer by up to its hold time.
+            self._trusted_from = after + HOLD_SECONDS
+            self._clock_offset = wall - after
+
+    # --- on the scheduler -------------------------------------------------------------------------
+
+    def _follow(self, copy: Copy, hold: float) -> None:
+        """Watch a key, or confirm it more often. With an infinite hold it needs no watch."""
+        self._scheduler.on_close[self._close] = self._scheduler.on_ring_lost[self._clear] = None
+        if self._scheduler.closed:
+            self._close()
+        elif self._batch is None:
+            self._batch = {copy: hold}
+            self._begin_batch()
+        else:
+            self._batch[copy] = min(hold, self._batch.get(copy, inf))
+
+    def _begin_batch(self) -> None:
+        batch, self._batch = self._batch, None
+        if batch:
+            self._batch = {}
+            self._scheduler.call_later(BATCH_SECONDS, self._begin_batch)
+            for copy, hold in batch.items():
+                self._begin(copy, hold)
+
+    def _begin(self, copy: Copy, hold: float) -> None:
+        if self._copies.get(copy.name) is not copy:
+            return
+        if hold < copy.hold and self._now() >= self._adds_from:
+            copy.hold = hold
+            listener = self._listeners.setdefault(copy, _Listener(self, copy))
+            WatchedKeys.of(self._scheduler, self._now).listen(copy.name, listener, hold)
+            self._make_room()
+        elif copy.hold == inf:
+            self._remove(copy)
+
+    def _on_state(self, copy: Copy, subscription: FeedSubscription, state: CopyState) -> None:
+        if len(state.record) > self._bytes_max:
+            self._remove(copy)
+            return
+        self.size_bytes += len(state.record) - (len(copy.state.record) if copy.state else 0)
+        copy.state = state
+        copy.subscription = subscription  # second, because callers read it first
+        if not state.record:
+            copy.settle()  # no later state can end the doubt of a read that found nothing
+        self._make_room()
+
+    def _on_error(self, copy: Copy, error: DynamoKVError) -> None:
+        self._remove(copy)
+        if isinstance(error, ClosedError):
+            return
+        pause = OVERLOADED_SECONDS if isinstance(error, Overloaded) else REFUSED_SECONDS
+        self._adds_from = max(self._adds_from, self._now() + pause)
+        if type(error) not in self._logged:
+            self._logged.add(type(error))
+            log.warning("gets with max_stale ask the ring until watches are accepted: %s", error)
+
+    def _make_room(self) -> None:
+        """Evict the least recently used copies, until the others are within the limits."""
+        while len(self._listeners) > self._count_max or self.size_bytes > self._bytes_max:
+            if not self._victims:
+                self._victims = sorted(((it.used, it.name) for it in self._listeners), reverse=True)
+            used, name = self._victims.pop()
+            copy = self._copies.get(name)
+            # One that was used since the sorting is now more recent than all that are left.
+            if copy is not None and copy.used == used:
+                self._remove(copy)
+                self._count_eviction()
+
+    def _count_eviction(self) -> None:
+        now = self._now()
+        if now >= self._evictions_until:
+            self._evictions, self._evictions_until = 0, now + 1.0
+        self._evictions += 1
+        if self._evictions >= EVICTIONS_PER_SECOND:
+            self._adds_from = max(self._adds_from, self._evictions_until)
+
+    def _remove(self, copy: Copy) -> None:
+        """End a copy and its watch. The state goes first, for callers that have found the copy."""
+        state, copy.state = copy.state, None
+        self.size_bytes -= len(state.record) if state else 0
+        if self._copies.get(copy.name) is copy:
+            del self._copies[copy.name]
+        if listener := self._listeners.pop(copy, None):
+            WatchedKeys.of(self._scheduler, self._now).unlisten(copy.name, listener)
+
+    def _close(self) -> None:
+        self._adds_from = inf
+        self._registry.pop(self._reference, None)
+        self._clear()
+
+    def _clear(self) -> None:
+        for copy in self._copies.copy().values():
+            self._remove(copy)
+
+
+class _Listener:
+    """The ``keys.Listener`` of one copy."""
+
+    __slots__ = ("_copies", "_copy")
+
+    def __init__(self, copies: LocalCopies, copy: Copy) -> None:
+        self._copies = copies
+        self._copy = copy
+
+    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+        self._copies._on_state(self._copy, subscription, CopyState(record, seal))
+
+    def on_silence(self, seconds: float, why: str) -> None:
+        """The copy is too old by now, and is used again when the ring has recovered."""
+
+    def on_error(self, error: DynamoKVError) -> None:
+        self._copies._on_error(self._copy, error)
+
+
+def _state_in(reply: m.GetDone | m.Failed) -> CopyState:
+    if not isinstance(reply, m.GetDone):
+        raise error_of(reply)
+    return CopyState(reply.records[0], reply.seals[0] if reply.seals else calls.NO_SEAL)

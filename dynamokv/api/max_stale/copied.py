@@ -1,0 +1,89 @@
+"""What the blocking and the asyncio bucket with ``max_stale`` share. These buckets are classes of
+their own, so that other buckets pay nothing for local copies.
+
+Rules:
+    - A bucket object holds no copies. They belong to its handle, which is asked at each call: so a
+      closed handle and a forked child raise as for any other call.
+    - Every other read of such a bucket tells the copies what it has returned.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from datetime import timedelta
+from sys import float_info
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.calls import Call, Copies, Key, Level, Scope
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.errors import UsageError, repr_of
+from dynamokv.util.durations import Duration
+from dynamokv.wire import messages as m
+
+if TYPE_CHECKING:
+    from dynamokv.api.max_stale.cache import LocalCopies
+
+T = TypeVar("T")
+
+MAX_STALE_SECONDS_MIN: Final = 0.05
+"""A watch is confirmed three times within ``max_stale``. More often would keep the members busy."""
+
+
+def copies_of(session: Access, scope: Scope) -> LocalCopies:
+    """The copies of a handle. Raises a ``HandleError`` if the handle cannot be used."""
+    scheduler = session.scheduler()
+    copies: LocalCopies | None = scheduler.parts.get(Copies)
+    if copies is not None:
+        return copies
+    from dynamokv.api.max_stale.cache import LocalCopies  # most applications have none
+
+    return LocalCopies.of(scheduler, scope)
+
+
+def checked(max_stale: Duration) -> float:
+    """A valid ``max_stale``. Raises ``UsageError`` for any other."""
+    if isinstance(max_stale, timedelta):
+        max_stale = max_stale.total_seconds()
+    is_number = isinstance(max_stale, (int, float)) and not isinstance(max_stale, bool)
+    if not is_number or not MAX_STALE_SECONDS_MIN <= max_stale <= float_info.max:
+        raise UsageError(
+            f"max_stale must be a finite number of seconds, at least {MAX_STALE_SECONDS_MIN}, not "
+            f"{repr_of(max_stale)}: leave it out for a bucket without local copies"
+        )
+    return max_stale
+
+
+def get(
+    session: Access,
+    scope: Scope,
+    key: Key,
+    default: Any,
+    consistency: Level,
+    timeout: Duration | None,
+) -> Call[Any]:
+    """``calls.get``, which also tells the copies of a read of this member's own replica."""
+    record = calls.read_here(session, scope, key, consistency, timeout)
+    if record is None:
+        reply = yield calls.get_request(scope, key, consistency, timeout)
+        return calls.value_in(scope, reply, default, key)
+    copies_of(session, scope).note_read(scope.name(key), record)
+    return calls.value_of(scope, record, default, calls.NO_SEAL, key)
+
+
+def noting_reads(session: Access, scope: Scope, call: Call[T]) -> Call[T]:
+    """Run a call, and tell the copies of each record that it reads."""
+    copies, reply = copies_of(session, scope), None
+    with closing(call):
+        while True:
+            try:
+                request = call.send(reply)
+            except StopIteration as done:
+                result: T = done.value
+                return result
+            reply = yield request
+            requests, replies = (request, reply) if type(request) is list else ([request], [reply])
+            for asked, answer in zip(requests, replies, strict=True):
+                if type(asked) is m.GetRequest and type(answer) is m.GetDone:
+                    for name, record in zip(asked.names, answer.records, strict=False):
+                        copies.note_read(name, record)

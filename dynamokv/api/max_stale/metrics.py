@@ -1,0 +1,44 @@
+"""The metrics that a handle counts itself. A worker or a client gets all others from a member."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.api.plumbing.calls import Copies, Scope
+from dynamokv.api.plumbing.sessions.access import Access
+
+LATENCIES = ("read_latency_p99", "write_latency_p99")
+
+
+def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> dict[str, Any]:
+    """A member's metrics, with the latencies, local copies and watches of this handle, and the
+    lookups of this process's caches. Any thread may call."""
+    parts = session.parts()
+    copies, keys = parts.get(Copies), ()
+    if parts:  # otherwise this module need not be loaded
+        from dynamokv.api.plumbing.feeds.keys import WatchedKeys
+
+        keys = parts.get(WatchedKeys, ())
+    return {
+        **metrics,
+        **_latencies(metrics, session),
+        "local_copy_hits": copies.hits if copies else 0,
+        "local_copy_misses": copies.misses if copies else 0,
+        "local_copies": copies.count if copies else 0,
+        "local_copies_bytes": copies.size_bytes if copies else 0,
+        "watched_keys": len(keys),
+        "cache_hits": scope.lookups.hits,
+        "cache_misses": scope.lookups.misses,
+        "sibling_reads": scope.lookups.with_siblings,
+    }
+
+
+def _latencies(metrics: dict[str, Any], session: Access) -> dict[str, float]:
+    """The member's latencies under names of their own. A worker or client that has made calls
+    reports how long it has waited, which includes the way to the member and its local reads."""
+    found = {f"member_{name}": metrics[name] for name in LATENCIES}
+    if (own := session.own_latencies()) is not None:
+        for name, window in zip(LATENCIES, (own.reads, own.writes), strict=True):
+            if window.samples:
+                found[name] = window.percentile(0.99)
+    return found

@@ -1,0 +1,156 @@
+"""One request for an atomic key, with its retries and its idempotency token.
+
+A write is sent as it is, unless its bucket is known to have indexes, or the bucket's fence refuses
+it. ``atomic/indexed_writes.py`` then makes it a transaction. So no caller has to know of indexes.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from xxhash import xxh3_128_digest
+
+from dynamokv import errors
+from dynamokv.api.plumbing.calls import Call, Key, Scope
+from dynamokv.api.plumbing.pending_writes import PendingWrite
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.util import gil
+from dynamokv.util.durations import Duration
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import ANY_VERSION, NO_TOKEN, Action
+
+_CHANGES: Final = (Action.WRITE, Action.INCREMENT, Action.TOUCH)
+
+_REPEAT: Final = m.FailedCode.REPEAT
+
+TO_PREFIX_BYTES: Final = 127
+"""The first byte of an atomic name, less this, is the length of its bucket's prefix."""
+
+_HARMLESS: Final = (Action.READ, Action.TOUCH, Action.RELEASE)
+"""Requests that may be applied twice, and need no token."""
+
+_UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
+"""Codes of a batch that had writes as well."""
+
+
+class FenceRefusal(errors.UsageError):
+    """A hold was refused, because its transaction does not keep the stored indexes of a bucket.
+    That transaction has changed nothing. ``name`` is the storage name of the key."""
+
+    name, cause = b"", m.Cause.INDEXED
+
+
+def ask(
+    scope: Scope,
+    key: Key,
+    timeout: Duration | None,
+    action: Action,
+    content: bytes = b"",
+    expected: int = ANY_VERSION,
+    ttl_ms: int = 0,
+    keeps_expiry: bool = False,
+    token: bytes = b"",
+    *,
+    request: Key | None = None,
+    again: bool = False,
+    waits: bool = True,
+) -> Call[m.AtomicDone]:
+    """One request. It is sent again if the key has got other owners meanwhile. No copy answers a
+    read that is made ``again``. If it ``waits``, it outlasts a transaction that holds the key."""
+    names, now, budget_ms = (
+        [name := scope.name(key)],
+        scope.clock.monotonic,
+        scope.budget_of(timeout),
+    )
+    until = now() + budget_ms / 1000
+    token = token or (NO_TOKEN if action in _HARMLESS else _token_of(scope, request))
+    pending, indexed, was_refused = None, None, False
+    try:
+        if action in _CHANGES and scope.intercept is None:
+            latest, pending = scope.pending.latest, PendingWrite()
+            earlier = pending.earlier = latest[name] if name in latest else None  # noqa: SIM401
+            latest[name] = pending
+            is_known = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs
+            if scope.indexes or is_known or (earlier and earlier.is_indexed):
+                indexed = scope.indexed_write(scope, name, pending, timeout, until)
+        while True:
+            fields = 0, 0, budget_ms, names, action, content, expected, ttl_ms, keeps_expiry
+            message = tuple.__new__(m.AtomicRequest, fields + (token, again))  # noqa: RUF005
+            if scope.intercept is not None:
+                return (yield from scope.intercept(message))
+            if indexed and (was_refused or not indexed.has_run):
+                done: m.AtomicDone | None = yield from indexed.run(message, was_refused)
+                if done is not None:
+                    return done
+                until, was_refused = indexed.until, False
+                message = message._replace(budget_ms=max(1, round((until - now()) * 1000)))
+            reply = yield message
+            if type(reply) is m.AtomicDone:
+                return reply
+            if m.Cause.INDEXED in reply.cause:
+                if pending is None:
+                    raise _refusal_of(name, reply)
+                indexed = indexed or scope.indexed_write(scope, name, pending, timeout, until)
+                was_refused, again = True, False  # it rules out the earlier attempts too
+                continue
+            if m.Cause.HELD in reply.cause and waits:
+                again = again or reply.code in _UNCERTAIN
+                reply = yield from _outlast(scope, message, reply, until)
+                if type(reply) is m.AtomicDone:
+                    return reply
+            budget_ms, again = round((until - now()) * 1000), again or reply.code == _REPEAT
+            if reply.code not in (m.FailedCode.REGROUP, _REPEAT) or budget_ms <= 0:
+                raise _error_of(reply, action, again)
+    finally:
+        if pending is not None:
+            pending.earlier, pending.is_over = None, True
+            if name in latest and latest[name] is pending:
+                del latest[name]
+            if pending.turn is not None:
+                pending.leave_queue()
+
+
+def _outlast(
+    scope: Scope, request: m.AtomicRequest, refusal: m.Failed, until: float
+) -> Call[m.AtomicDone | m.Failed]:
+    """Wait for the transaction that holds the key. Returns the answer to a read, or a failure."""
+    from dynamokv.api.plumbing.held_keys import HeldKeys  # few applications need it
+
+    keys, is_write = HeldKeys(ask, scope, until), request.action != Action.READ
+    try:
+        found = yield from keys.wait_for(request.names[0], until_free=is_write)
+    except errors.Overloaded as error:
+        return refusal._replace(detail=str(error), cause=refusal.cause & m.NO_ROOM)
+    return refusal._replace(code=m.FailedCode.REGROUP) if is_write else found
+
+
+def _error_of(reply: m.Failed, action: Action, again: bool) -> errors.DynamoKVError:
+    if action is Action.READ:
+        if reply.code in _UNCERTAIN:
+            reply = reply._replace(code=m.FailedCode.READ_FAILED)
+    elif again:
+        reply = reply._replace(code=m.FailedCode.INDETERMINATE)
+    return error_of(reply)
+
+
+def _refusal_of(name: bytes, reply: m.Failed) -> FenceRefusal:
+    refusal = FenceRefusal(reply.detail)
+    refusal.name = name
+    return refusal
+
+
+def _token_of(scope: Scope, request: Key | None) -> bytes:
+    """The idempotency token, by which the ring recognises a retried request."""
+    if request is None:
+        return atomic.dated_token(scope.clock.wall_ms(), gil.urandom(atomic.UNIQUE_BYTES))
+    if not isinstance(request, (str, bytes)) or not request:
+        raise errors.UsageError(
+            f"request must be a non-empty str or bytes id, not {errors.repr_of(request)}"
+        )
+    if scope.intercept is not None:
+        raise errors.UsageError(
+            "a write in a transaction takes no request id: add() the id to another bucket in the "
+            "same kv.transact(), and write only if that returns True"
+        )
+    return xxh3_128_digest(request.encode() if isinstance(request, str) else request)

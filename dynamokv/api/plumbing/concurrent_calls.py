@@ -1,0 +1,76 @@
+"""Runs many calls as one, so that their requests are sent together.
+
+A call is a generator. It yields a request, a list of requests, seconds to pause, ``IN_GROUPS``, or
+its wait for a turn at a key. It receives the replies to its requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final, TypeVar
+
+from dynamokv import errors, limits
+from dynamokv.api.plumbing.calls import Call
+
+T = TypeVar("T")
+
+NEXT_ROUND_SECONDS: Final = 1e-6
+"""The pause between two steps, which is over as soon as the loop has run."""
+
+
+IN_GROUPS: Final = 0
+"""A pause of no time. In ``together``, ``TRANSACTIONS_AT_ONCE`` calls go on from it at once."""
+
+
+def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
+    """Run calls concurrently: the next request of each, then the next, until all have ended.
+    Returns their results in order, or raises the first error.
+
+    A call that pauses goes on when all others have ended or paused too. They may hold the very keys
+    that it waits for. Earlier calls go first, so that some end even under a rate limit.
+    Calls that wait for their turn go on after those, and calls ``IN_GROUPS`` last.
+    """
+    results: dict[int, T] = {}
+    failures: list[errors.DynamoKVError] = []
+    replies: dict[int, Any] = dict.fromkeys(range(len(calls)))
+    pauses: dict[int, float] = {}
+    turns: dict[int, Any] = {}
+    grouped: list[int] = []
+    while replies or pauses or turns or grouped:
+        if not replies and not pauses and not turns:
+            replies = dict.fromkeys(grouped[: limits.TRANSACTIONS_AT_ONCE])
+            del grouped[: limits.TRANSACTIONS_AT_ONCE]
+            yield NEXT_ROUND_SECONDS  # a lone member answers without any wait
+        elif not replies and not pauses:
+            yield from turns.values()
+            replies, turns = dict.fromkeys(turns), {}
+        elif not replies:
+            yield max(pauses.values())
+            replies, pauses = dict.fromkeys(sorted(pauses)), {}
+        requests: list[Any] = []
+        places: dict[int, int | slice] = {}
+        for at, reply in replies.items():
+            try:
+                step = calls[at].send(reply)
+            except StopIteration as done:
+                results[at] = done.value
+            except errors.DynamoKVError as error:
+                failures.append(error)
+            else:
+                if type(step) is float:
+                    pauses[at] = step
+                elif type(step) is list:
+                    places[at] = slice(len(requests), len(requests) + len(step))
+                    requests += step
+                elif isinstance(step, tuple):
+                    places[at] = len(requests)
+                    requests += [step]
+                elif step == IN_GROUPS:
+                    grouped += [at]
+                else:
+                    turns[at] = step
+        answers = (yield requests) if requests else []
+        replies = {at: answers[place] for at, place in places.items()}
+    if failures:
+        raise failures[0]
+    return [results[at] for at in range(len(calls))]

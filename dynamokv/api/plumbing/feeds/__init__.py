@@ -1,0 +1,1 @@
+"""Feeds: the long polls of a process, on which watches and channels are built."""

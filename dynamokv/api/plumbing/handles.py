@@ -1,0 +1,115 @@
+"""Base classes of handles: ``repr``, no copying, ``with`` and ``async with``."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Any, NoReturn, Self, SupportsIndex
+
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.connection import RingConnection
+from dynamokv.api.plumbing.sessions.lazy import LazySession
+from dynamokv.errors import UsageError
+from dynamokv.runtime.threads.thread import LoopThread
+
+
+class Handle:
+    """An object that owns threads and sockets, so it refuses to be copied or pickled."""
+
+    def __repr__(self) -> str:
+        try:
+            return f"<{type(self).__name__} {self._describe()}>"
+        except AttributeError:  # in a traceback of its constructor
+            return f"<{type(self).__name__}>"
+
+    def _describe(self) -> str:
+        """For ``repr``, so it must not wait, raise, open a connection or show a secret."""
+        raise NotImplementedError
+
+    def __reduce_ex__(self, protocol: SupportsIndex) -> NoReturn:
+        raise UsageError(
+            f"a {type(self).__name__} cannot be copied or pickled, because it owns threads and "
+            "sockets. In this process, share the same object. To another process, send a member's "
+            "address as text, and call dynamokv.connect([address]) there"
+        )
+
+
+class BaseStore(Handle):
+    """A member, client or bucket of either API, as its locks, feeds and cached functions see it."""
+
+    _scope: Scope
+    _session: Access
+    _run: Callable[[Call[Any]], Any]
+
+    def _describe(self) -> str:
+        return repr(self._scope.bucket)
+
+    async def _open(self) -> None:
+        """Called by the first awaited call of a store that is not open."""
+        await self._session.connect()
+
+    async def _open_in_turn(self) -> None:
+        """``_open`` for a call that may write, and so must not overtake earlier ones."""
+        await self._session.turnstile.wait(None if self._session.opened else self._open)
+
+
+class Closing(Handle, ABC):
+    """A handle that ``with`` closes at the end of its block."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Release all resources. A second call does nothing."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+
+class ThreadHandle(Closing):
+    """A blocking handle, whose session runs on a thread of its own."""
+
+    _session: RingConnection | LazySession
+
+    @property
+    def _thread(self) -> LoopThread:
+        assert self._session.thread is not None
+        return self._session.thread
+
+    def start(self) -> Self:
+        """Connect now instead of at the first call, and return this object. This is only useful
+        after ``from_url``, because ``join`` and ``connect`` return connected objects.
+
+        Raises:
+            JoinError, StorageError: connecting failed. The next call retries.
+            HandleError: the handle is closed.
+        """
+        self._session.open_now()
+        return self
+
+    def close(self) -> None:
+        """Close this client or member, within 2 seconds. A closed member stays in the ring, and
+        resumes when restarted with the same data directory, unless ``leave_on_exit`` is set. If the
+        object came from ``from_url``, its shared connection stays open until all objects that use
+        it are closed."""
+        self._session.end()
+
+
+class AsyncClosing(ABC):
+    """A handle that ``async with`` opens, and closes at the end of its block."""
+
+    @abstractmethod
+    async def start(self) -> Self:
+        """Open the handle, if it is not open yet."""
+
+    @abstractmethod
+    async def aclose(self) -> None:
+        """Release all resources. A second call does nothing."""
+
+    async def __aenter__(self) -> Self:
+        return await self.start()
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.aclose()

@@ -1,0 +1,156 @@
+"""What any call does when a transaction holds its key: it waits, and then ends that transaction.
+
+Rules:
+    - Only the primary's intent says whether a transaction has committed. It is released last. So an
+      intent without its primary belongs to an aborted attempt.
+    - The primary's coordinator aborts a transaction that is undecided for too long. So a caller
+      that dies or freezes blocks its keys for a bounded time.
+    - The coordinator judges by its wall clock, which a test may have stopped. So a process that has
+      itself seen an intent for that long asks for the abort outright. An abort is always safe: it
+      has no effect after the commit, and prevents a later one.
+    - A read waits for one transaction at most. The next intent has the value in between.
+    - A rate limit refuses only the first request of a transaction, and later ones wait. Otherwise
+      each retry would spend its allowance on its first reads.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from dynamokv import errors, limits
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.ports import Clock
+from dynamokv.records.intents import Release, WriteIntent, intent_in
+from dynamokv.wire.messages.atomic import Action, AtomicDone
+from dynamokv.wire.messages.causes import Cause
+
+PAUSE_SECONDS_MIN: Final = 0.004
+PAUSE_SECONDS_MAX: Final = 0.05
+"""The range of the pause between two looks at a held key, which doubles."""
+
+HELP_SECONDS: Final = 0.1
+"""A caller that meets an intent of this age asks its primary."""
+
+REQUEST_SECONDS_MIN: Final = 0.5
+"""A request of the last moment may end late. Otherwise its error would blame healthy owners."""
+
+SEEN_MAX: Final = 1024
+"""Attempts that a process remembers, so that the waits of short calls add up. With more, all are
+forgotten."""
+
+_NAME_BYTES_MAX: Final = 1 + limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
+
+_seen: Final[WeakKeyDictionary[Clock, dict[bytes, float]]] = WeakKeyDictionary()
+"""By clock, because each simulated process has its own."""
+
+
+def is_held(error: errors.DynamoKVError) -> bool:
+    """Whether a request has failed because a transaction holds its key."""
+    return bool(error.cause & Cause.HELD)
+
+
+class HeldKeys:
+    """The requests of one call for keys that may be held. Keys are given by their storage names.
+
+    Args:
+        ask: ``atomic_request.ask``, which uses this class in turn.
+        until: the deadline, on the monotonic clock.
+    """
+
+    def __init__(self, ask: Callable[..., Call[AtomicDone]], scope: Scope, until: float) -> None:
+        self.scope = scope._replace(
+            prefix=b"", kind=None, key_bytes_max=_NAME_BYTES_MAX, intercept=None, indexes=()
+        )
+        self._ask, self.until, self.now = ask, until, scope.clock.monotonic
+        self._is_admitted = False
+        self._refusal: errors.RateLimited | None = None
+
+    def send(
+        self, name: bytes, action: Action, *options: Any, waits: bool = False
+    ) -> Call[AtomicDone]:
+        """One request. If it ``waits``, it outlasts a transaction that holds the key."""
+        while (left := self.until - self.now()) > 0:
+            # Only requests with equal timeouts share a message.
+            seconds = max(round(left, 0 if left > 4 else 1), REQUEST_SECONDS_MIN)
+            request = self._ask(self.scope, name, seconds, action, *options, waits=waits)
+            try:
+                done = yield from request
+            except errors.RateLimited as error:
+                if not self._is_admitted or error.retry_after >= left:
+                    raise
+                self._refusal = error
+                yield error.retry_after
+            else:
+                self._is_admitted = True
+                return done
+        raise self._refusal or errors.Overloaded(
+            "the timeout has passed, and nothing was written: pass a longer timeout"
+        )
+
+    def release(self, name: bytes, id: bytes, how: Release) -> Call[AtomicDone]:
+        """End the intent with this id, if the key still has it."""
+        return self.send(name, Action.RELEASE, id, how.value)
+
+    def finish(self, primary: WriteIntent) -> Call[None]:
+        """Apply all intents of a committed transaction."""
+        yield from together([self.release(it, primary.id, Release.APPLY) for it in primary.others])
+        yield from self.release(primary.primary, primary.id, Release.APPLY)
+
+    def wait_for(self, name: bytes, *, until_free: bool) -> Call[AtomicDone]:
+        """A state without an intent that the key has had during this call; with ``until_free``, its
+        latest state. Raises ``Overloaded`` at the deadline."""
+        pause, id, since, cause = PAUSE_SECONDS_MIN, b"", 0.0, ""
+        while (left := self.until - self.now()) > 0:
+            # Seeded by the clock, so that a run in virtual time can be repeated.
+            yield min(pause * (0.5 + Random(self.now()).random()), left)
+            pause = min(2 * pause, PAUSE_SECONDS_MAX)
+            try:
+                found = yield from self.release(name, b"", Release.UNDO_IF_LATE)  # only looks
+                if (intent := intent_in(found.content)) is None:
+                    return found
+                if intent.id != id:
+                    if id and not until_free:
+                        return _state_before(intent, found.version)
+                    id, since = intent.id, _first_seen(self.scope.clock, intent.id)
+                age = (self.scope.clock.wall_ms() - intent.began_ms) / 1000
+                if max(age, self.now() - since) > HELP_SECONDS:
+                    yield from self._resolve(name, intent, since)
+            except errors.QuorumError:
+                cause = ", and the owners of one of its keys do not answer"
+            except errors.Overloaded:
+                continue
+        raise errors.Overloaded(
+            f"a transaction holds the key{cause}, so nothing was changed: try again, or pass a "
+            "longer timeout"
+        )
+
+    def _resolve(self, name: bytes, intent: WriteIntent, since: float) -> Call[None]:
+        """Give an intent, first seen at ``since``, the outcome of its transaction, if that has one
+        or is late."""
+        found = yield from self.release(intent.primary, intent.id, Release.UNDO_IF_LATE)
+        primary = intent_in(found.content)
+        if primary is None or primary.id != intent.id:
+            yield from self.release(name, intent.id, Release.UNDO)
+        elif primary.is_committed and name == primary.primary:
+            yield from self.finish(primary)
+        elif primary.is_committed:
+            yield from self.release(name, intent.id, Release.APPLY)
+        elif (self.now() - since) * 1000 > primary.patience_ms:
+            yield from self.release(intent.primary, intent.id, Release.UNDO)
+
+
+def _first_seen(clock: Clock, id: bytes) -> float:
+    """When this process first met an intent of this attempt, on the monotonic clock."""
+    seen = _seen.setdefault(clock, {})
+    if len(seen) >= SEEN_MAX and id not in seen:
+        seen.clear()
+    return seen.setdefault(id, clock.monotonic())
+
+
+def _state_before(intent: WriteIntent, version: int) -> AtomicDone:
+    exists = bool(intent.old)
+    return AtomicDone(0, exists, version if exists else 0, intent.old, intent.old_expires_ms)

@@ -1,0 +1,90 @@
+"""The ``default`` for a missing key: a marker (sentinel) keeps its identity, a value is copied.
+
+A copy of a marker would fail the caller's ``is MISSING``. A shared value, such as an empty cart,
+would carry the changes for one key over to the next.
+
+Rules:
+    - What cannot be changed is a marker, and so is an object without attributes.
+    - So is an object that holds only names and flags, unless the bucket would return it as an equal
+      value, as a typed bucket does with its dataclass.
+    - If the function of an update changes such an object after all, the change moves to a copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from copy import deepcopy
+from numbers import Number
+from typing import Any
+
+from dynamokv.api.serializers.value_size import check_repeats
+from dynamokv.api.serializers.values import PLAIN, decode_value, encode_value
+from dynamokv.ports import Serializer
+from dynamokv.util.interrupts import ignoring
+
+
+def changeable(default: Any, serializer: Serializer) -> Any:
+    """A default for a function that may change it: a copy, unless it is a marker."""
+    if type(default) not in PLAIN:
+        with ignoring(Exception):  # an object of the application that cannot be copied
+            check_repeats(default)  # both walks enter a shared tuple for each reference
+            if not _is_marker(default, serializer):
+                return deepcopy(default)
+    return default
+
+
+def unshared(default: Any, serializer: Serializer) -> Any:
+    """A default for one of several results. Each gets its own list, dict or other unhashable
+    value, or a change of one result would show in all."""
+    return default if type(default).__hash__ is not None else changeable(default, serializer)
+
+
+def apply_to_marker(function: Callable[[Any], Any], marker: Any) -> tuple[Any, Any]:
+    """The marker as the function has left it, and the result. The marker itself is restored."""
+    before = _labels(marker)
+    try:
+        outcome = marker, function(marker)
+        return deepcopy(outcome) if before and _labels(marker) != before else outcome
+    finally:
+        if before and _labels(marker) != before:
+            getattr(marker, "__dict__", {}).clear()
+            for name, label in before.items():
+                object.__setattr__(marker, name, label)
+
+
+def _is_marker(default: Any, serializer: Serializer) -> bool:
+    with ignoring(Exception):  # it refers to itself, or has a state of its own making
+        if _is_constant(default):
+            return True
+    if not _labels(default):
+        return False
+    with ignoring(Exception):  # the serializer has no encoding for it
+        return bool(decode_value(encode_value(default, serializer), serializer) != default)
+    return True
+
+
+def _is_constant(value: Any) -> bool:
+    if isinstance(value, (tuple, frozenset)):
+        return all(map(_is_constant, value))
+    if isinstance(value, (Number, Collection)):
+        return isinstance(value, (Number, str, bytes))
+    kind: Any = type(value)
+    if options := getattr(kind, "__dataclass_params__", None):
+        return all(options.frozen and _is_constant(it) for it in _attributes(value).values())
+    return kind.__hash__ is not None and value.__getstate__() is None
+
+
+def _labels(value: Any) -> dict[str, Any]:
+    """The attributes of an object that has a name, and otherwise only text and flags."""
+    found = {} if isinstance(value, (Collection, type)) else _attributes(value)
+    kinds = {type(it) for it in found.values()}
+    is_labelled = str in kinds and kinds <= {str, bool, type(None)} and "" not in found.values()
+    return found if is_labelled else {}
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    state: Any = None
+    with ignoring(Exception):  # the class may compute its attributes
+        state = object.__getstate__(value)
+    in_dict, in_slots = state if type(state) is tuple else (state, {})
+    return {**(in_dict or {}), **in_slots}

@@ -1,0 +1,52 @@
+"""Reads of whole records, for callers that need the dots of the siblings: sets and backups."""
+
+from __future__ import annotations
+
+from itertools import repeat
+
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.errors import ReadFailed
+from dynamokv.wire import messages as m
+
+
+def read_records(
+    session: Access,
+    scope: Scope,
+    names: list[bytes],
+    level: int,
+    *,
+    sealed: bool = False,
+    partly: bool = False,
+) -> Call[dict[bytes, tuple[bytes, bytes]]]:
+    """The record of each name, ``b""`` for none, and if requested the checksum of its context.
+    ``partly``: only those that fit into the first answers, which bounds their size.
+
+    Raises:
+        ReadFailed, Unavailable: not enough owners answered.
+    """
+    found: dict[bytes, tuple[bytes, bytes]] = {}
+    until = scope.clock.monotonic() + scope.budget_ms / 1000
+    while left := [name for name in names if name not in found]:
+        if scope.clock.monotonic() > until:
+            raise ReadFailed(1, 0, (), "timed out reading a batch of records from the ring")
+        groups = session.group(left, [0] * len(left))
+        requests = [
+            m.GetRequest(0, 0, scope.budget_ms, level, sealed, [left[at] for at in group])
+            for group in groups
+        ]
+        for request, reply in zip(requests, (yield requests), strict=True):
+            if type(reply) is m.GetDone:
+                # A large answer has the first records only. Each part has its own timeout.
+                if reply.records:
+                    until = scope.clock.monotonic() + scope.budget_ms / 1000
+                seals = reply.seals or repeat(b"")
+                found.update(
+                    zip(request.names, zip(reply.records, seals, strict=False), strict=False)
+                )
+            elif reply.code != m.FailedCode.REGROUP:
+                raise error_of(reply)
+        if partly and found:
+            break
+    return found

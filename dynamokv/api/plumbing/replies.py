@@ -1,0 +1,104 @@
+"""Converts replies into receipts and exceptions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from dynamokv import errors
+from dynamokv.api.receipts import Receipt
+from dynamokv.api.serializers.key_names import whole_key
+from dynamokv.records.context import NOTHING_SEEN
+from dynamokv.wire import messages as m
+from dynamokv.wire.schema import code_without_answer
+
+_blank: Final = object.__new__
+
+
+def error_of(failed: m.Failed) -> errors.DynamoKVError:
+    error = _error_by_code(failed)
+    error.no_room, error.cause = failed.no_room, failed.cause
+    return error
+
+
+def _error_by_code(failed: m.Failed) -> errors.DynamoKVError:
+    quorum: type[errors.QuorumError]
+    if failed.code == m.FailedCode.OVERLOADED:
+        return errors.Overloaded(failed.detail)
+    if failed.code == m.FailedCode.RATE_LIMITED:
+        return errors.RateLimited(float(failed.detail))
+    if failed.code == m.FailedCode.USAGE:
+        return errors.UsageError(failed.detail)
+    if failed.code == m.FailedCode.UNSUPPORTED:
+        return errors.UpgradeRequired(failed.detail)
+    if failed.code in (m.FailedCode.INDETERMINATE, m.FailedCode.REPEAT):
+        quorum = errors.Indeterminate
+    elif failed.code == m.FailedCode.READ_FAILED:
+        quorum = errors.ReadFailed
+    else:
+        quorum = errors.Unavailable
+    return quorum(failed.needed, failed.got, failed.failed, failed.detail)
+
+
+def lacks_room(error: Exception) -> bool:
+    """Whether a write failed because a member is full. Unlike a queue, that does not pass by
+    itself, so a retry is of no use."""
+    return isinstance(error, errors.DynamoKVError) and error.no_room
+
+
+def is_shed(error: Exception) -> bool:
+    """Whether a request was refused by a full queue, which drains by itself."""
+    return type(error) is errors.Overloaded and not error.no_room
+
+
+def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoKVError:
+    """The exception for requests that may have been carried out, and were not answered."""
+    return error_of(m.Failed(0, code_without_answer(*requests), 1, 0, [], detail))
+
+
+def put_error(code: int, name: bytes = b"", context: bytes = b"") -> errors.UsageError:
+    """The exception for a refused name of a write, which was sent with this context."""
+    if code == m.PutError.SIBLINGS:
+        return errors.TooManySiblings(
+            f"{errors.key_phrase(*whole_key(name))} has too many concurrent values "
+            "(siblings), so nothing was written: read() the key, merge .values, and put() the "
+            "result with the new .context"
+        )
+    if context == NOTHING_SEEN:
+        return errors.UpgradeRequired(
+            "the key's coordinator runs a release without REPLACE_NOTHING, so nothing was written: "
+            "upgrade all members, or pass read(key).context"
+        )
+    return errors.InvalidContext(
+        "the context is damaged, or belongs to another key or ring: pass read(key).context "
+        "unchanged"
+    )
+
+
+def receipt_in(reply: m.PutDone | m.Failed, duration: float, request: m.PutRequest) -> Receipt:
+    """The receipt of a write of one name."""
+    if type(reply) is not m.PutDone:
+        assert type(reply) is m.Failed
+        raise error_of(reply)
+    if reply.errors:
+        raise put_error(reply.errors[0], request.names[0], *request.contexts[:1])
+    return receipt_of(reply, 0, duration)
+
+
+def receipt_of(reply: m.PutDone, position: int, duration: float) -> Receipt:
+    """The receipt of one name of a write."""
+    _, epoch, needed, replicas, sloppy, hinted, contexts, _ = reply
+    # Field by field: a call of the class with keywords takes twice as long, for every put.
+    receipt = _blank(Receipt)
+    receipt.context = contexts[position]
+    receipt.needed = needed
+    receipt.replicas = hex_of(replicas)
+    receipt.sloppy = sloppy
+    receipt.hinted = hex_of(hinted) if hinted else ()
+    receipt.epoch = epoch
+    receipt.duration = duration
+    return receipt
+
+
+def hex_of(ids: list[bytes]) -> tuple[str, ...]:
+    return tuple(map(bytes.hex, ids))

@@ -1,0 +1,125 @@
+"""The session of a blocking handle that opens at its first call, and again in a forked child.
+
+``from_url``, shared members and the adapters make such handles. The session carries a handle's
+calls, but owns no *connection* (a running member or client). It asks its *policy* to ``choose``
+one for each call, which blocks until that is open, and passes the call on. Methods that must not
+open anything test ``opened`` first, or look at the policy's ``current`` connection.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+from weakref import WeakValueDictionary
+
+from dynamokv.api.plumbing.sessions.access import Access, Stoppable
+from dynamokv.api.plumbing.sessions.lifecycle import ConnectionState, Life
+from dynamokv.api.plumbing.sessions.policy import SharingPolicy
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler
+from dynamokv.api.plumbing.sessions.waiters import before_sending
+from dynamokv.errors import ClosedError
+from dynamokv.runtime.latency import Latencies
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.threads.thread import CLOSED, LoopThread
+from dynamokv.util.interrupts import ignoring
+
+T = TypeVar("T")
+
+
+class LazySession(Access):
+    """Passes each call to the connection that its policy chooses."""
+
+    def __init__(self, policy: SharingPolicy) -> None:
+        self.policy, self.turnstile = policy, policy.turnstile
+        self._feeds: WeakValueDictionary[int, Stoppable] = WeakValueDictionary()
+
+    def open_now(self) -> None:
+        self.policy.open_now()
+
+    def open_soon(self) -> ConnectionState:
+        return self.policy.open_soon()
+
+    async def connect(self) -> None:
+        await self.policy.connect()
+
+    def end(self) -> None:
+        """Close the handle, and stop its *feeds*: its watches and subscriptions."""
+        stays_open = self.policy.release()  # for other handles
+        if not stays_open:
+            return  # they have ended with the connection
+        for reference in self._feeds.valuerefs():
+            if (feed := reference()) is not None:
+                feed._stop()
+
+    def tie(self, feed: Stoppable) -> None:
+        """Let ``end`` stop this feed."""
+        self._feeds[id(feed)] = feed  # first, so that either ``end`` or this check sees the other
+        if self.policy.is_closed:
+            feed._stop()
+            raise ClosedError(CLOSED)
+
+    def peek(self) -> tuple[Life, Runtime | None]:
+        return self.policy.peek()
+
+    # --- calls ------------------------------------------------------------------------------------
+
+    @property
+    def opened(self) -> bool:
+        # The usual case is tested here, to save local reads a call.
+        connection = self.policy.current
+        return (connection is not None and connection.lifecycle.has_started) or self.policy.opened
+
+    @property
+    def joining(self) -> ConnectionState | None:
+        return self.policy.choose().joining if self.opened else None
+
+    @property
+    def thread(self) -> LoopThread | None:
+        return self.policy.choose().thread
+
+    @property
+    def connection(self) -> object:
+        return self.policy.choose()
+
+    def running(self) -> Runtime:
+        """The runtime of this process. Raises ``ClosedError``, or the error of the opening."""
+        return self.policy.choose().running()
+
+    def scheduler(self, *, for_view: bool = False) -> Scheduler:
+        return self.policy.choose().scheduler()
+
+    def own_latencies(self) -> Latencies | None:
+        return runtime.latencies if (runtime := self.peek()[1]) else None
+
+    def parts(self) -> dict[type[Any], Any]:
+        with ignoring(ClosedError):
+            return self.policy.choose().parts() if self.opened else {}
+        return {}
+
+    def read_here(self, name: bytes) -> bytes | None:
+        return self.policy.choose().read_here(name)
+
+    def copy_of(self, name: bytes) -> bytes | None:
+        policy = self.policy
+        # ``interim`` is a second policy, which serves until this one has a connection of its own.
+        connection = policy.current or (policy.interim and policy.interim.current)
+        return connection.copy_of(name) if connection else None
+
+    def copy_for_view(self, name: bytes) -> bytes | None:
+        return self.policy.choose().copy_for_view(name) if self.opened else None
+
+    def call_all(self, messages: list[Any]) -> list[Any]:
+        # If ``choose`` finds the handle closed, the error says whether a write may have applied.
+        return before_sending(messages, self.policy.choose).call_all(messages)
+
+    def view(self, function: Callable[..., T], *arguments: Any) -> T:
+        return self.policy.choose().view(function, *arguments)
+
+    def view_join(self, function: Callable[..., T], *arguments: Any) -> T | None:
+        return self.policy.choose().view_join(function, *arguments)
+
+    def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
+        return self.policy.choose().run(function)
+
+    def manage(self, *change: Any, **options: Any) -> dict[str, Any]:
+        return self.policy.choose().manage(*change, **options)

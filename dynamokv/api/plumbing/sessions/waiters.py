@@ -1,0 +1,209 @@
+"""The two waiters: ``block_thread`` and ``suspend_task`` run the requests of one call.
+
+Only a ``RingConnection`` calls them, with its *runtime*: the running member or client, which lives
+on an event loop. Both take the same steps:
+
+1. Answer from the *read table*, the records in local memory that read leases keep current.
+2. Otherwise submit each request on the runtime's loop, with a future for its reply. That returns a
+   *ticket*, the request's number, or 0 if a closed runtime has refused it.
+3. Wait for the futures. If the wait ends early, cancel the requests by their tickets (``forget``),
+   and raise an error that says whether a write may have been applied.
+4. Count the requests as one call, in the latencies and in the log of slow calls.
+
+In a long round of the loop, a task serves the ring before and after (``process/long_rounds.py``).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from asyncio import Future
+from collections.abc import Callable, Iterable
+from contextvars import Context
+from functools import partial
+from itertools import compress
+from typing import Any, TypeVar, cast
+
+from dynamokv.api.plumbing.replies import error_without_answer
+from dynamokv.api.plumbing.sessions.application_loop import ApplicationLoop, LoopStopped
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler
+from dynamokv.api.plumbing.tracing import traced_call
+from dynamokv.errors import ClosedDuringWrite, ClosedError
+from dynamokv.protocol.extensions.leases.replies import READS, reply_from
+from dynamokv.runtime.calls.observer import SLOW_SECONDS
+from dynamokv.runtime.process.direct import DirectRuntime, Unfinished
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.threads.greenlets import is_patched
+from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.real_time import monotonic
+from dynamokv.wire.schema import is_repeated_write, is_write
+
+T = TypeVar("T")
+
+ANSWER_GRACE_SECONDS = 2.0
+"""The loop answers every request by its deadline. A waiting thread allows this much more, and
+then reports that the loop is blocked."""
+
+VIEW_SECONDS = 5.0
+"""The same for status, metrics and ring, which the loop answers at once."""
+
+STUCK = "this process's event loop did not answer: is other code blocking it, or holding the GIL?"
+
+
+def block_thread(
+    runtime: Runtime, messages: list[Any], loop: LoopThread | ApplicationLoop
+) -> list[Any]:
+    """The replies, for a thread other than the one that runs the runtime's ``loop``."""
+    if runtime.table is not None and (local := _local_replies(runtime, messages)) is not None:
+        if is_patched():
+            time.sleep(0)  # under gevent or eventlet, this lets the other greenlets run
+        return local
+    if messages and (call := traced_call.get()):
+        call.note_wait()  # tells the call's tracing span that it was no local hit
+    began, cpu = monotonic(), time.process_time()
+    try:
+        if not isinstance(runtime, DirectRuntime) or len(messages) != 1:
+            return _through_loop(runtime, messages, loop, None)
+        # A client or a worker sends a single request from this thread, which saves waking the loop.
+        # It leaves retries and other hard cases unfinished.
+        reply = runtime.call_directly(messages[0])
+        if isinstance(reply, Unfinished):
+            return _through_loop(runtime, [reply.request], loop, reply)
+        return [reply]
+    finally:
+        if messages:
+            runtime.latencies.add(messages[0], seconds := monotonic() - began)
+            if seconds > SLOW_SECONDS:
+                runtime.observer.note_slow(messages, began, time.process_time() - cpu)
+
+
+def _through_loop(
+    runtime: Runtime,
+    messages: list[Any],
+    loop: LoopThread | ApplicationLoop,
+    unfinished: Unfinished | None,
+) -> list[Any]:
+    """Steps 2 and 3 for a thread. A signal handler may raise anywhere in it."""
+    futures, replies = [ThreadFuture() for _ in messages], []
+
+    def submit() -> None:
+        for message, future in zip(messages, futures, strict=True):
+            future.ticket = runtime.calls.submit(message, future)
+
+    try:
+        if unfinished is None:
+            loop.post(submit)
+        else:
+            loop.post(cast("DirectRuntime", runtime).resume, unfinished, futures[0])
+        for message, future in zip(messages, futures, strict=True):
+            replies.append(loop.wait(future, message.budget_ms / 1000 + ANSWER_GRACE_SECONDS))
+        return replies
+    except BaseException as error:
+        with contextlib.suppress(ClosedError):  # a closed runtime has nothing to forget
+            if isinstance(runtime, DirectRuntime):
+                runtime.note_interrupt(futures)  # or this thread's next call could overtake these
+                loop.post(runtime.forget, futures)
+            else:
+                loop.post(lambda: _forget(runtime, [it.ticket for it in futures]))
+        is_sent = unfinished is not None and unfinished.is_sent
+        _raise_outcome(error, messages, [is_sent or it.ticket for it in futures])
+        raise
+
+
+async def suspend_task(
+    runtime: Runtime, messages: list[Any], bridge: Scheduler | None
+) -> list[Any]:
+    """The replies, for a task. One on the runtime's own loop needs no ``bridge``. For a task of any
+    other loop, the bridge posts work to the runtime's loop, and makes thread-safe futures."""
+    if runtime.table is not None and (local := _local_replies(runtime, messages)) is not None:
+        await asyncio.sleep(0)  # or a task that keeps reading would starve the others
+        if monotonic() > runtime.serve_at:
+            runtime.serve_in_round()
+        return local
+    if (call := traced_call.get()) and messages:
+        call.note_wait()
+    # One container: in a spike, the garbage collector visits those of thousands of waiting calls.
+    tickets: dict[Future[Any], int] = {}
+    if (began := monotonic()) > runtime.serve_at:
+        runtime.serve_in_round()
+    try:
+        if bridge is None:
+            for message in messages:
+                future: Future[Any] = Future(loop=runtime.loop)
+                tickets[future] = Context().run(runtime.calls.submit, message, future)
+            # No timeout: if this loop runs at all, it answers each request by its deadline.
+            replies = [await it for it in tickets] if len(tickets) != 1 else [await future]
+            if monotonic() > runtime.serve_at:
+                runtime.serve_in_round()
+            return replies
+        # No closure or comprehension: its variables would slow the branch above as well.
+        for _ in messages:
+            tickets[bridge.new_future()] = 0
+        futures, replies = [*tickets], []
+        submissions = map(runtime.calls.submit, messages, futures)  # lazy: the loop runs them
+        bridge.post(partial(tickets.update, zip(futures, submissions, strict=True)))
+        for message, future in zip(messages, futures, strict=True):
+            seconds = message.budget_ms / 1000 + ANSWER_GRACE_SECONDS
+            replies.append(await bridge.wait_async(future, seconds))
+        return replies
+    except BaseException as error:
+        if bridge is not None:
+            bridge.post_if_open(partial(_forget, runtime, tickets.values()))
+        elif isinstance(error, GeneratorExit):
+            raise  # from the garbage collector, whose thread may not be the loop's
+        else:
+            Context().run(_forget, runtime, tickets.values())
+        for future in tickets:
+            if not future.cancel() and not future.cancelled():
+                future.exception()  # or asyncio would log it as never retrieved
+        _raise_outcome(error, messages, [*tickets.values()])
+        raise
+    finally:
+        if messages:
+            runtime.latencies.add(messages[0], seconds := monotonic() - began)
+            if seconds > SLOW_SECONDS:
+                runtime.observer.note_slow(messages, began)
+
+
+def before_sending(messages: list[Any], get: Callable[[], T]) -> T:
+    """Call ``get`` for requests that are not submitted yet. If it finds the handle closed, the
+    error says whether an earlier attempt of these requests may have been applied."""
+    try:
+        return get()
+    except ClosedError as error:
+        _raise_outcome(error, messages, [])
+        raise
+
+
+def _local_replies(runtime: Runtime, messages: list[Any]) -> list[Any] | None:
+    """The replies from the read table, if it has all of them. Any thread may call."""
+    table, replies = runtime.table, []
+    for message in messages:
+        if table is None or type(message) not in READS:
+            return None
+        began = monotonic()
+        if (reply := reply_from(table, runtime.state, 0, message)) is None:
+            return None
+        runtime.latencies.reads.add(monotonic() - began)
+        replies.append(reply)
+    return replies
+
+
+def _forget(runtime: Runtime, tickets: Iterable[int]) -> None:
+    for ticket in tickets:
+        runtime.calls.forget(ticket)
+
+
+def _raise_outcome(error: BaseException, messages: list[Any], tickets: list[int]) -> None:
+    """Raise what a closed handle or a timeout means for these requests. Return if the caller should
+    see the error as it is."""
+    if isinstance(error, ClosedError):
+        # Only requests with a ticket were started, but a stopped loop may start the others later.
+        started = messages if isinstance(error, LoopStopped) else compress(messages, tickets)
+        if any(map(is_write, started)) or any(map(is_repeated_write, messages)):
+            raise ClosedDuringWrite(1, 0, (), str(error)) from None
+    elif type(error) is TimeoutError:
+        raise_interrupt(error)  # a signal handler's own TimeoutError stays what it is
+        raise error_without_answer(messages, STUCK) from None

@@ -1,0 +1,203 @@
+"""Per-key queues: the callers of one handle read and then write a key one at a time.
+
+Of many concurrent attempts only one can win, so the others would be wasted. Turns only save that
+work: each write still names the version that it replaces. So a race in this file costs an attempt
+and never an update, and no lock is needed that a signal handler or a fork could find taken.
+
+A call that takes turns yields ``ForTurn``. It leaves its queue in a ``finally``, which ``drivers``
+runs at once after a cancellation or Ctrl-C.
+
+Rules:
+    - A caller may reuse what the previous caller read or wrote, but only if that request was sent
+      after its own call began. Otherwise the value could be stale.
+    - A caller that keeps the others waiting for ``TURN_SECONDS`` loses its turn, and continues
+      concurrently. Its function may be waiting for another caller, or its loop may have stopped.
+    - A forked child has no queues, because it does not inherit the waiting threads.
+    - In a simulated ring, a pause advances virtual time, but the wait for a turn does not.
+      Otherwise the waiting callers would use up the timeout of the caller ahead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+from threading import get_ident
+from typing import Final
+
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.drivers import Wait, settle
+from dynamokv.util import forks, real_time
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.interrupts import ignoring, raise_interrupt
+from dynamokv.util.threads import check_may_wait
+
+TURN_SECONDS: Final = 0.25
+"""Far longer than a write with a quick function takes, and a small part of the default timeout."""
+
+next_number: Final = count().__next__
+"""Numbers the beginnings of calls and requests in this process, in their order."""
+
+
+class Seen(NamedTuple):
+    """What a key held when a request was decided.
+
+    Attributes:
+        number: of the request, taken before it was sent.
+        version, content: 0 and empty if there was no value.
+        seconds: how long the request took.
+        streak: writes in a row since the key was last read.
+    """
+
+    number: int
+    version: int
+    content: bytes
+    seconds: float
+    streak: int
+
+
+class _Queue(list["Turn"]):
+    """The callers of one key. It is the turn of the first."""
+
+    seen: Seen | None = None
+    answers = 0
+
+
+_queues: dict[tuple[object, bytes], _Queue] = {}
+forks.in_child(_queues.clear)
+
+
+class Turn:
+    """The place of one call in the queue of a key.
+
+    Args:
+        session: of the handle. All its bucket objects share their queues.
+        name: the storage name of the key.
+
+    Attributes:
+        wake: set by a caller that waits; any thread calls it when the turn may have come.
+    """
+
+    __slots__ = ("_is_queued", "_key", "_number", "_queue", "thread", "wake")
+
+    def __init__(self, session: object, name: bytes) -> None:
+        self.wake: Callable[[], object] | None = None
+        self.thread = get_ident()
+        self._is_queued = False  # a search of a long queue by each caller would stall them all
+        self._number = next_number()
+        self._key = session, name
+        self._queue = _queues.setdefault(self._key, _Queue())
+
+    def enter(self) -> bool:
+        """Go to the end of the queue. Returns whether it was empty."""
+        self._is_queued = True
+        self._queue.append(self)
+        return len(self._queue) == 1
+
+    @property
+    def ahead(self) -> Turn | None:
+        """The caller whose turn it is; None if this one need not wait."""
+        first = self._queue[:1]
+        return first[0] if first and first[0] is not self and self._is_queued else None
+
+    def wait(self, patience: float, capped: Callable[[float], float]) -> Call[None]:
+        """Wait for the turn. A caller ahead loses its own after ``patience`` seconds. ``capped``
+        shortens the seconds of each wait to a deadline, and raises when that has passed."""
+        while (ahead := self.ahead) is not None:
+            left = patience
+            while self.ahead is ahead and left > 0:
+                seconds = capped(left)
+                yield ForTurn(self, seconds)
+                left -= seconds
+            if self.ahead is ahead:
+                ahead.leave()
+
+    @property
+    def seen(self) -> Seen | None:
+        """What this caller may start from instead of a read."""
+        seen = self._queue.seen
+        return seen if seen is not None and seen.number > self._number else None
+
+    @property
+    def answers(self) -> int:
+        """Grows while the ring serves the callers ahead."""
+        return self._queue.answers
+
+    def pass_on(
+        self, number: int, version: int, content: bytes, seconds: float, streak: int
+    ) -> None:
+        """Leave a ``Seen`` for the callers that wait, if there are any."""
+        if len(self._queue) > 1:
+            self._queue.seen = Seen(number, version, content, seconds, streak)
+            self._queue.answers += 1
+
+    def note_answer(self) -> None:
+        """Let the callers that wait know that the ring has served this one."""
+        self._queue.answers += 1
+
+    def forget(self) -> None:
+        """A write is about to outdate what was seen."""
+        self._queue.seen = None
+
+    def leave(self) -> None:
+        """Leave the queue, and wake the next caller. It may be called again, by any thread."""
+        queue, self._is_queued = self._queue, False
+        try:
+            queue.remove(self)
+        except ValueError as error:
+            raise_interrupt(error)
+        first = queue[:1]
+        if not first:
+            if _queues.get(self._key) is queue:
+                _queues.pop(self._key, None)
+        elif (wake := first[0].wake) is not None:
+            wake()
+
+
+class ForTurn(Wait):
+    """A wait until the turn may have come, for at most ``seconds`` of real time from now."""
+
+    def __init__(self, turn: Turn, seconds: float) -> None:
+        self._turn = turn
+        self._until = real_time.monotonic() + seconds
+
+    def wait(self) -> None:
+        check_may_wait()
+        turn, woken = self._turn, threading.Lock()
+        woken.acquire()
+
+        def wake() -> None:
+            with ignoring(RuntimeError):  # woken already
+                woken.release()
+
+        turn.wake = wake
+        ahead = turn.ahead
+        if ahead is None:
+            return
+        if ahead.thread == turn.thread:
+            # This call comes from that caller's function, or from a signal handler within it.
+            turn.leave()
+        else:
+            woken.acquire(timeout=max(0.0, self._until - real_time.monotonic()))
+
+    async def wait_async(self) -> None:
+        turn, loop = self._turn, asyncio.get_running_loop()
+        woken: asyncio.Future[None] = loop.create_future()
+        end = partial(settle, woken, None)
+
+        def wake() -> None:
+            with ignoring(RuntimeError):  # the loop is closed
+                if threading.get_ident() == turn.thread:
+                    end()
+                else:
+                    loop.call_soon_threadsafe(end)
+
+        turn.wake = wake
+        if turn.ahead is not None:
+            timer = real_time.call_at(loop, loop.time() + self._until - real_time.monotonic(), end)
+            try:
+                await woken
+            finally:
+                timer.cancel()

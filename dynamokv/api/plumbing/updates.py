@@ -1,0 +1,210 @@
+"""``update``, an optimistic read-modify-write, and ``extend``, which delays the expiry of a value.
+
+The write of an update carries the context of its read.
+
+Rules:
+    - The write replaces only the versions that the read has seen. A concurrent write is kept as a
+      sibling.
+    - A write that would exceed the key's ``sibling_cap`` is not applied, and the update is
+      repeated. The refused callers of a handle take turns, or most would be refused again.
+    - So it is with a request that a busy member sheds: these very callers may be its load.
+    - A ``timeout`` covers the wait for that turn. The default timeout begins with the turn, so that
+      there may be any number of callers.
+    - An expiry that is kept is the exact time of the old one. A remaining duration would grow or
+      shrink with clock differences and the run time of the function.
+    - If the old value expires while the function runs, nothing is written. With ``latest``, the
+      write would hide values that were put meanwhile.
+    - Nothing is written for a result that is probably a mistake: ``None`` where there is no value,
+      and ``None`` after the function has changed the value in place.
+    - If the default resolver discards a sibling, a warning is logged, once for each bucket. Options
+      are not stored, so this process may have forgotten the resolver that the others pass. It is
+      no ``warnings.warn``, which a filter can turn into a failed update.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from inspect import iscoroutine
+from math import inf
+from random import Random
+from typing import Any, Final
+
+from dynamokv import errors, limits
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.calls import Call, Key, Level, Scope, Writing
+from dynamokv.api.plumbing.markers import apply_to_marker, changeable
+from dynamokv.api.plumbing.replies import error_of, is_shed
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.turns import TURN_SECONDS, Turn
+from dynamokv.api.receipts import Entry, Receipt
+from dynamokv.api.serializers.key_names import whole_key
+from dynamokv.api.serializers.values import PLAIN, decode_value, encode_value
+from dynamokv.api.siblings.resolvers import latest, log
+from dynamokv.ports import Serializer
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import ignoring, raise_interrupt
+from dynamokv.wire import messages as m
+
+WARNED_BUCKETS_MAX: Final = 4096
+"""Buckets that are remembered as warned of. With more, each may be logged again."""
+
+_warned: Final[dict[object, object]] = {}
+
+
+def update(
+    session: Access,
+    options: Writing,
+    key: Key,
+    change: Callable[[Any], Any],
+    default: Any,
+    renew: bool | None,
+    timeout: Duration | None,
+) -> Call[Receipt]:
+    """The receipt of the write, or of the read when nothing is written."""
+    now, seconds = options.scope.clock.monotonic, options.budget_ms / 1000
+    deadline = inf if timeout is None else now() + seconds
+    outcome = yield from _attempt(options, key, change, default, renew)
+    if isinstance(outcome, Receipt):
+        return outcome
+
+    def capped(wait: float) -> float:
+        if (left := deadline - now()) <= 0:
+            if isinstance(outcome, errors.Overloaded):
+                raise outcome
+            raise errors.Overloaded(
+                f"the key had too many concurrent writers for {seconds:g} s: nothing was "
+                "written. Pass a longer timeout, or spread the writes over several keys"
+            )
+        return min(wait, left)
+
+    turn = Turn(session.connection, options.scope.name(key))
+    try:
+        turn.enter()
+        yield from turn.wait(TURN_SECONDS, capped)
+        deadline = min(deadline, now() + seconds)
+        while True:
+            began = now()
+            outcome = yield from _attempt(options, key, change, default, renew)
+            if isinstance(outcome, Receipt):
+                return outcome
+            longest = limits.QUEUE_SECONDS if is_shed(outcome) else now() - began
+            # Seeded by the clock, so that a run in virtual time can be repeated.
+            yield capped(Random(began).random() * longest)
+    finally:
+        turn.leave()
+
+
+def _attempt(
+    options: Writing, key: Key, change: Callable[[Any], Any], default: Any, renew: bool | None
+) -> Call[Receipt | errors.DynamoKVError]:
+    """One read and one write. A refusal that is worth another attempt is returned."""
+    scope = options.scope._replace(level=options.level, budget_ms=options.budget_ms)
+    try:
+        entry, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
+    except errors.Overloaded as error:
+        if is_shed(error):
+            return error
+        raise
+    found = entry.value if entry.exists else changeable(default, scope.serializer)
+    # Before the function runs, which may change the value in place.
+    discards = (entry.hidden or entry.values[1:]) and _default_discards(scope, entry)
+    before = None if type(found) in PLAIN else encoded(found, scope.serializer)
+    if found is default and type(found) not in PLAIN:
+        found, value = apply_to_marker(change, default)
+    else:
+        value = change(found)
+    if iscoroutine(value):
+        value.close()
+        raise errors.UsageError(
+            "update() does not await its function, so nothing was written. For async code, read() "
+            "the key, compute the new value, and put() it with the .context of that read"
+        )
+    if value is None:
+        if default is None and not entry.exists:
+            return entry.receipt
+        refuse_change_in_place(found, before, scope.serializer)
+    if entry.exists and not (options.ttl_ms if renew is None else renew):
+        if 0 < expires_ms <= scope.clock.wall_ms():
+            return entry.receipt
+        options = options._replace(ttl_ms=0, expires_ms=expires_ms)
+    if discards:
+        _warn_of_discard(scope, key)
+    try:
+        return (yield from calls.put(options, key, value, entry.context))
+    except errors.DynamoKVError as error:
+        if is_shed(error) or isinstance(error, errors.TooManySiblings):
+            return error
+        raise
+
+
+def _default_discards(scope: Scope, entry: Entry) -> bool:
+    """Whether no resolver was chosen, and a live sibling differs from what the default shows."""
+    if scope.chose_resolver or scope.resolver is not latest or not entry.values:
+        return False
+    newest, *older = entry.values
+    return entry.hidden or not all(_are_equal(newest, it, scope.serializer) for it in older)
+
+
+def _are_equal(one: object, other: object, serializer: Serializer) -> bool:
+    with ignoring(Exception):  # arrays have no truth value
+        if one == other:
+            return True
+    # NaN is not equal to itself, nor are two objects of a class without ``__eq__``.
+    return encoded(one, serializer) == encoded(other, serializer)
+
+
+def _warn_of_discard(scope: Scope, key: Key) -> None:
+    if len(_warned) > WARNED_BUCKETS_MAX:
+        _warned.clear()
+    # ``lookups`` tells simulated processes apart. Of several threads, only one sets its mark.
+    mark = object()
+    if _warned.setdefault((scope.lookups, scope.cluster, scope.bucket), mark) is mark:
+        _, bucket, _ = whole_key(scope.name(key))
+        log.warning(
+            "update() discards a concurrent value (a sibling) %s, because the default resolver "
+            "takes only the newest. To keep such values, pass the same resolver in every process, "
+            'as in kv.bucket(name, resolver="union"); to count, use kv.counters(name).incr(). If '
+            'the newest is meant to win, pass resolver="latest". This is logged once for a bucket',
+            f"in the bucket {bucket!r}" if bucket else "of a key without a bucket",
+        )
+
+
+def extend(
+    scope: Scope, key: Key, ttl: Duration, consistency: Level | None, timeout: Duration | None
+) -> Call[bool]:
+    """Whether there is a value, whose expiry is extended."""
+    level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
+    ttl_ms = calls.milliseconds("ttl", ttl)
+    name = scope.name(key)
+    reply = yield from calls.write(scope, [name], m.Touch(0, 0, budget_ms, level, ttl_ms, name))
+    if type(reply) is not m.GetDone:
+        raise error_of(reply)
+    return calls.is_shown(scope, reply.records[0])
+
+
+def refuse_change_in_place(value: object, before: bytes | None, serializer: Serializer) -> None:
+    """Raise ``UsageError`` if a function that returned ``None`` has changed its argument, whose
+    encoding was ``before``."""
+    if before is not None and _has_changed(value, before, serializer):
+        raise errors.UsageError(
+            "the function of update() changed the value in place and returned None, so nothing was "
+            "written. Return the new value, as in update(key, lambda items: [*items, item])"
+        )
+
+
+def encoded(value: object, serializer: Serializer) -> bytes | None:
+    """The encoded value; ``None`` if the serializer fails."""
+    try:
+        return encode_value(value, serializer)
+    except Exception as error:  # an application's serializer, or a default that is never stored
+        raise_interrupt(error)
+        return None
+
+
+def _has_changed(value: object, before: bytes, serializer: Serializer) -> bool:
+    """Whether the value differs from its earlier encoding."""
+    if encoded(value, serializer) == before:
+        return False
+    copy = decode_value(before, serializer)
+    # An encrypting serializer never returns the same bytes twice: compare the values themselves.
+    return encoded(copy, serializer) == before or copy != value

@@ -1,0 +1,1 @@
+"""Serializers: from the application's values to bytes, and back."""

@@ -1,0 +1,1 @@
+"""Transactions: ``kv.transact`` changes several atomic keys, or none of them."""

@@ -1,0 +1,304 @@
+"""Optimistic transactions over atomic keys, with a two-phase commit as in Percolator.
+
+::
+
+    hold primary -> hold others -> check reads -> commit primary -> release others and primary
+
+A held key has an *intent*. That of the first key, the *primary*, decides the outcome.
+
+Rules:
+    - The primary is held first. Otherwise another call would undo an intent that can still commit.
+    - A ``ttl`` begins at its key's hold. So index entries with one are held last. Otherwise an item
+      whose hold is slow would outlive its entries, and queries and unique indexes would miss it.
+    - Keys that were only read are checked after all holds, and any intent fails that check. This
+      prevents write skew. A missing key is held instead, because it could come and go unnoticed.
+    - If the outcome of the commit is unknown, nothing is undone, or half would remain. Earlier
+      errors mean "not applied", and later ones are not raised.
+    - An exception of the function is raised only after its reads are checked. It may have seen a
+      state that never existed. Even a single read is checked, because it may be the guard of
+      what the function has read without the transaction.
+    - Nobody waits while holding, so there is no deadlock. A loser undoes its holds, and backs off.
+    - An attempt that uses one key holds and commits in one write. That needs the level of release
+      0.8, as do intents above 1 MiB. Neither raises the level: both ways give the same results.
+    - Each attempt has its own id, or a late release would end the next attempt.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from random import Random
+from typing import Any, Final, TypeAlias, TypeVar
+
+from dynamokv import errors, limits
+from dynamokv.api.plumbing.atomic_request import ask
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.plumbing.held_keys import HeldKeys, is_held
+from dynamokv.api.transactions.queueing import TransactionTurn
+from dynamokv.api.transactions.workspace import KeyCopy, Workspace
+from dynamokv.protocol.extensions.paxos.holding import TOO_LARGE
+from dynamokv.records.intents import Release, WriteIntent
+from dynamokv.records.keys import CATALOG_BUCKET, INDEX_BUCKET, atomic_name, split_name
+from dynamokv.util import gil
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action
+from dynamokv.wire.messages.causes import Cause
+
+T = TypeVar("T")
+
+PATIENCE_MS: Final = 1000
+PATIENCE_MS_MAX: Final = 4000
+"""For how long others leave an undecided transaction alone. Each abort doubles it, or a distant
+caller might never commit."""
+
+CLEANUP_SECONDS: Final = 1.0
+"""The least time for the commit, and for the releases, even after the deadline."""
+
+_INTENT_OVERHEAD: Final = 96
+_NAME_OVERHEAD: Final = 3
+"""The most bytes that an intent needs beside its names and values, and beside each name."""
+
+_NO_COPY: Final = KeyCopy()
+
+_CATALOGS: Final = atomic_name(CATALOG_BUCKET, b"")
+"""A catalog of indexes is never deleted, so a missing one needs no hold. Repairs would compete for
+that."""
+
+_NO_VERDICT: Final = (errors.QuorumError, errors.Overloaded, errors.HandleError)
+"""Exceptions of the function that say nothing about what it has read."""
+
+Body: TypeAlias = Callable[[Workspace], Call[tuple[Any, Exception | None]]]
+"""The work of an attempt. It returns its result and its exception."""
+
+
+def run_transaction(
+    scope: Scope,
+    budget_ms: int,
+    body: Body,
+    turn: TransactionTurn | None = None,
+    *,
+    is_upgraded: bool = False,
+    until: float | None = None,
+) -> Call[Any]:
+    """Repeat the body until an attempt commits, and return its result. ``until`` is the deadline,
+    if part of the budget is spent; for ``is_upgraded``, see ``Commit.run``."""
+    now, patience_ms, lost = scope.clock.monotonic, PATIENCE_MS, 0
+    until = now() + budget_ms / 1000 if until is None else until
+    keys = HeldKeys(ask, scope, until)
+    while now() < until:
+        space = Workspace(keys)
+        try:
+            result, error = yield from body(space)
+        finally:
+            space.close()
+        if isinstance(error, _NO_VERDICT):
+            raise error
+        if error is not None:
+            space.writes.clear()
+        began, commit = now(), Commit(keys, space, patience_ms)
+        if (yield from commit.run(is_upgraded=is_upgraded)):
+            if error is not None:
+                raise error
+            return result
+        if commit.was_aborted:
+            patience_ms = min(2 * patience_ms, PATIENCE_MS_MAX)
+        keys.until = until
+        longest, lost = max(now() - began, 0.001) * 2 ** min(lost, 3), lost + 1
+        if turn and turn.enter(commit.lost_at):
+            keys.until = until = yield from turn.wait(scope, until)
+            continue
+        yield Random(now()).random() * max(0.0, min(longest, until - now()))
+        # The next attempt may not read these keys, and their holder may be dead.
+        yield from together([keys.wait_for(it, until_free=True) for it in commit.blocked])
+    raise errors.Overloaded(
+        f"the timeout of {budget_ms / 1000:g} s passed before the transaction could commit ({lost} "
+        "attempts lost to other writers): nothing was written through it. Pass a longer timeout, "
+        "or use fewer busy keys. If its function starts threads, let them write through tx"
+    )
+
+
+def run_step(scope: Scope, budget_ms: int, step: Callable[[Workspace], T]) -> Call[T]:
+    """A transaction that is one step of ``Workspace.run``."""
+    return run_transaction(scope, budget_ms, attempt_of(step))
+
+
+def attempt_of(step: Callable[[Workspace], T]) -> Body:
+    """The body of ``run_step``."""
+
+    def body(space: Workspace) -> Call[tuple[T | None, Exception | None]]:
+        result, failure = None, None
+        try:
+            result = yield from space.run(lambda: step(space))
+        except errors.DynamoKVError as error:
+            failure = error
+        if len(space.reads) == 1 and (failure or not space.writes):
+            space.reads.clear()  # a step sees nothing else, so one read needs no check
+        return result, failure
+
+    return body
+
+
+class Commit:
+    """The end of one attempt.
+
+    Attributes:
+        was_aborted: another call has undone its primary, because it took too long.
+        blocked: the keys that another transaction held.
+        lost_at: the first key that it could not hold.
+    """
+
+    def __init__(self, keys: HeldKeys, space: Workspace, patience_ms: int) -> None:
+        self._keys, self._space, self._patience_ms = keys, space, patience_ms
+        self.was_aborted = False
+        self.blocked: list[bytes] = []
+        self.lost_at: bytes | None = None
+        self._maybe_held: list[bytes] = []
+        self._intent_bytes_max = limits.VALUE_BYTES_MAX
+
+    def run(self, *, is_upgraded: bool = False) -> Call[bool]:
+        """Whether the attempt has taken effect. After a conflict, nothing has changed.
+        ``is_upgraded``: the ring is known to have the level of release 0.8."""
+        reads, writes = self._space.reads, self._space.writes
+        self._space.check_size()
+        if len(reads) <= 1 and not writes:
+            return (yield from self._are_unchanged([*reads]))
+        missing = {name for name, found in reads.items() if not found.content}
+        held = writes.keys() | {it for it in missing if not it.startswith(_CATALOGS)}
+        checked = [name for name in reads if name not in held]
+        if not held:
+            return (yield from self._are_unchanged(checked))
+        if is_upgraded:
+            self._intent_bytes_max = limits.INTENT_BYTES_MAX
+            if len(held) == 1 and not checked and not self._space.decisive:
+                return (yield from self._commit_alone(held.pop()))
+        last = {it for it in writes if writes[it].ttl_ms and split_name(it)[0] == INDEX_BUCKET}
+        first, *others = self._in_order(held, last)
+        primary = WriteIntent(gil.urandom(16), first, others, self._patience_ms)
+        if (yield from self._prepare(primary, last, checked)):
+            self._allow_cleanup()
+            version, (_, token) = self._space.versions[first], self._space.decisive or (b"", b"")
+            options = primary.id, version, 0, False, token
+            done = yield from self._keys.send(first, Action.COMMIT, *options)
+            # With another version, the answer is that of a twin with the same request id.
+            if done.applied and (not token or done.version == version):
+                if others:
+                    yield from self._clean_up(self._keys.finish(primary))
+                return True
+            self.was_aborted = True
+        yield from self._undo(primary.id, Release.UNDO_AFTER_CONFLICT)
+        return False
+
+    def _commit_alone(self, name: bytes) -> Call[bool]:
+        """Hold and commit in one write, whose outcome may be unknown. It may wait for another
+        transaction, because it holds nothing."""
+        intent = WriteIntent(gil.urandom(16), name, [], self._patience_ms, is_committed=True)
+        options = self._hold_options(name, intent)
+        done = yield from self._keys.send(name, Action.HOLD, *options, waits=True)
+        if done.applied:
+            self._space.versions[name] = done.version
+        else:
+            self.lost_at = name
+        return done.applied
+
+    def _in_order(self, held: set[bytes], last: set[bytes]) -> list[bytes]:
+        """The keys to hold. The first is the primary, which needs room for the names of all."""
+        reads, writes = self._space.reads, self._space.writes
+        # Rivals then meet at their first hold, at a key that can have a conflict.
+        names = [*sorted(held & reads.keys()), *sorted(held - reads.keys())]
+        names.sort(key=last.__contains__)
+        if self._space.decisive:
+            return sorted(names, key=self._space.decisive[0].__ne__)
+        room = self._intent_bytes_max - sum(map(len, names)) - _NAME_OVERHEAD * len(names)
+        for at, name in enumerate(names):
+            old, new = reads.get(name, _NO_COPY), writes.get(name, _NO_COPY)
+            if len(old.content) + len(new.content) + len(name) + _INTENT_OVERHEAD <= room:
+                return [names.pop(at), *names]
+        return names
+
+    def _prepare(self, primary: WriteIntent, last: set[bytes], checked: list[bytes]) -> Call[bool]:
+        """The first phase: whether all keys are held or unchanged."""
+        first = self._hold(primary.primary, *self._hold_options(primary.primary, primary))
+        others: list[Call[bool]] = []
+        entries: list[Call[bool]] = []
+        for name in primary.others:
+            hold = self._hold(name, *self._hold_options(name, primary))
+            (entries if name in last else others).append(hold)
+        try:
+            return (
+                (yield from first)
+                and all((yield from together(others)))
+                and (not entries or all((yield from together(entries))))
+                and (yield from self._are_unchanged(checked))
+            )
+        except errors.DynamoKVError as error:
+            yield from self._undo(primary.id, Release.UNDO)
+            raise _not_applied(error) from None
+
+    def _hold_options(self, name: bytes, primary: WriteIntent) -> tuple[bytes, int, int]:
+        """The content, the expected version and the ttl of a hold. Raises ``ValueTooLarge``."""
+        read = self._space.reads.get(name)
+        before = read or KeyCopy(ANY_VERSION)
+        after = self._space.writes.get(name, before)
+        content = WriteIntent(
+            primary.id,
+            primary.primary,
+            primary.others if name == primary.primary else [],
+            primary.patience_ms,
+            new=None if after.version == before.version else after.content,
+            new_expires_ms=after.expires_ms,
+            old_expires_ms=before.expires_ms,
+            is_committed=primary.is_committed,
+            catalog_version=self._space.catalog_versions.get(split_name(name)[0], 0),
+        ).encode()
+        if len(content) + len(before.content) > self._intent_bytes_max:
+            raise errors.ValueTooLarge(TOO_LARGE)
+        return content, before.version, after.ttl_ms
+
+    def _hold(self, name: bytes, *options: Any) -> Call[bool]:
+        self._maybe_held.append(name)
+        try:
+            done = yield from self._keys.send(name, Action.HOLD, *options)
+        except errors.DynamoKVError as error:
+            if not is_held(error):
+                raise
+            self.blocked.append(name)
+        else:
+            if done.applied:
+                self._space.versions[name] = done.version
+                return True
+        self._maybe_held.remove(name)
+        self.lost_at = self.lost_at or name
+        return False
+
+    def _are_unchanged(self, names: list[bytes]) -> Call[bool]:
+        try:
+            found = yield from together([self._keys.send(it, Action.READ) for it in names])
+        except errors.Overloaded as error:
+            if not is_held(error):
+                raise
+            return False
+        return [*map(KeyCopy.found_by, found)] == [self._space.reads[it] for it in names]
+
+    def _undo(self, id: bytes, how: Release) -> Call[None]:
+        releases = [self._keys.release(name, id, how) for name in self._maybe_held]
+        return self._clean_up(together(releases))
+
+    def _clean_up(self, releases: Call[Any]) -> Call[None]:
+        """What fails here is left to the next call of each key."""
+        self._allow_cleanup()
+        with suppress(errors.DynamoKVError):
+            yield from releases
+
+    def _allow_cleanup(self) -> None:
+        self._keys.until = max(self._keys.until, self._keys.now() + CLEANUP_SECONDS)
+
+
+def _not_applied(error: errors.DynamoKVError) -> errors.DynamoKVError:
+    """The error of a transaction whose first phase has failed. A hold alone changes nothing."""
+    if error.cause & Cause.TOO_LARGE:  # only its member knows the old value of an unread key
+        return errors.ValueTooLarge(TOO_LARGE)
+    if isinstance(error, errors.Indeterminate):
+        certain = errors.Unavailable(*error.args)
+        certain.no_room = error.no_room
+        return certain
+    return error

@@ -1,0 +1,87 @@
+"""Refuses the writes by which a transaction's function would make its own attempt lose.
+
+An *outside write* is one that the function makes without ``tx``, or in a nested transaction. If it
+changes a key that the attempt has read, the attempt loses. The function would then run again, and
+repeat that write until the timeout.
+
+Rules:
+    - Such a write raises before it is sent. One that would change nothing passes, and so does one
+      with a ``request`` id, which is applied only once.
+    - Through another handle of the ring, it raises only if an earlier attempt has made it too.
+      Tests cause a conflict in this way.
+    - The function is known by a context variable. So its tasks count, and a pool's threads do not.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeVar
+
+from dynamokv import errors
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.drivers import call_guard
+from dynamokv.api.plumbing.key_errors import describe_key
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.transactions.workspace import Workspace
+from dynamokv.wire.messages.atomic import NO_TOKEN, AtomicRequest, date_of
+
+T = TypeVar("T")
+
+
+class OutsideWrites:
+    """The ``call_guard`` of one transaction.
+
+    Attributes:
+        outer: the guard of the transaction whose running function has begun this one.
+        space: of the attempt whose function is running, if one is.
+    """
+
+    def __init__(self, session: Access) -> None:
+        outer = call_guard.get()
+        self._session = session
+        self.outer = outer if isinstance(outer, OutsideWrites) and outer.space else None
+        self.space: Workspace | None = None
+        self._first_made_by: dict[bytes, Workspace] = {}
+
+    def __call__(self, session: Access, call: Call[T]) -> Call[T]:
+        """The same call. A refusal is raised within it, so that it undoes its holds."""
+        if self.outer is not None:
+            call = self.outer(session, call)
+        try:
+            step = next(call)
+            while True:
+                try:
+                    for request in step if type(step) is list else (step,):
+                        if type(request) is AtomicRequest and request.action:
+                            self._check(session, request)
+                    reply: Any = yield step
+                except errors.UsageError as refusal:
+                    step = call.throw(refusal)
+                else:
+                    step = call.send(reply)
+        except StopIteration as done:
+            result: T = done.value
+            return result
+        finally:
+            call.close()
+
+    def _check(self, session: Access, request: AtomicRequest) -> None:
+        space, name = self.space, request.names[0]
+        is_named = request.token != NO_TOKEN and date_of(request.token) is None
+        if space is None or request.again or is_named or not space.is_outdated_by(request):
+            return
+        if session.connection is not self._session.connection and (
+            _ring_of(session) != _ring_of(self._session)
+            or self._first_made_by.setdefault(name, space) is space
+        ):
+            return
+        key = describe_key(name) if name in space.named else "a key to check a unique index"
+        raise errors.UsageError(
+            f"a transaction has read {key}, and its function writes that key without tx, or in a "
+            "nested transact(). The transaction would lose to that write, so it was not made: use "
+            "tx[bucket], and pass tx to the function's helpers"
+        )
+
+
+def _ring_of(session: Access) -> bytes | None:
+    topology = session.running().state.ring.topology
+    return None if topology is None else topology.cluster_id

@@ -1,0 +1,201 @@
+"""``tx[bucket]``: an atomic bucket whose requests are answered by the workspace of one attempt.
+
+Rule: a function that returns must have seen the outcome of each of its writes, and of each key of
+its batches. Otherwise the rest would commit without them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial, wraps
+from typing import Any, Final, NoReturn, cast
+
+from dynamokv import errors
+from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
+from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
+from dynamokv.api.batches.failed_batches import FailedBatch, unchecked_error
+from dynamokv.api.generics import V
+from dynamokv.api.indexes.index_upkeep import REFUSALS, IndexUpkeep
+from dynamokv.api.plumbing import drivers
+from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES
+from dynamokv.api.plumbing.calls import ITEM, Call, Key, Scope
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.sessions.turnstile import Turnstile
+from dynamokv.api.plumbing.sessions.view import for_tasks, for_threads
+from dynamokv.api.transactions.workspace import KeyCopy, Workspace
+from dynamokv.wire.messages.atomic import AtomicDone, AtomicRequest
+
+_RESERVED: Final = "dynamokv."
+
+_WRITES: Final = (
+    *("put", "delete", "add", "compare_and_set", "pop", "incr", "decr"),
+    *("expire", "touch", "update", "batch_put", "batch_delete"),
+)
+
+
+class PrivateSession(Access):
+    """The session of one attempt's buckets. It has no local reads, listings or feeds.
+
+    Attributes:
+        writes: the coroutines of its awaited writes, and a None for each blocking one under way.
+        changes: each new state that its function has given a key, with the settings of its bucket.
+    """
+
+    opened, turnstile = True, Turnstile()
+
+    def __init__(self, store: BaseStore, space: Workspace) -> None:
+        self._store, self._space = store, space
+        self._failed_batches: list[FailedBatch[Any]] = []
+        self.writes: list[Any] = []
+        self.changes: list[tuple[Scope, bytes, KeyCopy]] = []
+
+    def bucket_for(self, bucket: object, kinds: tuple[type[Any], type[Any]]) -> Any:
+        """``tx[bucket]``, as one of these two classes: the plain, or the ordered one."""
+        if not isinstance(bucket, (AtomicBucket, AsyncAtomicBucket)):
+            raise errors.UsageError(
+                f"a transaction takes buckets of kv.atomic(name), not {errors.repr_of(bucket):.60}"
+                ": only atomic keys can change together"
+            )
+        store, scope = self._store, bucket._scope
+        if bucket._session is not self:
+            if bucket._session.connection is not store._session.connection:
+                raise errors.UsageError(
+                    "the bucket belongs to another member, client or transaction: get it from the "
+                    "object whose transact() you call"
+                )
+            if scope.bucket.startswith(_RESERVED):
+                raise errors.UsageError(
+                    f"names that begin with {_RESERVED!r} are reserved: use a bucket of another "
+                    "name"
+                )
+            answer = partial(self._answer, scope)
+            scope = scope._replace(intercept=answer, failed_batches=self._failed_batches)
+        return kinds[scope.kind is ITEM](store._run, scope, self, store._session)
+
+    def unseen_failure(self, *, has_raised: bool) -> Exception | None:
+        """What has to stop the commit, once the function has ended."""
+        if failures := [*filter(None, map(unchecked_error, self._failed_batches))]:
+            return failures[0]
+        if has_raised or not [it for it in self.writes[:] if it is None or it.cr_frame]:
+            return None
+        return errors.UsageError(
+            "the transaction's function has returned before one of its writes had ended, so "
+            "nothing was written: await each call of tx[bucket], and wait for tasks and threads"
+        )
+
+    def _answer(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:
+        """``Scope.intercept``."""
+        if request.action and (scope.indexes or scope.catalogs):
+            return self._answer_with_indexes(scope, request)
+        return self._space.run(partial(self._step, scope, request, None))
+
+    def _answer_with_indexes(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:
+        upkeep, until = IndexUpkeep(scope), scope.clock.monotonic() + request.budget_ms / 1000
+        yield from upkeep.refresh() if upkeep.is_due() else ()
+        while True:
+            try:
+                return (yield from self._space.run(partial(self._step, scope, request, upkeep)))
+            except REFUSALS:
+                if not (yield from upkeep.has_changed(until)):
+                    raise
+
+    def _step(self, scope: Scope, request: AtomicRequest, upkeep: IndexUpkeep | None) -> AtomicDone:
+        space, name = self._space, request.names[0]
+        done, after = space.decide(request)
+        if after is not None:
+            if upkeep is not None:
+                upkeep.write(space, name, after)
+            else:
+                space.writes[name] = after
+                space.catalog_versions[name[1 : name[0] - TO_PREFIX_BYTES]] = 0
+            self.changes += [(scope, name, after)]
+        return done
+
+    def _refuse(self, *arguments: object, **options: object) -> NoReturn:
+        raise errors.UsageError(
+            "a transaction reads and writes single keys: list, query or watch without tx, and pass "
+            "it the keys"
+        )
+
+    running = scheduler = call_all = admit_thread = _refuse
+
+
+class _Private:
+    """What the four classes share.
+
+    Args:
+        carrier: the session that takes its reads to the ring.
+    """
+
+    _run: Any
+    _scope: Scope
+    _session: Any
+
+    def __init__(self, run: Any, scope: Scope, session: PrivateSession, carrier: Access) -> None:
+        self._run, self._scope, self._session, self._carrier = run, scope, session, carrier
+
+    def _ordered(self, kind: type[Any], partition_key: Key) -> Any:
+        return kind(self._run, self._scope.ordered(partition_key), self._session, self._carrier)
+
+    def _twin(self, kinds: tuple[type[Any], type[Any]], run: Any, view: Access) -> Any:
+        return kinds[self._scope.kind is ITEM](partial(run, view), self._scope, self._session, view)
+
+
+class _PrivateBucket(_Private, AtomicBucket[V]):
+    @property
+    def asyncio(self) -> AsyncAtomicBucket[V]:
+        twin = self._twin(AWAITED, drivers.run_async, for_tasks(self._carrier))
+        return cast("AsyncAtomicBucket[V]", twin)
+
+    def ordered(self, partition_key: Key) -> OrderedAtomicBucket[V]:
+        return cast("OrderedAtomicBucket[V]", self._ordered(_PrivateItems, partition_key))
+
+
+class _AsyncPrivateBucket(_Private, AsyncAtomicBucket[V]):
+    @property
+    def blocking(self) -> AtomicBucket[V]:
+        twin = self._twin(BLOCKING, drivers.run, for_threads(self._carrier))
+        return cast("AtomicBucket[V]", twin)
+
+    def ordered(self, partition_key: Key) -> AsyncOrderedAtomicBucket[V]:
+        return cast("AsyncOrderedAtomicBucket[V]", self._ordered(_AsyncPrivateItems, partition_key))
+
+
+class _PrivateItems(_PrivateBucket[V], OrderedAtomicBucket[V]):  # type: ignore[misc]
+    pass
+
+
+class _AsyncPrivateItems(_AsyncPrivateBucket[V], AsyncOrderedAtomicBucket[V]):  # type: ignore[misc]
+    pass
+
+
+BLOCKING: Final = _PrivateBucket, _PrivateItems
+AWAITED: Final = _AsyncPrivateBucket, _AsyncPrivateItems
+
+
+def _blocking_write(name: str) -> Callable[..., Any]:
+    @wraps(getattr(AtomicBucket, name))
+    def write(self: Any, *arguments: Any, **options: Any) -> Any:
+        self._session.writes.append(None)
+        try:
+            return getattr(AtomicBucket, name)(self, *arguments, **options)
+        finally:
+            self._session.writes.remove(None)
+
+    return write
+
+
+def _awaited_write(name: str) -> Callable[..., Any]:
+    @wraps(getattr(AsyncAtomicBucket, name))
+    def write(self: Any, *arguments: Any, **options: Any) -> Any:
+        coroutine = getattr(AsyncAtomicBucket, name)(self, *arguments, **options)
+        self._session.writes.append(coroutine)
+        return coroutine
+
+    return write
+
+
+for _name in _WRITES:
+    setattr(_PrivateBucket, _name, _blocking_write(_name))
+    setattr(_AsyncPrivateBucket, _name, _awaited_write(_name))

@@ -1,0 +1,77 @@
+"""Per-key queues for the transactions of one handle (see ``turns``).
+
+Rules:
+    - A transaction queues at the first key at which it loses. Otherwise a hundred callers would
+      spend their timeouts on attempts of which only one can win.
+    - As in ``update``, the default timeout begins again while the callers ahead are served.
+    - The queues are not those of ``update``, which keeps its turn while it writes an indexed item.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Self
+
+from dynamokv import errors
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.turns import Turn
+from dynamokv.util.durations import Duration
+
+TURN_SECONDS_MAX: Final = 2.0
+"""The caller ahead loses its turn after this time, in which it can outlast a dead holder and
+commit, or after half of a waiting caller's time."""
+
+
+class TransactionTurn:
+    """The place of a transaction in at most one queue, until the end of a ``with`` block.
+
+    Attributes:
+        timeout: as its caller gave it.
+    """
+
+    def __init__(self, scope: Scope, timeout: Duration | None = None) -> None:
+        self._handle, self.timeout = scope.pending, timeout
+        self._turn: Turn | None = None
+
+    def enter(self, name: bytes | None) -> bool:
+        """Join a queue, unless that is done. Returns whether it has joined behind other callers."""
+        if self._turn is not None or name is None:
+            return False
+        self._turn = Turn(self._handle, name)
+        return not self._turn.enter()
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether it has to ``wait``."""
+        return self._turn is not None and self._turn.ahead is not None
+
+    def wait(self, scope: Scope, until: float) -> Call[float]:
+        """Wait for the turn, and return the new deadline. Raises ``Overloaded``."""
+        assert self._turn is not None
+        turn, answers, now = self._turn, self._turn.answers, scope.clock.monotonic
+
+        def left() -> float:
+            nonlocal answers, until
+            if self.timeout is None and answers != turn.answers:
+                answers, until = turn.answers, now() + scope.budget_ms / 1000
+            if (seconds := until - now()) <= 0:
+                raise errors.Overloaded(
+                    "the timeout passed behind this process's other writes of the same key: "
+                    "nothing was written. Pass a longer timeout, or make fewer calls at once"
+                )
+            return seconds
+
+        yield from turn.wait(min(TURN_SECONDS_MAX, left() / 2), lambda it: min(it, left()))
+        return now() + left()
+
+    def leave(self, *, is_served: bool = False) -> None:
+        """Leave its queue. If it ``is_served``, the callers behind it get more time."""
+        if self._turn is not None:
+            if is_served:
+                self._turn.note_answer()
+            self._turn.leave()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        self.leave(is_served=error_type is None)

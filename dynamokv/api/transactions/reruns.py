@@ -1,0 +1,319 @@
+"""Gives each attempt of a transaction the iterators and files that the first one had.
+
+A function that runs again on a used-up iterator would commit half of its work. Other code may share
+such a source, whose state does not say who has used it. So the function gets a proxy, the
+*stand-in*, and only the calls of that are undone.
+
+Rules:
+    - An iterator that is passed is replayed. One of the closure is not: it may count the attempts.
+    - A file is rewound only if nobody else has moved it since the function's first call. Its other
+      readers would get their lines twice.
+    - What cannot be undone ends the transaction.
+    - ``self``, attributes and items are not searched. A guess about them refuses safe functions,
+      and only at a conflict.
+"""
+
+from __future__ import annotations
+
+import re
+from asyncio import sleep
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Hashable, Iterator
+from contextlib import contextmanager, suppress
+from dis import get_instructions
+from functools import cached_property, lru_cache, partial
+from inspect import iscoroutine
+from io import IOBase, TextIOWrapper
+from types import (
+    AsyncGeneratorType,
+    BuiltinMethodType,
+    CellType,
+    FunctionType,
+    GeneratorType,
+    MethodType,
+    MethodWrapperType,
+)
+from typing import Any, Final, cast
+
+from dynamokv.api.listings.iterators import AsyncPagedIterator, PagedIterator
+from dynamokv.errors import UsageError
+
+_GENERATORS: Final = (GeneratorType, AsyncGeneratorType, PagedIterator, AsyncPagedIterator)
+_METHODS: Final = (MethodType, BuiltinMethodType, MethodWrapperType, FunctionType, partial)
+
+_QUESTIONS: Final = re.compile("__(len|bool|eq|hash|repr|str|setattr|setitem)__")
+_USES: Final = re.compile("__(a?(iter|next|enter|exit)|getitem|contains|call|await)__")
+"""A stand-in passes on these special methods. Only the latter go through its ``_Lender``."""
+
+_HARMLESS: Final = re.compile("tell|write|flush|getvalue|a?send|isatty|.*able$|__a?enter")
+"""The methods that take nothing from a source."""
+
+
+class Rerunnable:
+    """A function with its arguments.
+
+    Attributes:
+        fn, arguments: what each attempt calls.
+    """
+
+    def __init__(self, fn: Callable[..., Any], arguments: tuple[Any, ...]) -> None:
+        self._sources: dict[int, _Lender] = {}
+        self._loans = 0
+        self.fn, *self.arguments = map(self._passed, (fn, *arguments))
+
+    def restore(self) -> None:
+        """Prepare the next attempt. Raises ``UsageError`` if a source is used up."""
+        for source in self._sources.values():
+            source._rewind()
+
+    def _passed(self, thing: Any) -> Any:
+        """What stands for the function, or for an argument."""
+        kind, loans = type(thing), self._loans
+        if kind in (str, bytes) or hasattr(kind, "__neg__"):
+            return thing  # a scalar; or a proxy or mock, whose class has all special methods
+        kept = thing
+        if kind is FunctionType:
+            kept = self._copy(thing)
+        elif kind is MethodType:
+            kept = MethodType(self._passed(thing.__func__), thing.__self__)
+        elif kind is partial:
+            keywords = {name: self._passed(it) for name, it in thing.keywords.items()}
+            kept = partial(self._passed(thing.func), *map(self._passed, thing.args), **keywords)
+        elif (file := _file_in(thing)) is not None:
+            if _ask(file, "readable"):
+                kept = self._lend(thing, file, _LentFile)
+        elif issubclass(kind, (Iterator, AsyncIterator)) and not _is_idle_cursor(thing):
+            kept = self._lend(thing, thing, _Replay)
+        return kept if self._loans > loans else thing
+
+    def _copy(self, fn: Any) -> Any:
+        """The function with stand-ins. Its own cells belong to other code too."""
+        cells, wrapped = [*(fn.__closure__ or ())], getattr(fn, "__wrapped__", None)
+        for at, cell in enumerate(cells):
+            with suppress(ValueError):  # the cell is empty
+                value = cell.cell_contents
+                kept = self._passed(value) if value is wrapped else self._variable(value)
+                if kept is not value and not _assigns(fn, fn.__code__.co_freevars[at]):
+                    cells[at] = CellType(kept)
+        defaults = (*map(self._variable, fn.__defaults__ or ()),)
+        keywords = {name: self._variable(it) for name, it in (fn.__kwdefaults__ or {}).items()}
+        copy = FunctionType(fn.__code__, fn.__globals__, fn.__name__, defaults, (*cells,))
+        copy.__kwdefaults__, copy.__dict__ = keywords, fn.__dict__
+        return copy
+
+    def _variable(self, thing: Any) -> Any:
+        kind = type(thing)
+        if kind in _GENERATORS and not _has_ended(thing):
+            return self._lend(thing, thing, _Generator)
+        if issubclass(kind, IOBase) and _ask(thing, "seekable") and not _ask(thing, "writable"):
+            return self._lend(thing, thing, _LentFile)
+        return thing
+
+    def _lend(self, thing: Any, origin: Any, kind: type[_Lender]) -> Any:
+        self._loans += 1
+        return self._sources.setdefault(id(origin), kind(origin)).lend(thing)
+
+
+def _assigns(fn: FunctionType, name: str) -> bool:
+    return any(it.opname == "STORE_DEREF" and it.argval == name for it in get_instructions(fn))
+
+
+def _is_idle_cursor(thing: Any) -> bool:
+    return hasattr(thing, "execute") and not getattr(thing, "description", True)
+
+
+def _has_ended(thing: Any) -> bool:
+    generator = getattr(thing, "pages", thing)
+    return not getattr(generator, "gi_frame", getattr(generator, "ag_frame", None))
+
+
+def _file_in(thing: Any) -> Any:
+    """The file that it is, or that it wraps as uploads and named temporary files do; or None."""
+    if issubclass(kind := type(thing), IOBase):
+        return thing
+    if hasattr(kind, "read") or hasattr(kind, "__getattr__"):
+        with suppress(Exception):  # it wraps nothing, or its __dict__ is a property
+            file = _file_in(vars(thing)["file" if "file" in vars(thing) else "stream"])
+            return file if _ask(file, "seekable") else None
+    return None
+
+
+def _ask(file: Any, method: str) -> Any:
+    """None if the file is closed, or cannot say."""
+    try:
+        return getattr(file, method)()
+    except (OSError, ValueError):
+        return None
+
+
+@lru_cache
+def _stand_in_class(kind: Any) -> type:
+    """Its objects hold a target, and the ``_Lender`` that calls the target's methods."""
+
+    def get(self: object, name: str) -> Any:
+        target, source = object.__getattribute__(self, "lent")
+        value = getattr(target, name)
+        if not issubclass(type(value), _METHODS) or _QUESTIONS.match(name):
+            return source.lend_part(value)
+        return partial(source.call, target, name)
+
+    def special(name: str) -> Callable[..., Any]:
+        return lambda self, *arguments, **keywords: get(self, name)(*arguments, **keywords)
+
+    names = [it for it in dir(kind) if _QUESTIONS.match(it) or _USES.match(it)]
+    methods = {name: special(name) for name in names if getattr(kind, name)}
+    stand_in = type(kind.__name__, (), {**methods, "__getattribute__": get, "__getattr__": get})
+    return IOBase.register(stand_in) if issubclass(kind, IOBase) else stand_in
+
+
+class _Lender:
+    """An iterator or a file, and the names of the methods that this attempt has called."""
+
+    def __init__(self, origin: Any) -> None:
+        self._origin = origin
+        self._lent: dict[int, Any] = {}
+        self._calls: dict[str, None] = {}
+
+    def lend(self, target: Any) -> Any:
+        """The stand-in for it, or for another object by which it can be read."""
+        stand_in = _stand_in_class(cast(Hashable, type(target)))()
+        object.__setattr__(stand_in, "lent", (target, self))
+        return self._lent.setdefault(id(target), stand_in)
+
+    def lend_part(self, value: Any) -> Any:
+        """An attribute or a result; a stand-in if it is such as the stream of an upload."""
+        is_part = id(value) in self._lent or _file_in(value) is not None
+        return self.lend(value) if is_part else value
+
+    def call(self, target: Any, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+        """Call a method for the function."""
+        self._calls[name] = None
+        return self.lend_part(getattr(target, name)(*arguments, **keywords))
+
+    def _rewind(self) -> None:
+        """Refuse, unless the function has taken nothing, or has begun by choosing its place."""
+        calls, self._calls = [*self._calls], {}
+        if not all(map(_HARMLESS.match, calls)) and calls[0] not in ("seek", "execute"):
+            raise UsageError(
+                "the transaction has to run again after a conflict, but its lost attempt has used "
+                f"up items of a {type(self._origin).__name__} that cannot begin again, or that "
+                "others read too, so nothing was written: read them before transact(), and pass "
+                "a list"
+            )
+
+
+class _Generator(_Lender):
+    """A generator of the closure, which may be a pool of ids until it ends."""
+
+    def _rewind(self) -> None:
+        if _has_ended(self._origin):
+            super()._rewind()
+
+
+class _Replay(_Lender):
+    """An iterator, whose items and errors are remembered."""
+
+    def __init__(self, origin: Any) -> None:
+        super().__init__(origin)
+        self._outcomes: list[tuple[Any, Exception | None]] = []
+        self._again: deque[tuple[Any, Exception | None]] = deque()
+
+    def call(self, target: Any, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+        """``_Lender.call``. A generator stays open: the next attempt may need more of it."""
+        if name in ("__iter__", "__aiter__"):
+            return self.lend(target)
+        if name in ("close", "aclose") and not hasattr(target, "__enter__"):
+            return None if name == "close" else sleep(0)
+        if name == "__anext__":
+            return self._next_async(target)
+        if name != "__next__":
+            return super().call(target, name, *arguments, **keywords)
+        for item in self._repeated():
+            return item
+        with self._remembering_errors():
+            self._outcomes.append((item := next(target), None))
+        return item
+
+    async def _next_async(self, target: Any) -> Any:
+        for item in self._repeated():
+            return item
+        with self._remembering_errors():
+            self._outcomes.append((item := await anext(target), None))
+        return item
+
+    def _repeated(self) -> list[Any]:
+        """The next remembered item, if one is left."""
+        try:
+            item, error = self._again.popleft()
+        except IndexError:
+            return []
+        if error is not None:
+            raise error
+        return [item]
+
+    @contextmanager
+    def _remembering_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            self._outcomes.append((None, error))
+            raise
+        except BaseException:  # a cancellation is thrown into the generator, and ends it
+            self._calls["throw"] = None
+            raise
+
+    def _rewind(self) -> None:
+        if {"seek", "execute"} & self._calls.keys():
+            self._outcomes = []
+        self._again = deque(self._outcomes)
+        _Lender._rewind(self)
+
+
+class _LentFile(_Replay):
+    """A file. A pipe, or a text file in the middle of an iteration, is only an iterator.
+
+    Its position is not asked before the function uses it: ``tell`` is not thread-safe.
+    """
+
+    _start = _end = None
+
+    def call(self, target: Any, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+        """``_Lender.call``. Text is iterated by ``readline``, since ``next`` disables ``tell``."""
+        if not self._can_tell:
+            return super().call(target, name, *arguments, **keywords)
+        if name == "__iter__" and type(target).__name__ == "_TemporaryFileWrapper":
+            return self.lend(target.file)
+        if name == "__next__" and isinstance(target, TextIOWrapper):
+            return next(iter(partial(self.call, target, "readline"), ""))
+        with self._following():
+            result = _Lender.call(self, target, name, *arguments, **keywords)
+        if type(result) is GeneratorType:  # such as the chunks of an upload
+            return self.lend(result)
+        return self._awaited(result) if iscoroutine(result) else result
+
+    async def _awaited(self, call: Any) -> Any:
+        with self._following():
+            return await call
+
+    @cached_property
+    def _can_tell(self) -> bool:
+        return bool(_ask(self._origin, "seekable")) and _ask(self._origin, "tell") is not None
+
+    @contextmanager
+    def _following(self) -> Iterator[None]:
+        if not self._calls:
+            self._start = _ask(self._origin, "tell")
+        elif _ask(self._origin, "tell") != self._end:  # others have moved it
+            self._start = None
+        try:
+            yield
+        finally:
+            self._end = _ask(self._origin, "tell")
+
+    def _rewind(self) -> None:
+        start, end = self._start, self._end
+        if self._calls and None not in (start, end) and end == _ask(self._origin, "tell"):
+            self._calls = {}
+            if start != end:
+                self._origin.seek(start)
+        super()._rewind()

@@ -1,0 +1,201 @@
+"""``kv.transact``: runs the application's function, once for each attempt.
+
+Its neighbours keep ordinary ways of writing that function from losing data: ``private_buckets``
+notices failures that it has not seen, ``reruns`` restores its arguments, and ``outside_writes``
+refuses the writes by which it would conflict with itself.
+
+If the fence of a bucket refuses the commit, the handle learns of the bucket's stored indexes. The
+next attempt then repeats the writes of the function with their entries, but not the function: it
+has lost no conflict, and its arguments may be used up. It runs again only if an index refuses one
+of these writes, because it may catch that error.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextvars import Token
+from functools import partial
+from inspect import isasyncgen, isawaitable, iscoroutine, isgenerator, unwrap
+from typing import Any, TypeAlias, TypeVar
+
+from dynamokv import errors
+from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
+from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.indexes.index_upkeep import REFUSALS, IndexUpkeep
+from dynamokv.api.plumbing.atomic_request import FenceRefusal
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.drivers import Wait, call_guard
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.ring_level import has_release_0_8, require_transactions
+from dynamokv.api.transactions.commit import run_transaction
+from dynamokv.api.transactions.outside_writes import OutsideWrites
+from dynamokv.api.transactions.private_buckets import AWAITED, BLOCKING, PrivateSession
+from dynamokv.api.transactions.queueing import TransactionTurn
+from dynamokv.api.transactions.reruns import Rerunnable
+from dynamokv.api.transactions.workspace import Workspace
+from dynamokv.records.keys import split_name
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import warn_once
+
+T = TypeVar("T")
+
+_Outcome: TypeAlias = tuple[Any, Exception | None]
+
+
+class Transaction:
+    """What the function of ``kv.transact`` gets. ``tx[bucket]`` is an atomic bucket whose reads and
+    writes belong to the transaction. It has all calls for single keys and batches, but no listings.
+    The versions of its writes are provisional. Threads and tasks may share it, if the function
+    waits for them."""
+
+    def __init__(self, session: PrivateSession) -> None:
+        self._session = session
+
+    def __getitem__(self, bucket: AtomicBucket[T] | AsyncAtomicBucket[T]) -> AtomicBucket[T]:
+        private: AtomicBucket[T] = self._session.bucket_for(bucket, BLOCKING)
+        return private
+
+
+class AsyncTransaction:
+    """A ``Transaction`` of the asyncio API: the calls of ``tx[bucket]`` are awaited."""
+
+    def __init__(self, session: PrivateSession) -> None:
+        self._session = session
+
+    def __getitem__(self, bucket: AtomicBucket[T] | AsyncAtomicBucket[T]) -> AsyncAtomicBucket[T]:
+        private: AsyncAtomicBucket[T] = self._session.bucket_for(bucket, AWAITED)
+        return private
+
+
+def transact(
+    store: BaseStore, fn: Callable[..., Any], arguments: tuple[Any, ...], timeout: Duration | None
+) -> Call[Any]:
+    """Repeat ``fn`` until an attempt commits, and return its result."""
+    if not callable(fn):
+        raise errors.UsageError(
+            f"transact() takes a function and its arguments, not {errors.repr_of(fn):.60}"
+        )
+    scope = store._scope
+    budget_ms = scope.budget_of(timeout)
+    function = _Function(store, fn, arguments)
+    yield from require_transactions(store._session, scope, budget_ms)
+    until = None if timeout is None else scope.clock.monotonic() + budget_ms / 1000
+    with TransactionTurn(scope, timeout) as turn:
+        while True:
+            known: Any = {"is_upgraded": has_release_0_8(store._session), "until": until}
+            try:
+                return (
+                    yield from run_transaction(scope, budget_ms, function.attempt, turn, **known)
+                )
+            except FenceRefusal as refusal:
+                until = until or scope.clock.monotonic() + budget_ms / 1000
+                yield from function.learn(refusal.name, until)
+
+
+class _Function(Wait):
+    """The application's function. A wait runs it, and returns its result and its exception."""
+
+    _session: PrivateSession
+    _space: Workspace
+    _result: Any
+
+    def __init__(
+        self, store: BaseStore, fn: Callable[..., Any], arguments: tuple[Any, ...]
+    ) -> None:
+        self._store, self._call, self._has_run = store, Rerunnable(fn, arguments), False
+        self._was_refused = False
+        self._upkeeps: dict[bytes, IndexUpkeep] = {}
+        self._guard = OutsideWrites(store._session)
+        if self._guard.outer is not None:
+            _warn_of_nesting(fn)
+
+    def attempt(self, space: Workspace) -> Call[_Outcome]:
+        """The ``Body`` of the transaction."""
+        if self._was_refused and (yield from self._repeat_writes(space)):
+            return self._result, None
+        self._space = space
+        if self._has_run:
+            self._call.restore()
+        self._has_run, self._session = True, PrivateSession(self._store, space)
+        self._guard.space = space
+        try:
+            result, error = yield self
+        finally:
+            self._guard.space = None
+        if failure := self._session.unseen_failure(has_raised=error is not None):
+            failure.__context__ = failure.__context__ or error
+            return None, failure
+        self._result = result
+        return result, error
+
+    def learn(self, name: bytes, until: float) -> Call[None]:
+        """After the fence has refused the hold of the key with this name."""
+        scope = next(scope for scope, item, _ in self._session.changes if item == name)
+        upkeep = self._upkeeps.setdefault(bucket := split_name(name)[0], IndexUpkeep(scope))
+        self._was_refused = True
+        return upkeep.learn(self._space.catalog_versions[bucket], until)
+
+    def _repeat_writes(self, space: Workspace) -> Call[bool]:
+        """Give a new attempt the reads and writes of the refused one, if the indexes take them."""
+        refused, self._space, self._was_refused = self._space, space, False
+        space.reads, space.named = {**refused.reads}, {*refused.named}
+        try:
+            for scope, item, after in self._session.changes:
+                yield from space.run(partial(IndexUpkeep(scope).write, space, item, after))
+        except REFUSALS:
+            space.reads, space.writes, space.named, space.catalog_versions = {}, {}, set(), {}
+            return False
+        return True
+
+    def wait(self) -> _Outcome:
+        call, outside = self._call, call_guard.set(self._guard)
+        try:
+            result = call.fn(Transaction(self._session), *call.arguments)
+        except Exception as error:
+            raise_interrupt(error)
+            return None, error
+        finally:
+            call_guard.reset(outside)
+        if iscoroutine(result) or isgenerator(result) or isasyncgen(result):
+            if not isasyncgen(result):
+                result.close()
+            raise errors.UsageError(
+                "transact() neither awaits nor iterates its function, so nothing was written: pass "
+                "a plain function, or await kv.asyncio.transact() with an async one"
+            )
+        return result, None
+
+    async def wait_async(self) -> _Outcome:
+        call, outside = self._call, call_guard.set(self._guard)
+        try:
+            result = call.fn(AsyncTransaction(self._session), *call.arguments)
+            if isawaitable(result):
+                return await result, None
+        except Exception as error:
+            raise_interrupt(error)
+            return None, error
+        finally:
+            _leave(outside)
+        raise errors.UsageError(
+            "an awaited transact() needs an async function that awaits its calls, so nothing was "
+            "written"
+        )
+
+
+def _leave(outside: Token[Any]) -> None:
+    try:
+        call_guard.reset(outside)
+    except ValueError:  # the garbage collector closes an abandoned task, in another context
+        return
+
+
+def _warn_of_nesting(fn: Callable[..., Any]) -> None:
+    fn = unwrap(fn)
+    name = getattr(getattr(fn, "func", fn), "__qualname__", type(fn).__name__)
+    warn_once(
+        "dynamokv.transactions",
+        f"transact({name}) was called by the function of another transaction. It commits alone: "
+        "again at each attempt of the outer one, and also if that fails. To make them one, call "
+        "the function with the outer tx",
+    )

@@ -1,0 +1,162 @@
+"""The workspace of one attempt of a transaction: private copies of the keys that it has used.
+
+Requests are decided on these copies by the members' own change function, so no call is written
+twice. Nothing expires in a copy: only the ring decides that. Threads and tasks may share a
+workspace, because each step runs under its lock, and waits for nothing.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from typing import TypeVar
+
+from dynamokv import errors, limits
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.held_keys import HeldKeys, is_held
+from dynamokv.protocol.extensions.paxos.decision import decide
+from dynamokv.records.intents import intent_in
+from dynamokv.records.registers import Register
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action, AtomicDone, AtomicRequest
+
+T = TypeVar("T")
+
+
+class KeyCopy(NamedTuple):
+    """The state of a key. The version of a write is provisional.
+
+    Attributes:
+        ttl_ms: set by this attempt. It counts from the hold, so ``expires_ms`` is an estimate.
+    """
+
+    version: int = 0
+    content: bytes = b""
+    expires_ms: int = 0
+    ttl_ms: int = 0
+
+    @classmethod
+    def found_by(cls, read: AtomicDone) -> KeyCopy:
+        """The state that a read of the ring has found."""
+        return cls(read.version, read.content, read.expires_ms)
+
+
+class _Unread(Exception):
+    """The key with this name has no copy yet."""
+
+
+class Workspace:
+    """The read set and the write set of one attempt, by storage name.
+
+    Attributes:
+        named: the keys that its function has asked for. Indexes use further ones.
+        versions: after the commit, the real version of each new value.
+        catalog_versions: by the name of a bucket, the version of the stored indexes that its writes
+            keep. Their holds name it, and fail with ``Cause.INDEXED`` unless the fence allows it.
+        decisive: the key that has to be the primary, and the token of its commit, in a write with a
+            ``request`` id.
+    """
+
+    def __init__(self, keys: HeldKeys) -> None:
+        self._keys, self._is_open, self._lock = keys, True, threading.RLock()
+        self.named: set[bytes] = set()
+        self.reads: dict[bytes, KeyCopy] = {}
+        self.writes: dict[bytes, KeyCopy] = {}
+        self.versions: dict[bytes, int] = {}
+        self.catalog_versions: dict[bytes, int] = {}
+        self.decisive: tuple[bytes, bytes] | None = None
+
+    def __getitem__(self, name: bytes) -> KeyCopy:
+        """What this attempt sees of a key. Only a step of ``run`` may ask."""
+        if (copy := self.writes.get(name) or self.reads.get(name)) is None:
+            raise _Unread(name)
+        return copy
+
+    def run(self, step: Callable[[], T]) -> Call[T]:
+        """Repeat a step until all keys that it asks for are read. It must write last, and is then
+        atomic among the concurrent calls of the transaction."""
+        name, found = b"", None
+        while True:
+            with self._lock:
+                if not self._is_open:
+                    raise errors.UsageError(
+                        "this transaction has ended: use tx and its buckets only until the "
+                        "function returns"
+                    )
+                if found is not None:
+                    self.reads.setdefault(name, KeyCopy.found_by(found))
+                try:
+                    return step()
+                except _Unread as miss:
+                    [name] = miss.args
+            found = yield from self._read(name)
+
+    def close(self) -> None:
+        """End the attempt's function. No further step runs."""
+        with self._lock:
+            self._is_open = False
+
+    def check_size(self) -> None:
+        """Raise if the function has named too many keys, or has written too much to them."""
+        if len(self.named) > limits.TRANSACTION_KEYS_MAX:
+            raise errors.UsageError(
+                f"a transaction may use {limits.TRANSACTION_KEYS_MAX} keys, so nothing was "
+                "written: split it into several"
+            )
+        size = 0
+        for name in self.named & self.writes.keys():
+            size += len(self.writes[name].content)
+        if size > limits.TRANSACTION_BYTES_MAX:
+            raise errors.ValueTooLarge(
+                f"the transaction writes {size:,} bytes, the limit is "
+                f"{limits.TRANSACTION_BYTES_MAX:,}, so nothing was written: split it into several"
+            )
+
+    def is_outdated_by(self, request: AtomicRequest) -> bool:
+        """Whether this request to the ring would change a key that the attempt has read."""
+        if (read := self.reads.get(request.names[0])) is None or request.action > Action.HOLD:
+            return False
+        if request.action == Action.HOLD:
+            intent = intent_in(request.content)
+            assert intent is not None
+            return intent.new is not None or intent.new_expires_ms != intent.old_expires_ms
+        try:
+            return self._decided(read, request)[1] not in (None, read)
+        except errors.UsageError:
+            return False  # the ring refuses it too
+
+    def decide(self, request: AtomicRequest) -> tuple[AtomicDone, KeyCopy | None]:
+        """The answer to a request, and the new state of its key, if it gets one."""
+        self.named.add(name := request.names[0])
+        if len(self.named) > limits.TRANSACTION_KEYS_MAX:
+            self.check_size()
+        is_put = request.action == Action.WRITE and request.content and not request.keeps_expiry
+        is_blind = is_put and request.expected == ANY_VERSION
+        is_known = name in self.reads or name in self.writes
+        before = KeyCopy() if is_blind and not is_known else self[name]
+        return self._decided(before, request)
+
+    def _decided(
+        self, before: KeyCopy, request: AtomicRequest
+    ) -> tuple[AtomicDone, KeyCopy | None]:
+        register = Register(b"", before.version, before.expires_ms, 0, b"", before.content)
+        try:
+            outcome, changed = decide(register, request, before.version + 1, wall_ms=0)
+        except ValueError as error:
+            raise errors.UsageError(str(error)) from None
+        if changed is None:
+            return outcome.reply(0), None
+        ttl_ms = request.ttl_ms if changed.content else 0
+        expires_ms = ttl_ms and self._keys.scope.clock.wall_ms() + ttl_ms
+        if request.keeps_expiry and before.content and changed.content:
+            expires_ms, ttl_ms = before.expires_ms, before.ttl_ms
+        after = KeyCopy(changed.version, changed.content, expires_ms, ttl_ms)
+        return AtomicDone(0, outcome.applied, outcome.version, outcome.content, expires_ms), after
+
+    def _read(self, name: bytes) -> Call[AtomicDone]:
+        try:
+            return (yield from self._keys.send(name, Action.READ))
+        except errors.Overloaded as error:
+            if not is_held(error):
+                raise
+        return (yield from self._keys.wait_for(name, until_free=True))

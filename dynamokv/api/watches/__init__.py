@@ -1,0 +1,1 @@
+"""Watches: ``kv.wait`` and ``kv.watch`` follow the changes of one key."""

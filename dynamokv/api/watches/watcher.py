@@ -1,0 +1,273 @@
+"""The watcher of one key: it waits on the scheduler for a state that differs from a seen one.
+
+Rules:
+    - The caller keeps what it has seen. So a call that is cancelled or interrupted loses nothing.
+    - A state from before the seen one is skipped, because a read may see a write before a majority
+      has it. But if the ring has lost the seen state, as after a start from older copies of its
+      data, the earlier state is a change. A read decides which it is.
+    - Expiry is no write, so a timer notices it. Nor is it a change when the ring frees the expired
+      value later, although that raises the context.
+    - "No change" is an answer only while the ring confirms the state. Silence is an error. A
+      process that was paused or busy has yet to count its silence, so it waits for either.
+    - Values are decoded by the caller: its serializer never runs on the scheduler.
+"""
+
+from __future__ import annotations
+
+import abc
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.calls import Call, Key, Scope
+from dynamokv.api.plumbing.drivers import Future, settle
+from dynamokv.api.plumbing.feeds.keys import WatchedKeys
+from dynamokv.api.plumbing.feeds.subscriptions import (
+    CHECK_SECONDS,
+    SILENT_SECONDS,
+    FeedSubscription,
+)
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler, Task
+from dynamokv.api.receipts import Entry, Receipt
+from dynamokv.causality.vector_clock import Context, Dot, covers, dominates
+from dynamokv.errors import ClosedError, DynamoKVError, ReadFailed, UsageError
+from dynamokv.records import record as records
+from dynamokv.records.context import context_in, token_of
+from dynamokv.types import Consistency
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire import messages as m
+
+RECHECK_SECONDS: Final = 0.1
+"""Pause before a doubtful state is checked again: a failed atomic read, an expiry that the
+member's clock has not reached, or one from before the seen state, whose write may be under way.
+Also between two looks for an overdue confirmation."""
+
+CHECK_LOSS_SECONDS: Final = 1.0
+"""The longest wait for the read that decides whether the ring has lost a state, and the pause
+before the next one."""
+
+MAY_BE_LOST: Final = (
+    "a majority of the key's owners has an earlier state than the seen one, and the others do not "
+    "answer: read the key again, and wait with that entry"
+)
+
+NO_MAJORITY: Final = "no majority of the key's owners has confirmed the watch for {:.1f} s"
+
+
+class StateMark(NamedTuple):
+    """What tells the states of a key apart.
+
+    Attributes:
+        values: the number of its values; 0 if it does not exist.
+        version: of an atomic key.
+        context: of an ordinary key.
+        is_agreed: a majority of the owners has had it. That is unknown of the result of a read.
+        dots: of all versions of an ordinary key. They are unknown of a seen state.
+    """
+
+    values: int
+    version: int = 0
+    context: Context = {}  # noqa: RUF012
+    is_agreed: bool = True
+    dots: tuple[Dot, ...] = ()
+
+
+class WatchedState(NamedTuple):
+    """A state of a key. ``entry`` decodes it, with a default. It changes by itself at
+    ``expires_ms`` of the wall clock; 0 for never."""
+
+    mark: StateMark
+    entry: Callable[[Any], Any]
+    expires_ms: int
+
+
+class Watcher(abc.ABC):
+    """Follows one key from its first ``wait`` to ``close`` or an error. Any thread may call these
+    two methods; all others run on the scheduler."""
+
+    def __init__(self, scheduler: Scheduler, scope: Scope, key: Key) -> None:
+        self.scheduler = scheduler
+        self._scope = scope
+        self._key = key
+        self._name = scope.name(key)
+        self._now = scope.clock.monotonic
+        self._silence_max = SILENT_SECONDS + scope.budget_ms / 1000
+        self._keys: WatchedKeys | None = None
+        self._latest: tuple[bytes, bytes] | None = None
+        self._subscription: FeedSubscription | None = None
+        self._callers: list[_WaitingCaller] = []
+
+    @staticmethod
+    @abc.abstractmethod
+    def mark_of(entry: Any, name: bytes) -> StateMark:
+        """The mark of an entry of this key. Raises ``UsageError`` for anything else."""
+
+    @abc.abstractmethod
+    def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:
+        """The present state, given the latest record."""
+
+    def wait(
+        self, seen: StateMark | None, timeout: float | None, future: Future
+    ) -> Callable[[], None]:
+        """Give the future the next state, None after the timeout, or an error. Returns what gives
+        up waiting."""
+        caller = _WaitingCaller(future)
+        caller.task = Task(self.scheduler, self._serve(caller, seen, timeout))
+        self.scheduler.post(caller.task.start)
+        return lambda: self.scheduler.post_if_open(lambda: caller.end(None))
+
+    def close(self) -> None:
+        """Stop following the key. Callers that wait get a ``ClosedError``."""
+        self.scheduler.post_if_open(lambda: self.on_error(ClosedError("this watch was closed")))
+
+    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+        """``keys.Listener``."""
+        self._latest, self._subscription = (record, seal), subscription
+        for caller in self._callers:
+            caller.wake()
+
+    def on_silence(self, seconds: float, why: str) -> None:
+        """``keys.Listener``. The first check may come right after the watch has begun."""
+        if seconds > CHECK_SECONDS and seconds >= self._scope.budget_ms / 1000:
+            self.on_error(ReadFailed(1, 0, [why] if why else [], NO_MAJORITY.format(seconds)))
+
+    def on_error(self, error: DynamoKVError) -> None:
+        """``keys.Listener``. Callers that wait get the error. The next wait begins to follow the
+        key again, because the ring may have recovered by then."""
+        if self._keys is not None:
+            self._keys.unlisten(self._name, self)
+        self._keys = self._latest = self._subscription = None
+        for caller in self._callers:
+            caller.end(error)
+
+    def _serve(
+        self, caller: _WaitingCaller, seen: StateMark | None, timeout: float | None
+    ) -> Call[None]:
+        deadline = inf if timeout is None else self._now() + timeout
+        self._callers.append(caller)
+        if self._keys is None:
+            self._keys = WatchedKeys.of(self.scheduler, self._now)
+            self._keys.listen(self._name, self)
+        try:
+            caller.end((yield from self._next_state(caller, seen, deadline)))
+        except DynamoKVError as error:
+            self.on_error(error)
+        self._callers.remove(caller)
+
+    def _next_state(
+        self, caller: _WaitingCaller, seen: StateMark | None, deadline: float
+    ) -> Call[WatchedState | None]:
+        behind_since = inf
+        while not caller.is_over:
+            caller.has_news, pause = False, inf
+            if self._latest is not None and self._subscription is not None:
+                # Before the state is read, during which a later one may be reported.
+                holds_until = self._subscription.confirmed + self._silence_max
+                state = yield from self._state(*self._latest)
+                if seen is None:
+                    return state
+                if not _differs(state.mark, seen):
+                    behind_since, pause = inf, self._until(state.expires_ms)
+                elif not _is_earlier(state.mark, seen):
+                    return state
+                elif behind_since == inf:
+                    behind_since = self._now()
+                    yield RECHECK_SECONDS
+                    continue
+                # Without any record, the key's tombstone has been collected.
+                elif not state.mark.context or (yield from self._is_lost(seen, behind_since)):
+                    return state
+                else:
+                    pause = CHECK_LOSS_SECONDS
+                now = self._now()
+                if deadline <= now <= holds_until:
+                    return None
+                pause = min(pause, deadline - now if now < deadline else RECHECK_SECONDS)
+            if not caller.has_news:
+                yield pause
+        return None
+
+    def _is_lost(self, seen: StateMark, since: float) -> Call[bool]:
+        """Whether the owners that would have a seen state lack it. Raises ``ReadFailed`` if too few
+        of them have answered for the store's timeout."""
+        scope, level = self._scope, Consistency.QUORUM if seen.is_agreed else Consistency.ALL
+        patience = scope.budget_ms / 1000
+        reply = yield calls.get_request(scope, self._key, level, min(patience, CHECK_LOSS_SECONDS))
+        if type(reply) is m.GetDone:
+            return not dominates(records.context_of(reply.records[0]), seen.context)
+        if self._now() >= since + patience:
+            raise ReadFailed(1, 0, [str(error_of(reply))], MAY_BE_LOST)
+        return False
+
+    def _until(self, expires_ms: int) -> float:
+        """Seconds until an expiry; a short pause if it is overdue."""
+        if not expires_ms:
+            return inf
+        left = (expires_ms - self._scope.clock.wall_ms()) / 1000
+        return left if left > 0 else min(1.0, max(RECHECK_SECONDS / 10, -left))
+
+
+class _WaitingCaller:
+    """One call that waits."""
+
+    task: Task
+
+    def __init__(self, future: Future) -> None:
+        self.has_news = self.is_over = False
+        self._future = future
+
+    def wake(self) -> None:
+        self.has_news = True
+        self.task.wake()
+
+    def end(self, result: WatchedState | DynamoKVError | None) -> None:
+        if not self.is_over:
+            self.is_over = True
+            settle(self._future, result)
+            self.wake()
+
+
+def _differs(mark: StateMark, seen: StateMark) -> bool:
+    """Whether a state is a change. The step from one absence to another is none, and neither is
+    one to a later context without a new version or a lost value."""
+    if mark.dots and mark.values == seen.values and dominates(mark.context, seen.context):
+        return bool(mark.values) and not all(covers(seen.context, dot) for dot in mark.dots)
+    return mark[:3] != seen[:3] and bool(mark.values or seen.values)
+
+
+def _is_earlier(mark: StateMark, seen: StateMark) -> bool:
+    """Whether a state has only a part of the writes that the seen one has."""
+    return mark.context != seen.context and dominates(seen.context, mark.context)
+
+
+class KeyWatcher(Watcher):
+    """The watcher of an ordinary key."""
+
+    @staticmethod
+    def mark_of(entry: Any, name: bytes) -> StateMark:
+        """``Watcher.mark_of``."""
+        if not isinstance(entry, Entry) or entry._name != name:
+            raise UsageError(not_an_entry(entry, Entry))
+        values, is_watched = len(entry.values) if entry.exists else 0, not entry.receipt.needed
+        return StateMark(values, 0, context_in(entry.context), is_agreed=is_watched)
+
+    def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:
+        scope, wall_ms = self._scope, self._scope.clock.wall_ms()
+        alive = [it for it in records.newest_first(record) if it.alive(wall_ms)] if record else []
+        values = len(alive) if alive and calls.is_shown_at(scope, record, wall_ms) else 0
+        receipt = Receipt(context=token_of(record, seal), needed=0, replicas=())
+        dots = tuple(records.dots_of(record)) if record else ()
+        yield from ()
+        return WatchedState(
+            StateMark(values, 0, records.context_of(record), dots=dots),
+            lambda default: calls.entry_of(scope, self._name, record, receipt, default, wall_ms)[0],
+            min((it.expires_ms for it in alive if it.expires_ms), default=0),
+        )
+
+
+def not_an_entry(seen: object, kind: type) -> str:
+    """The message for a ``seen`` that is not an entry of the watched key."""
+    what = "an entry of another key" if isinstance(seen, kind) else type(seen).__name__
+    return f"seen must be None, or the result of read(), wait() or watch() for this key, not {what}"

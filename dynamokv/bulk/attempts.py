@@ -1,0 +1,78 @@
+"""Retries of a backup or an export whose snapshot is lost, and the fallback to none.
+
+Rules:
+    - Members end a snapshot at any trouble, so the task begins again with a new one. Later attempts
+      allow a longer pause, because the first may have been too short for a distant member.
+    - If no snapshot lasts, the keys are read as they are at the time, with a warning. Such a backup
+      is better than none, unless the caller has required a snapshot.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from contextlib import closing
+from typing import Final, TypeVar
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.ring_rows import RingRows
+from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
+from dynamokv.bulk.snapshot_rows import SnapshotRows
+from dynamokv.errors import NoSnapshot
+from dynamokv.types import NodeId
+from dynamokv.util.logs import get_logger
+
+T = TypeVar("T")
+
+PAUSES_MS: Final = (250, 500, 1000, 1000, 1000, 1000, 1000, 1000)
+"""For each attempt, the longest pause: what writes wait if this process dies at that moment."""
+
+FIRST_WAIT_SECONDS: Final = 0.25
+"""Before the second attempt. It doubles, so all waits together outlast a member's restart."""
+
+QUIET_ATTEMPTS: Final = 2
+"""One loss is routine. Later attempts are warned of, or the task would seem to hang."""
+
+RISK: Final = "it may hold half a transaction, or an index that differs from its items"
+
+_log = get_logger("dynamokv.backup")
+
+
+def read_at_one_instant(
+    store: BlockingStore,
+    pace: Pacer,
+    read: Callable[[RingRows], T],
+    *,
+    task: str,
+    required: bool,
+) -> T:
+    """Call ``read`` with the rows of the ring until it ends without ``SnapshotLost``.
+
+    Args:
+        task: what the warning names.
+        required: raise ``NoSnapshot`` in place of the fallback.
+    """
+    present = RingRows(store, pace)
+    losses, reason = Counter[NodeId](), ""
+    for attempt, pause_ms in enumerate(PAUSES_MS):
+        if attempt:
+            say = _log.info if attempt < QUIET_ATTEMPTS else _log.warning
+            text = "this %s has lost its snapshot (%s), and begins attempt %d of %d"
+            say(text, task, reason, attempt + 1, len(PAUSES_MS))
+            pace.wait(FIRST_WAIT_SECONDS * 2 ** (attempt - 1))
+        present.confirmed()  # from the answers, an idle client learns the present owners
+        try:
+            with closing(RingSnapshot(store, pace, losses)) as snapshot:
+                snapshot.take(pause_ms)
+                return read(SnapshotRows(store, pace, snapshot))
+        except SnapshotLost as lost:
+            reason = lost.reason
+            if lost.is_final:
+                break
+    cure = "repeat it when `status --check` passes, and all members run 0.8 or later"
+    if required:
+        raise NoSnapshot(f"this {task} requires a snapshot, but has none ({reason}): {cure}")
+    result = read(present)
+    _log.warning("this %s had no snapshot (%s), so %s: %s", task, reason, RISK, cure)
+    return result

@@ -1,0 +1,98 @@
+"""Counters in backups and exports.
+
+Rules:
+    - A restore assigns the saved count, and never adds it. So it can be repeated. The saved shares
+      mean nothing in another ring, and the same ring may have folded them since.
+    - If the ring has the counter with another count, nothing tells which increments both include.
+      Their sum could count some twice. So one of them stays, and a warning names both.
+"""
+
+from __future__ import annotations
+
+import reprlib
+from typing import Any, Final
+
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.bulk.ring_rows import described, single_version
+from dynamokv.records.counters import AMOUNT_BYTES, Count, CounterParts, FoldedShares
+from dynamokv.types import Consistency
+from dynamokv.util.logs import get_logger
+
+COUNT_BITS: Final = 8 * AMOUNT_BYTES - 1
+"""Of a count, without its sign."""
+
+NAMED_MAX: Final = 100
+"""Counters whose two counts are logged. A restore may find millions."""
+
+_log = get_logger("dynamokv.backup")
+
+
+def count_in(name: bytes, record: bytes, wall_ms: int) -> Count | None:
+    """The count to copy; None if the counter is deleted or has expired."""
+    parts = CounterParts.of(record)
+    if any(it.alive(wall_ms) for it in parts.foreign):
+        _log.warning(
+            "%s holds another value, which a client of an earlier release has written: that value "
+            "is left out",
+            described(name),
+        )
+    return parts.count(wall_ms)
+
+
+def imported(count: Any, expires_ms: int) -> bytes:
+    """The record for the value of an entry. Raises ``ValueError`` if that is no count."""
+    if type(count) is not int:
+        raise ValueError(f"the value of a counter must be an integer, not {reprlib.repr(count)}")
+    if count.bit_length() > COUNT_BITS:
+        raise ValueError(f"the value of a counter may have at most {COUNT_BITS} bits")
+    return single_version(1, FoldedShares(0, count).encode(), expires_ms)
+
+
+class CounterWrites:
+    """The counters of one restore or import. ``overwrite``: replace those that the ring has."""
+
+    def __init__(self, store: Internals, *, overwrite: bool) -> None:
+        self._store, self._overwrite = store, overwrite
+        self._outcome = "the ring's count is " + ("replaced" if overwrite else "kept")
+        self._differing = 0
+
+    def choose(self, saved: dict[bytes, Count | None], own: set[bytes]) -> Call[list[bytes]]:
+        """The names to write. ``own`` are those that this import has written before."""
+        found = yield from self._store.read_records(list(saved), Consistency.QUORUM)
+        wall_ms, chosen = self._store.clock.wall_ms(), []
+        for name, count in saved.items():
+            held = None if name in own else CounterParts.of(found[name][0]).count(wall_ms)
+            if held and count and held.value != count.value:
+                self._note_difference(name, held.value, count.value)
+            if self._overwrite or not held:
+                chosen.append(name)
+        return chosen
+
+    def write(self, left: dict[bytes, Count | None]) -> Call[object]:
+        """Assign these counts. Each is removed once it is written, because a retry would undo the
+        increments since."""
+
+        def write_one(name: bytes) -> Call[None]:
+            # A lower level could miss a share, which would then add to the count.
+            yield from self._store.set_counter(name, left[name], Consistency.QUORUM)
+            del left[name]
+
+        return together([*map(write_one, left)])
+
+    def finish(self) -> None:
+        """Log the differences that were not named."""
+        if (others := self._differing - NAMED_MAX) > 0:
+            _log.warning(
+                "%d more counters have another count in the ring: %s", others, self._outcome
+            )
+
+    def _note_difference(self, name: bytes, held: int, saved: int) -> None:
+        self._differing += 1
+        if self._differing <= NAMED_MAX:
+            _log.warning(
+                "%s is %d in the ring, and was saved as %d: %s. Both may include the same "
+                "increments, so add any missing ones with incr()",
+                *(described(name), held, saved, self._outcome),
+            )

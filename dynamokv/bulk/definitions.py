@@ -1,0 +1,81 @@
+"""The definitions of stored indexes, as backups and exports hold them.
+
+A backup has the row of a bucket's catalog (``api/indexes/index_catalog.py``). An export has an
+entry with the definitions alone, which an import turns into such a row::
+
+    {"bucket": "users", "value": [{"name": "email", "field": "email"}], "indexes": true}
+
+Rules:
+    - Only definitions count. Their states and versions mean nothing in another ring, or later.
+    - An index that is being dropped is left out. So is a catalog without other indexes, so that
+      release 0.7.0 can read the file.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final
+
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, catalog_from, catalogs_of
+from dynamokv.api.indexes.index_definitions import Index
+from dynamokv.api.ordered.sort_keys import sort_key_parts
+from dynamokv.api.plumbing.calls import Key, Scope
+from dynamokv.errors import UsageError
+from dynamokv.records import record as records
+from dynamokv.records.keys import CATALOG_BUCKET, atomic_name
+
+CATALOGS: Final = atomic_name(CATALOG_BUCKET, b"")
+"""What the storage names of catalogs begin with."""
+
+_SCOPE: Final = catalogs_of(Scope())
+
+_OPTIONS: Final = ("field", "each", "sort_by", "unique")
+
+_FORM: Final = '{"name": "email", "field": "email", "unique": true}'
+
+
+def living(catalog: IndexCatalog) -> list[StoredIndex]:
+    """The indexes that writers keep."""
+    return [it for it in catalog.indexes if it.state != "dropping"]
+
+
+def definitions_in(name: bytes, record: bytes) -> tuple[Key, IndexCatalog]:
+    """The bucket of a catalog's row, and the catalog. Raises ``UsageError``."""
+    catalog = catalog_from(atomic_calls.decode(_SCOPE, records.decode(record).versions[0].value))
+    match sort_key_parts(name.removeprefix(CATALOGS)):
+        case [str() | bytes() as bucket] if not str(bucket).startswith("dynamokv."):
+            return bucket, catalog
+    raise UsageError("the key of a catalog of indexes must name a bucket that is not reserved")
+
+
+def is_empty_catalog(name: bytes, record: bytes) -> bool:
+    """Whether a row is a catalog with neither definitions nor an unfinished drop, whose entries a
+    restore has to leave out. One that cannot be read is not."""
+    with suppress(UsageError):
+        return name.startswith(CATALOGS) and not definitions_in(name, record)[1].stored
+    return False
+
+
+def exported(index: StoredIndex) -> dict[str, Any]:
+    """A definition as a part of an entry's value."""
+    fields = index._asdict() | {"sort_by": [*index.sort_by]}
+    options = {name: fields[name] for name in _OPTIONS if fields[name]}
+    return {"name": index.name} | ({} if index.definition else {"function": True}) | options
+
+
+def imported(value: Any) -> bytes:
+    """The content of a catalog with the definitions in an entry's value. Raises ``ValueError``."""
+    if type(value) is not list:
+        raise ValueError(f"with 'indexes', the value must be a list, such as [{_FORM}]")
+    catalog = IndexCatalog()
+    for found in value:
+        if type(found) is not dict or found.keys() - {"name", "function", *_OPTIONS}:
+            raise ValueError(
+                f"an index may have name, function, {', '.join(_OPTIONS)}, as in {_FORM}"
+            )
+        options = {name: found[name] for name in _OPTIONS if name in found}
+        # A catalog keeps no function, so any will do.
+        key = repr if found.get("function") is True else None
+        catalog = catalog.with_index(Index(found.get("name", ""), key, **options))
+    return atomic_calls.encode(_SCOPE, catalog.as_value())

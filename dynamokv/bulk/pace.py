@@ -1,0 +1,95 @@
+"""Throttling and retries for the requests of a backup or restore.
+
+Rules:
+    - A request is followed by a pause in proportion to its duration, because a slow answer is a
+      sign of load. A caller that knows that no other requests suffer leaves the pause out.
+    - A request that fails for lack of a quorum, or times out, is retried with exponential backoff.
+      A backup that takes hours must survive the restart of a member.
+    - A request that keeps failing is logged with its reason, which an operator may be able to cure
+      while it is retried.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Final, TypeVar
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.bulk.background import in_background
+from dynamokv.errors import Overloaded, QuorumError, UsageError, repr_of
+from dynamokv.util.logs import get_logger
+
+T = TypeVar("T")
+
+RETRY_SECONDS: Final = 120.0
+"""How long a request is retried: longer than a member takes to restart."""
+
+FIRST_PAUSE_SECONDS: Final = 0.1
+LAST_PAUSE_SECONDS: Final = 5.0
+
+_log = get_logger("dynamokv.backup")
+
+
+class Pacer:
+    """Runs the calls of one task.
+
+    Args:
+        share: of the time, for the task; 1 for a task without pauses.
+        sleep: makes the pauses; by default ``wait``.
+    """
+
+    def __init__(
+        self, store: BlockingStore, share: float, sleep: Callable[[float], object] | None = None
+    ) -> None:
+        if isinstance(share, bool) or not isinstance(share, (int, float)) or not 0 < share <= 1:
+            raise UsageError(
+                "share (the fraction of time spent on requests) must be above 0 and at most 1, "
+                f"not {repr_of(share)}"
+            )
+        self._store = Internals(store)
+        self._rest = 1 / share - 1
+        self._sleep = sleep or self.wait
+        self._quiet_until = -math.inf
+
+    def wait(self, seconds: float) -> None:
+        """Let time pass on the clocks of the ring. For a simulated ring, that is virtual time."""
+        self._store.sleep(seconds)
+
+    def begin(self, call: Callable[[], Call[T]]) -> Future[T]:
+        """``run`` on a thread of its own. A task with pauses runs it here instead, and so does one
+        of a simulated ring, which has only one thread."""
+        if not self._rest and self._store.allows_threads():
+            return in_background(lambda: self.run(call))
+        future: Future[T] = Future()
+        future.set_result(self.run(call))
+        return future
+
+    def run(self, call: Callable[[], Call[T]], *, rests: bool = True) -> T:
+        """The result of a call, which has to be repeatable. ``rests``: a pause follows.
+
+        Raises:
+            QuorumError, Overloaded: it failed for ``RETRY_SECONDS``.
+        """
+        clock = self._store.clock
+        until, pause = clock.monotonic() + RETRY_SECONDS, FIRST_PAUSE_SECONDS
+        while True:
+            began = clock.monotonic()
+            try:
+                result = self._store.run(call())
+            except (QuorumError, Overloaded) as error:
+                now = clock.monotonic()
+                if now + pause > until:
+                    raise
+                if pause == LAST_PAUSE_SECONDS and now > self._quiet_until:
+                    self._quiet_until = until
+                    _log.warning("retrying for up to %.0f s more: %s", until - now, error)
+                self._sleep(pause)
+                pause = min(2 * pause, LAST_PAUSE_SECONDS)
+                continue
+            if rests and self._rest:
+                self._sleep((clock.monotonic() - began) * self._rest)
+            return result

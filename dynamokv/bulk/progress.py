@@ -1,0 +1,47 @@
+"""What a backup, a restore, an export and an import report, and the share of time that they
+take."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from dynamokv.util.classes import NamedTuple
+
+SHARE: Final = 0.5
+"""Default part of the time in which a backup sends requests while the ring is busy."""
+
+KEYS_A_REPORT = 1024
+
+
+class Progress(NamedTuple):
+    """A progress report of a backup, restore, verification, export or import.
+
+    Attributes:
+        done: the completed fraction, from 0 to 1. Always 0 for an import whose size is unknown.
+        keys: the number of keys processed so far.
+        copied: the bytes written to the backup so far. 0 except in ``create``.
+    """
+
+    done: float
+    keys: int
+    copied: int
+
+
+Report = Callable[[Progress], object]
+
+
+class Restored(NamedTuple):
+    """The result of ``restore`` or ``import_from``: how many keys were written or skipped.
+
+    Attributes:
+        name: the name of the backup; empty for an import.
+        written: the number of keys written.
+        kept: the number of keys skipped because they already existed in the ring.
+        expired: the number of keys skipped because their time to live had run out.
+    """
+
+    name: str
+    written: int
+    kept: int
+    expired: int

@@ -1,0 +1,304 @@
+"""The rows of a ring, as any client can read them: page by page, each confirmed by a quorum of its
+owners.
+
+Rules:
+    - Rows come without their values, in an order that is fixed when the ring is founded. Two
+      listings can be compared side by side.
+    - If the owners agree, a page can have its values. Otherwise, and from members of an earlier
+      release, it has none. A record is then first read from one owner. If it has the versions
+      that the quorum has listed, it is current. Otherwise a quorum is asked.
+    - Each page says whether the requests of its member suffer, and pauses are made only then. A
+      merged page does not say it. Members limit the rate of those themselves, so pauses follow the
+      reads of its records only.
+    - An atomic key is read as an atomic key, because only a majority decides what it holds. Its
+      record here has one version, whose time is the version of the key. That read also ends the
+      transaction of a dead caller, so no intent is ever copied.
+    - Each key is read at another moment. The subclasses in ``snapshot_rows.py`` show the atomic
+      keys at one instant.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterator, Sequence
+from functools import partial
+from itertools import groupby
+from typing import Final, TypeVar
+
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.listings.read_ahead import ReadAhead, Span
+from dynamokv.api.plumbing.calls import Call, Scope, is_shown
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.api.siblings.resolvers import keep_all
+from dynamokv.bulk.definitions import CATALOGS, is_empty_catalog
+from dynamokv.bulk.pace import Pacer
+from dynamokv.causality.vector_clock import Dot, KeyState, Version
+from dynamokv.records import record as records
+from dynamokv.records.counters import CounterParts
+from dynamokv.records.key_kinds import COUNTERS, KeyKind, kind_of, own_key, split_item
+from dynamokv.records.keys import (
+    ROW_PREFIX_BYTES,
+    atomic_name,
+    is_atomic_name,
+    is_atomic_row,
+    is_lock_row,
+    ordinary_range,
+    partition_of,
+    partition_range,
+)
+from dynamokv.types import ACTOR_BYTES, Actor, ClusterId, Consistency
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.pages import UNKNOWN, Content
+
+T = TypeVar("T")
+
+READ_AT_ONCE: Final = 128
+"""Keys of one read. A member answers it in a few milliseconds, so that no other call waits
+for long."""
+
+_ATOMIC: Final = atomic_name(b"", b"")[0]
+
+NO_ACTOR: Final = Actor(bytes(ACTOR_BYTES))
+
+UNSETTLED_HEAD: Final = records.encode(
+    KeyState((Version(Dot(NO_ACTOR, 1), b"", False, 0),), {NO_ACTOR: 1})
+)
+"""Is listed for a key whose row in a snapshot does not tell its value: a transaction holds it, or
+its copies differ. It equals no head of a ring."""
+
+
+class RingRows:
+    """All rows of a ring.
+
+    Attributes:
+        scope: the client's, for all buckets and all siblings.
+        done: the part of the rows that were listed, from 0 to 1.
+        with_values: whether the next pages are to bring their values along, for ``records``.
+        fingerprints: for each partition that was listed, that of the state which its rows show;
+            ``UNKNOWN`` if they show no single state.
+        position: the row key at which the next page begins.
+        is_consistent: the atomic keys are of one instant.
+        skips_atomic: the members are asked only for the ordinary keys.
+    """
+
+    is_consistent = False
+    skips_atomic = False
+
+    def __init__(self, store: BlockingStore, pace: Pacer) -> None:
+        self._store = Internals(store)
+        self.scope = self._store.scope._replace(prefix=b"", resolver=keep_all)
+        self.done = 0.0
+        self.position = b""
+        self._is_mostly_skipped = False
+        self.with_values = True
+        self.fingerprints: dict[int, bytes] = {}
+        self._last: m.Scanned | m.Page | None = None
+        self._brought: dict[bytes, bytes] = {}
+        self._pace = pace
+
+    @property
+    def ring(self) -> tuple[ClusterId, str]:
+        """The id of the ring, and its name."""
+        topology = self._store.topology()
+        return topology.cluster_id, topology.cluster
+
+    @property
+    def partitions(self) -> int:
+        """The number of the ring's partitions."""
+        return self._store.topology().partitions
+
+    def keep_alive(self) -> None:
+        """To be called now and then during long work that reads no rows."""
+
+    def has_atomic_rows(self, prefix: bytes, without: Container[int] = ()) -> bool:
+        """Whether an atomic key other than a lock has this prefix, outside the partitions
+        ``without``. Deleted ones count, because the transaction that deleted one may have created
+        another in a partition that is passed."""
+        if prefix and prefix[0] < _ATOMIC:
+            return False
+        ends = [
+            (ordinary_range(it)[1], it + 1) for it in range(self.partitions) if it not in without
+        ]
+        spans = self._spans(without) if prefix else ends
+        ahead = ReadAhead(spans, partial(self._request, Content.HEADS, prefix=prefix))
+        while not ahead.over:
+            if not all(map(is_lock_row, self._pace.run(ahead.next_page, rests=False)[1].keys)):
+                return True
+        return False
+
+    def confirmed(self) -> list[bytes]:
+        """For each partition, the fingerprint on which a quorum of its owners agrees, if any."""
+        found = [UNKNOWN] * self.partitions
+        ahead = ReadAhead(self._spans(()), partial(self._request, Content.FINGERPRINTS))
+        while not ahead.over:
+            start, page = self._pace.run(ahead.next_page, rests=False)
+            for partition, fingerprint in _fingerprints_in(start, page):
+                found[partition] = fingerprint
+        return found
+
+    def pages(self, without: Container[int] = ()) -> Iterator[list[tuple[bytes, bytes]]]:
+        """All row keys in order, page by page, with their records, which are without values. Keys
+        without a living value are left out, and so are locks and elections, and the partitions
+        ``without``."""
+        ahead = ReadAhead(self._spans(without), self._request_rows, skips_atomic=self.skips_atomic)
+        while not ahead.over:
+            is_busy = type(self._last) is m.Page and self._last.busy
+            start, page = self._pace.run(ahead.next_page, rests=is_busy)
+            self._last, self._brought, heads = page, {}, page.records
+            if type(page) is m.Page and page.content == Content.RECORDS:
+                pairs = zip(page.keys, page.records, strict=True)
+                self._brought = {key: it for key, it in pairs if key[ROW_PREFIX_BYTES] < _ATOMIC}
+                heads = list(map(records.without_values, page.records))
+            for partition, fingerprint in _fingerprints_in(start, page):
+                if self.fingerprints.setdefault(partition, fingerprint) != fingerprint:
+                    self.fingerprints[partition] = UNKNOWN
+            self.done = min(1.0, partition_of(page.following) / self.partitions)
+            self.position, rows = page.following, [*zip(page.keys, heads, strict=True)]
+            if self.skips_atomic:
+                rows = [it for it in rows if not is_atomic_row(it[0])]
+                self._is_mostly_skipped = 2 * len(rows) < len(heads)
+            yield [it for it in rows if is_shown(self.scope, it[1]) and not is_lock_row(it[0])]
+
+    def records(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+        """The records of some listed rows, by row key and in their order. Those that were deleted
+        since may be left out."""
+        brought, read = self._brought, dict[bytes, bytes]()
+        missing = [row for row in rows if row[0] not in brought]
+        for start in range(0, len(missing), READ_AT_ONCE):
+            read |= self._read(missing[start : start + READ_AT_ONCE])
+        return {
+            key: record
+            for key, _ in rows
+            if (record := brought.get(key) or read.get(key))
+            and not (COUNTERS in key and self._is_deleted_counter(key, record))
+        }
+
+    def atomic_records(self, names: list[bytes]) -> dict[bytes, bytes]:
+        """The records of those of these atomic keys that have a value, by storage name."""
+        found = self._run(lambda: read_atomic(self.scope, names))
+        return {name: record for name, record in found.items() if record}
+
+    def _is_deleted_counter(self, key: bytes, record: bytes) -> bool:
+        """A listing shows such a counter for as long as its reset is needed."""
+        if kind_of(key[ROW_PREFIX_BYTES:]) is not KeyKind.COUNTER:
+            return False
+        parts = CounterParts.of(record)
+        return not (parts.foreign or parts.count(self.scope.clock.wall_ms()))
+
+    def _spans(self, without: Container[int]) -> list[Span]:
+        runs = groupby(range(self.partitions), without.__contains__)
+        wanted = [list(run) for is_left_out, run in runs if not is_left_out]
+        return [(partition_range(run[0])[0], run[-1] + 1) for run in wanted]
+
+    def _request_rows(self, start: bytes, until: int) -> m.ReadPage:
+        with_values = self.with_values and not self._is_mostly_skipped
+        content = Content.RECORDS if with_values else Content.HEADS
+        return self._request(content, start, until, self.scope.prefix)
+
+    def _request(
+        self, content: Content, start: bytes, until: int, prefix: bytes = b""
+    ) -> m.ReadPage:
+        return m.ReadPage(0, 0, self.scope.budget_ms, start, until, prefix, int(content))
+
+    def _run(self, call: Callable[[], Call[T]]) -> T:
+        """Read records, and pause unless the last page came from a member at ease."""
+        return self._pace.run(call, rests=type(self._last) is not m.Page or self._last.busy)
+
+    def _read(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+        names = {key[ROW_PREFIX_BYTES:]: key for key, _ in rows}
+        atomic = [name for name in names if is_atomic_name(name)]
+        found = {}
+        if len(atomic) < len(names):
+            listed = {key[ROW_PREFIX_BYTES:]: record for key, record in rows}
+            found = self._plain({name: listed[name] for name in names if name not in set(atomic)})
+        if atomic:
+            found |= self.atomic_records(atomic)
+        wall_ms = self.scope.clock.wall_ms()
+        return {
+            names[name]: record
+            for name, record in found.items()
+            if record
+            and records.live_values(record, wall_ms)
+            and not is_empty_catalog(name, record)
+        }
+
+    def _plain(self, listed: dict[bytes, bytes]) -> dict[bytes, bytes]:
+        def read(names: list[bytes], level: Consistency) -> dict[bytes, bytes]:
+            call = self._run(lambda: self._store.read_records(names, level))
+            return {name: record for name, (record, _) in call.items()}
+
+        found = read(list(listed), Consistency.ONE)
+        other = [
+            name
+            for name, record in found.items()
+            if not record or records.without_values(record) != listed[name]
+        ]
+        return found | read(other, Consistency.QUORUM) if other else found
+
+
+def _fingerprints_in(start: bytes, page: m.Scanned | m.Page) -> list[tuple[int, bytes]]:
+    """Each partition that a page covers, wholly or in part, with its fingerprint."""
+    first, last = partition_of(start), partition_of(page.following)
+    covered = range(first, last + (page.following > partition_range(last)[0]))
+    told = dict(enumerate(page.fingerprints, first)) if type(page) is m.Page else {}
+    return [(partition, told.get(partition, UNKNOWN)) for partition in covered]
+
+
+def read_atomic(scope: Scope, names: list[bytes]) -> Call[dict[bytes, bytes]]:
+    """The record of each atomic key, ``b""`` for one without a value."""
+    done = yield from together([ask_atomic(scope, name, Action.READ) for name in names])
+    return {name: _record_of(reply) for name, reply in zip(names, done, strict=True)}
+
+
+def _record_of(done: m.AtomicDone) -> bytes:
+    if not done.applied:
+        return records.ABSENT
+    return single_version(done.version, done.content, done.expires_ms)
+
+
+def single_version(time: int, value: bytes, expires_ms: int) -> bytes:
+    """A record with one value, for a file or for ``RingWrites``. No ring ever stores it."""
+    version = Version(Dot(NO_ACTOR, time), value, False, expires_ms)
+    return records.encode(KeyState((version,), {NO_ACTOR: time}))
+
+
+def ask_atomic(
+    scope: Scope,
+    name: bytes,
+    action: Action,
+    content: bytes = b"",
+    expected: int = ANY_VERSION,
+    ttl_ms: int = 0,
+) -> Call[m.AtomicDone]:
+    """One request for an atomic key, by its storage name."""
+    prefix, key = split_name(name)
+    bucket = scope._replace(prefix=prefix, kind=None)
+    return atomic_calls.ask(bucket, key, None, action, content, expected, ttl_ms)
+
+
+def level_for(name: bytes) -> int:
+    """The level that a ring needs for a key with this storage name; 0 if any will do."""
+    if name.startswith(CATALOGS):
+        return int(Feature.STORED_INDEXES)
+    if kind_of(name) is KeyKind.ORDINARY:
+        return 0
+    return int(Feature.TRANSACTIONS if is_atomic_name(name) else Feature.KEY_KINDS)
+
+
+def described(name: bytes) -> str:
+    """A storage name in words, for a message."""
+    kind, bucket = kind_of(name), split_name(name)[0][1:]
+    text = f"the {'counter' if kind is KeyKind.COUNTER else 'key'} {shown(own_key(name))!r}"
+    if kind is KeyKind.ITEM:
+        text += f" under the partition key {shown(split_item(name)[0])!r}"
+    return f"{text} in the bucket {shown(bucket)!r}" if bucket else text
+
+
+def split_name(name: bytes) -> tuple[bytes, bytes]:
+    """The prefix of a bucket's names, and the key."""
+    end = 1 + (name[0] - _ATOMIC if name[0] >= _ATOMIC else name[0])
+    return name[:end], name[end:]

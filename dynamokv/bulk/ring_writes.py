@@ -1,0 +1,602 @@
+"""Writes records of a backup or an import into a ring, as ordinary puts with a context.
+
+Rules:
+    - Each key is read first, and its new values carry the context of that read. So they replace
+      what was there then, and a write that comes in between stays as a sibling.
+    - Siblings are written one after the other with the same context, the oldest first. So they are
+      siblings again, and the newest one is the same.
+    - A key is written with all of its siblings, or not at all. If the ring refuses one, as its
+      ``sibling_cap`` may demand, the key gets back what it had. The other keys are still written,
+      because a backup cannot be corrected, and the error comes at the end.
+    - A set is merged, and written as a new one (``sets``). A counter gets its count (``counters``).
+    - The ring's level is raised before the first ordered item or counter, and further for an
+      atomic item or an index. A member of an earlier release would misplace it, or fail to list it.
+    - A key that the ring has stays as it is, unless the caller wants it replaced. So an interrupted
+      restore is simply repeated. Only a key with a part of its siblings is written again.
+    - Of a key that is added twice, the last record counts. It replaces the first one even if the
+      caller wants no replacements, because the ring did not have that key before.
+    - Two batches are under way, so that the members write one while the next is prepared. A batch
+      waits for earlier ones that have one of its keys.
+    - The size of a batch follows the speed of the ring. A fixed size would be a standing queue on a
+      slow or busy ring.
+    - An expiry stays at its moment. What has expired meanwhile is left out. If it is the newest of
+      several siblings, a tombstone replaces it, because it hides the older ones.
+    - An atomic key gets a version above the one in the backup, because ``compare_and_set`` and
+      fencing rely on versions that only grow. Versions are hybrid times, so a lower one means that
+      this ring's clock is behind. The key is then written again when that clock has caught up.
+    - The heads of large entries are written after all other rows, and their labels last, in the
+      order of ``api/large``. A head whose parts are missing replaces no value. Parts never change,
+      so they are not replaced: that could only shorten their lives.
+    - Catalogs, index entries and the items of indexed buckets follow the rules of ``ring_indexes``.
+    - Locks and elections, which files of earlier releases contain, are never written. An old lease
+      would take a lock from its holder, or bring back one that was released.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Sequence
+from concurrent.futures import Future
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.large.heads import PARTS_BUCKET, head_in
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.plumbing.replies import error_of, put_error
+from dynamokv.api.sets.stored import StoredSet, is_set
+from dynamokv.bulk import sets
+from dynamokv.bulk.counters import CounterWrites, count_in
+from dynamokv.bulk.definitions import CATALOGS
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.ring_indexes import RingIndexes, index_of
+from dynamokv.bulk.ring_rows import NO_ACTOR, ask_atomic, described, level_for, single_version
+from dynamokv.bulk.written_names import WrittenNames
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.causality.vector_clock import Dot, Version
+from dynamokv.errors import (
+    DynamoKVError,
+    Indeterminate,
+    TooManySiblings,
+    UniqueViolation,
+    UsageError,
+)
+from dynamokv.records import record as records
+from dynamokv.records.context import token_of
+from dynamokv.records.counters import Count
+from dynamokv.records.intents import INTENT
+from dynamokv.records.key_kinds import COUNTERS, SEPARATOR, KeyKind, kind_of
+from dynamokv.records.keys import atomic_name, is_atomic_name, is_lease_name
+from dynamokv.types import Consistency
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.messages.features import Feature
+
+WRITE_AT_ONCE: Final = 2048
+WRITE_BYTES_AT_ONCE: Final = 1 << 20
+"""The most keys, and bytes of their records, that are written together."""
+
+FEWEST_AT_ONCE: Final = 128
+"""Keys of the first batch, and of those for a slow ring."""
+
+BATCH_SECONDS: Final = 1.5 * limits.QUEUE_SECONDS
+"""How long a batch is to take. Its reads and its writes then wait for less than the time after
+which a member refuses the requests of applications."""
+
+SINGLES_AT_ONCE: Final = 256
+"""Counters, and atomic and expiring keys among them, which may need requests of their own."""
+
+FIRST_ATOMIC_KEYS: Final = 16
+"""These go ahead of their batch, to show how large the values are that the ring has."""
+
+BATCHES_UNDER_WAY: Final = 2
+
+CATCH_UP_SECONDS: Final = 120.0
+"""How long a restore waits in all for clocks that are behind the versions of its backup. Beyond
+that it only warns: a wrong clock must not prevent a restore."""
+
+CATCH_UP_MARGIN_SECONDS: Final = 0.1
+"""Added to each wait, so that a single wait also covers the versions of the following keys."""
+
+IMPORTED_SET_BYTES_MAX: Final = limits.RECORD_BYTES_MAX - 64 * limits.KiB
+"""A set, encoded. The rest of a record is for the dots and contexts of its siblings."""
+
+_PART: Final = atomic_name(PARTS_BUCKET.encode(), b"part:")
+_LABEL: Final = atomic_name(PARTS_BUCKET.encode(), b"label:")
+
+_NO_DOT: Final = Dot(NO_ACTOR, 0)
+
+DELETED: Final = single_version(1, b"", 1)
+"""A record that is written as a delete."""
+
+_log = get_logger("dynamokv.backup")
+
+
+def check_limits(name: bytes, record: bytes, wall_ms: int) -> None:
+    """Check a record from outside. Members drop a request beyond their limits without an answer.
+
+    Raises:
+        ValueError: no ring would take it.
+    """
+    atomic, found = is_atomic_name(name), sets.set_of(record, wall_ms)
+    versions: Sequence[Version] = records.decode(record).versions
+    if found is not None and len(record) > limits.VALUE_BYTES_MAX and not atomic:
+        if len(record) > IMPORTED_SET_BYTES_MAX:
+            raise ValueError(
+                f"the set has {len(record):,} bytes encoded, and an import takes at most "
+                f"{IMPORTED_SET_BYTES_MAX:,}: spread its items over several keys"
+            )
+        versions = _versions_over(b"", record, wall_ms)
+    for version in versions:
+        # An atomic key has one byte for the kind of its value.
+        if len(version.value) > limits.VALUE_BYTES_MAX + atomic:
+            raise ValueError(
+                f"the value has {len(version.value):,} bytes, the limit is "
+                f"{limits.VALUE_BYTES_MAX:,}"
+            )
+        if atomic and version.value.startswith(INTENT):
+            raise ValueError("the stored bytes are the intent of a transaction, which is no value")
+        if atomic and version.expires_ms - wall_ms > limits.DURATION_MS_MAX:
+            raise ValueError(
+                "an atomic key must expire within 557 years (without an expiry, it stays for ever)"
+            )
+
+
+class _RowBatch(NamedTuple):
+    """Rows that are being written.
+
+    Attributes:
+        names: all of them.
+        living: those with a value.
+        again: those that an earlier batch has written.
+        written: those that this one writes.
+        began: in the clock's monotonic seconds.
+        end: of the writes of its ordinary keys.
+    """
+
+    names: set[bytes]
+    living: set[bytes]
+    again: set[bytes]
+    written: set[bytes]
+    began: float
+    end: Future[None]
+
+
+class RingWrites:
+    """Writes rows into a ring, in batches. The counts are complete after ``finish``.
+
+    Args:
+        overwrite: replace the values of keys that the ring has.
+        unique: no key is added twice, so the written keys need not be remembered.
+
+    Attributes:
+        written: keys that were written.
+        kept: keys that the ring had, and that stay as they are.
+        expired: keys that were left out.
+        indexes: keeps those of the ring, and creates those of the rows.
+    """
+
+    def __init__(
+        self, store: BlockingStore, pace: Pacer, *, overwrite: bool, unique: bool = False
+    ) -> None:
+        self.written = self.kept = self.expired = 0
+        self.indexes = RingIndexes(store, pace)
+        self._store = Internals(store)
+        self._scope = self._store.scope
+        self._pace = pace
+        self._overwrite = overwrite
+        self._own = None if unique else WrittenNames()
+        self._at_once = min(FEWEST_AT_ONCE, WRITE_AT_ONCE)
+        self._under_way: deque[_RowBatch] = deque()
+        self._rows: dict[bytes, bytes] = {}
+        self._heads: dict[bytes, bytes] = {}
+        self._labels: dict[bytes, bytes] = {}
+        self._bytes = self._singles = 0
+        self._catch_up_seconds = CATCH_UP_SECONDS
+        self._has_warned = False
+        self._refused: set[bytes] = set()
+        self._counters = CounterWrites(self._store, overwrite=overwrite)
+        self._level = 0
+
+    def require_level(self, level: int) -> None:
+        """Let the ring take the keys with this ``level_for``. Raises ``UpgradeRequired``."""
+        if level <= self._level:
+            return
+        try:
+            if level == Feature.KEY_KINDS:
+                self._store.require_key_kinds()
+            elif level == Feature.TRANSACTIONS:
+                self._store.require_transactions()
+            else:
+                self._store.require_stored_indexes()
+        except DynamoKVError:
+            self.flush()  # so that nothing is written after the error
+            raise
+        self._level = level
+
+    def add(self, name: bytes, record: bytes) -> None:
+        """Write this record under this storage name, now or with later ones."""
+        if is_lease_name(name):
+            return
+        if SEPARATOR in name:
+            self.require_level(level_for(name))
+            if self.indexes.is_left_to_build(name):
+                return
+        if name.startswith(CATALOGS):
+            self.require_level(Feature.STORED_INDEXES)
+            self.indexes.note_catalog(name, record)
+        elif name.startswith(_LABEL):
+            self._labels[name] = record
+        elif is_atomic_name(name) and head_in(records.decode(record).versions[0].value):
+            self._heads[name] = record
+        else:
+            self._heads.pop(name, None)
+            self._queue(name, record)
+
+    def _queue(self, name: bytes, record: bytes) -> None:
+        self._rows[name] = record
+        self._bytes += len(record)
+        self._singles += records.is_passing(record) or is_atomic_name(name) or COUNTERS in name
+        is_full = len(self._rows) >= self._at_once or self._bytes >= WRITE_BYTES_AT_ONCE
+        if is_full or self._singles >= SINGLES_AT_ONCE:
+            self._begin()
+
+    def flush(self) -> None:
+        """Write the rows that wait, and wait until all are written."""
+        self._begin()
+        for held_back in (self._heads, self._labels):
+            if held_back:
+                while held_back:
+                    self._queue(*held_back.popitem())
+                self._begin()  # It returns once its atomic keys are written.
+        while self._under_way:
+            self._count(self._under_way.popleft())
+
+    def finish(self) -> None:
+        """``flush`` after the last row, and complete the indexes.
+
+        Raises:
+            UsageError: an index has refused keys, or could not be built.
+            TooManySiblings: keys were left out, because the ring does not take them whole.
+        """
+        self.flush()
+        self._counters.finish()
+        self.indexes.finish()
+        if self._refused:
+            raise TooManySiblings(
+                f"keys with more siblings than this ring takes were left out: "
+                f"{len(self._refused):,}, such as {described(min(self._refused))}; all other keys "
+                "were written. Raise the members' sibling_cap, and repeat. A large set needs a "
+                f"sibling for each MiB, and a key may have {limits.RECORD_BYTES_MAX // limits.MiB} "
+                "MiB in all"
+            )
+
+    def _begin(self) -> None:
+        """Begin to write the rows that wait."""
+        rows, self._rows, self._bytes, self._singles = self._rows, {}, 0, 0
+        under_way = self._under_way
+        while len(under_way) >= BATCHES_UNDER_WAY or any(
+            rows.keys() & it.names for it in under_way
+        ):
+            self._count(under_way.popleft())
+        wall_ms = self._scope.clock.wall_ms()
+        living = {name: record for name, record in rows.items() if _has_value(record, wall_ms)}
+        again = set() if self._own is None else self._own.intersection(rows)
+        replaced = set(rows) if self._overwrite else again
+        wanted = dict.fromkeys(sorted(again), DELETED) | living
+        atomic = {
+            name: records.decode(record).versions[0]
+            for name, record in wanted.items()
+            if is_atomic_name(name)
+        }
+        counts = {
+            name: count_in(name, record, wall_ms)
+            for name, record in wanted.items()
+            if COUNTERS in name and kind_of(name) is KeyKind.COUNTER
+        }
+        plain = {name: it for name, it in wanted.items() if not (name in atomic or name in counts)}
+        written = self._restore_counters(counts, again)
+        if atomic:
+            written.update(self._restore_atomic(atomic, replaced))
+        began = self._scope.clock.monotonic()
+        end = self._pace.begin(lambda: self._write(plain, wall_ms, replaced, written))
+        with_value = living.keys() - {name for name, count in counts.items() if not count}
+        under_way.append(_RowBatch(set(rows), with_value, again, written, began, end))
+
+    def _count(self, batch: _RowBatch) -> None:
+        """Wait for the end of a batch, count its keys, and choose the size of the next one."""
+        batch.end.result()
+        seconds = max(self._scope.clock.monotonic() - batch.began, BATCH_SECONDS / 2)
+        fitting = round(len(batch.names) * BATCH_SECONDS / seconds)
+        self._at_once = min(WRITE_AT_ONCE, max(FEWEST_AT_ONCE, fitting))
+        if self._own is not None:
+            self._own.update(batch.written)
+        self.written += len(batch.written - batch.again)
+        self.kept += len(batch.living - batch.written)
+        self.expired += len(batch.names - batch.living)
+
+    def _write(
+        self, saved: dict[bytes, bytes], saved_ms: int, replaced: set[bytes], written: set[bytes]
+    ) -> Call[None]:
+        """Write records as they are at the time ``saved_ms``; those of ``replaced`` even if the
+        ring has their keys. The names are added to ``written`` before they are sent, because an
+        attempt that fails may have written some, and the next one finds those in the ring."""
+        read, names = partial(self._store.read_records, sealed=True, partly=True), list(saved)
+        while names:
+            # The ring's values may be far larger than the saved ones.
+            found = yield from read(names, Consistency.QUORUM)
+            yield from self._write_over(found, saved, saved_ms, replaced, written)
+            names = [name for name in names if name not in found]
+
+    def _write_over(
+        self,
+        found: dict[bytes, tuple[bytes, bytes]],
+        saved: dict[bytes, bytes],
+        saved_ms: int,
+        replaced: set[bytes],
+        written: set[bytes],
+    ) -> Call[None]:
+        """``_write`` for the keys whose records and seals were ``found`` in the ring."""
+        # The usual key, which the ring lacks and which has one simple value, needs no decisions.
+        new = {
+            name: value
+            for name, (record, _) in found.items()
+            if not record and (value := _simple_value(saved[name])) is not None
+        }
+        others = [name for name in found if name not in new]
+        rows = {name: _versions_over(found[name][0], saved[name], saved_ms) for name in others}
+        wall_ms = self._scope.clock.wall_ms()
+        contexts = {
+            name: token_of(record, seal)
+            for name, (record, seal) in found.items()
+            if not record or name in replaced or not _is_there(record, rows[name], wall_ms)
+        }
+        written.update(contexts)
+        taken = yield from self._put_in_turns(new, rows, contexts)
+        for name, count in taken.items():
+            _log.warning("%s is left out: it has too many siblings for this ring", described(name))
+            self._refused.add(name)
+            if count:
+                yield from self._take_back(name, found[name][0], rows[name][:count], rows[name])
+
+    def _take_back(
+        self, name: bytes, held: bytes, taken: list[Version], wanted: list[Version]
+    ) -> Call[None]:
+        """Replace the siblings that the ring has ``taken`` with the record that it ``held`` before.
+        A write of the application that came in between is kept."""
+        found = yield from self._store.read_records([name], Consistency.QUORUM, sealed=True)
+        (record, seal), wall_ms = found[name], self._scope.clock.wall_ms()
+        present = _values_of(record, wall_ms) if record else []
+        ours = {sets.content_of(it.value) for it in taken}
+        versions = _versions_over(record, held, wall_ms) if _is_there(held, wanted, wall_ms) else []
+        versions += [it for it in present if sets.content_of(it.value) not in ours]
+        rows = {name: versions[-len(taken) :] or _values_of(DELETED, wall_ms)}
+        yield from self._put_in_turns({}, rows, {name: token_of(record, seal)})
+
+    def _put_in_turns(
+        self,
+        new: dict[bytes, bytes],
+        rows: dict[bytes, list[Version]],
+        contexts: dict[bytes, bytes],
+    ) -> Call[dict[bytes, int]]:
+        """Write the values of ``new``, and the ``rows`` that have a context, one sibling in each
+        turn. Returns the keys with a refused sibling, and how many were taken before it."""
+        taken: dict[bytes, int] = {}
+        for turn in range(max([1, *map(len, rows.values())])):
+            alike: dict[tuple[bool, int], dict[bytes, bytes]] = defaultdict(dict)
+            alike[False, 0] = {} if turn else new
+            for name, versions in rows.items():
+                if name in contexts and name not in taken and turn < len(versions):
+                    _, value, tombstone, expires_ms = versions[turn]
+                    alike[tombstone, expires_ms][name] = value
+            requests = [
+                request
+                for (delete, expires_ms), values in alike.items()
+                for request in self._requests(values, contexts, delete, expires_ms)
+            ]
+            names = [name for request in requests for name in request.names]
+            replies = (yield from calls.write(self._scope, names, requests)) if requests else ()
+            for request, reply in zip(requests, replies, strict=True):
+                _check(reply)
+                codes = zip(request.names, reply.errors, strict=False)
+                taken |= {name: turn for name, code in codes if code}
+        return taken
+
+    def _requests(
+        self,
+        values: dict[bytes, bytes],
+        contexts: dict[bytes, bytes],
+        delete: bool,
+        expires_ms: int,
+    ) -> list[m.PutRequest]:
+        names, level, budget_ms = list(values), self._scope.level, self._scope.budget_ms
+        sizes = [len(value) for value in values.values()]
+        parts = self._store.write_batches(names, sizes, level)
+        return [
+            m.PutRequest(
+                *(0, 0, budget_ms, level, True, delete, 0),
+                part,
+                [values[name] for name in part],
+                [contexts[name] for name in part],
+                expires_ms,
+            )
+            for part in parts
+        ]
+
+    def _restore_counters(self, counts: dict[bytes, Count | None], again: set[bytes]) -> set[bytes]:
+        """``_write`` for counters. Returns those that it has written."""
+        if not (counts := {name: it for name, it in counts.items() if it or name in again}):
+            return set()
+        if chosen := self._pace.run(partial(self._counters.choose, counts, again)):
+            self._pace.run(partial(self._counters.write, {name: counts[name] for name in chosen}))
+        return set(chosen)
+
+    def _may_replace(self, name: bytes, saved: Version) -> bool:
+        """Whether an atomic row may replace a value. The parts of a head are extended to its
+        expiry, because a backup may have copied them before their writer did that."""
+        if not (head := head_in(saved.value)):
+            return not name.startswith(_PART)
+        large = self._store.large_entries()
+        if not (is_whole := self._pace.run(partial(large.extend, head, saved.expires_ms))):
+            _log.warning(
+                "%s is a large entry whose parts are missing, so it replaces no value: restore "
+                "another backup, or import the bucket %s first",
+                described(name),
+                PARTS_BUCKET,
+            )
+        return is_whole
+
+    def _restore_atomic(self, rows: dict[bytes, Version], replaced: set[bytes]) -> list[bytes]:
+        """``_write`` for atomic keys, which get versions above those that they had."""
+        write, run = partial(_write_atomic, self._scope, self.indexes, rows), self._pace.run
+        replaced = replaced & {name for name, it in rows.items() if self._may_replace(name, it)}
+        written, lag = run(partial(write, replaced))
+        self.indexes.note_items(rows)
+        while 0 < lag <= self._catch_up_seconds:
+            self._catch_up_seconds -= lag + CATCH_UP_MARGIN_SECONDS
+            self._pace.wait(lag + CATCH_UP_MARGIN_SECONDS)
+            _, lag = run(partial(write, set()))
+        if lag and not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "atomic keys get lower versions than they had in the backup, because the clocks of "
+                "this ring are %.0f s behind: correct the clocks, and repeat the restore",
+                lag,
+            )
+        return written
+
+
+def _write_atomic(
+    scope: Scope, indexes: RingIndexes, rows: dict[bytes, Version], replaced: set[bytes]
+) -> Call[tuple[list[bytes], float]]:
+    """Write atomic keys. Returns those that got a new value, and by how many seconds their versions
+    are still behind those of the backup."""
+    sizes: list[int] = []
+    outcomes: list[tuple[bool, float]] = []
+    writes = (
+        _write_key(scope, indexes, *it, sizes, overwrite=it[0] in replaced) for it in rows.items()
+    )
+    at_once = FIRST_ATOMIC_KEYS
+    while part := [*islice(writes, at_once)]:
+        outcomes += yield from together(part)
+        at_once = max(1, limits.CALLS_AT_ONCE_BYTES // max(1, *sizes))
+    written = [name for name, (is_written, _) in zip(rows, outcomes, strict=True) if is_written]
+    return written, max(lag for _, lag in outcomes)
+
+
+def _write_key(
+    scope: Scope,
+    indexes: RingIndexes,
+    name: bytes,
+    saved: Version,
+    sizes: list[int],
+    *,
+    overwrite: bool,
+) -> Call[tuple[bool, float]]:
+    """``_write_atomic`` for one key. ``saved.dot.time`` is its version in the backup. A write of
+    the application that comes in between is kept. ``sizes`` gets that of the ring's value."""
+    found = yield from ask_atomic(scope, name, Action.READ)
+    sizes.append(len(found.content))
+    if found.applied and (index := index_of(name)):
+        return overwrite and (yield from indexes.replace_entry(index, name, saved)), 0.0
+    replaces = overwrite or not found.applied
+    is_behind = found.content == saved.value and found.version < saved.dot.time
+    if not (replaces or is_behind):
+        return False, 0.0
+    expires_ms = saved.expires_ms if replaces else found.expires_ms
+    ttl_ms = max(1, expires_ms - scope.clock.wall_ms()) if expires_ms else 0
+    try:
+        done = yield from ask_atomic(scope, name, Action.WRITE, saved.value, found.version, ttl_ms)
+    except (UsageError, UniqueViolation) as error:
+        if replaces:  # otherwise the ring has the value, and only its version stays behind
+            yield from indexes.refuse(name, error)
+        return False, 0.0
+    if not done.applied or done.version >= saved.dot.time:
+        return replaces and done.applied, 0.0
+    return replaces, (wall_ms_of(saved.dot.time - done.version) + 1) / 1000
+
+
+def _simple_value(record: bytes) -> bytes | None:
+    """The value of the usual record: one version, which does not expire and is no set."""
+    value = records.lasting_value(record)
+    return None if value is None or is_set(value) else value
+
+
+def _has_value(record: bytes, wall_ms: int) -> bool:
+    """Whether a read would find something. The siblings of a set may merge to nothing."""
+    if _simple_value(record) is not None:
+        return True
+    if found := sets.set_of(record, wall_ms):
+        return bool(found.state.adds or found.others)
+    return bool(record and records.live_values(record, wall_ms))
+
+
+def _versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
+    """The versions to write in place of the ring's record ``held``, oldest first."""
+    found, versions = sets.set_of(saved, wall_ms), list[Version]()
+    for version in copied_versions(saved, found, wall_ms):
+        if found and is_set(version.value):
+            values = sets.siblings_of(found.state.items, records.context_of(held))
+            versions += [Version(_NO_DOT, value, False, found.expires_ms) for value in values]
+        else:
+            versions.append(version)
+    return versions
+
+
+def copied_versions(record: bytes, merged: StoredSet | None, wall_ms: int) -> list[Version]:
+    """The siblings that a copy of a record needs to give the same reads, oldest first. If the
+    record has a set, ``merged``, the newest sibling of that set stands for all of them."""
+    versions = _values_of(record, wall_ms)
+    if merged is None:
+        return versions
+    of_set = [it for it in versions if is_set(it.value)][-1:] if merged.state.adds else []
+    if not merged.others:
+        return of_set  # The merge has applied any delete.
+    return [it for it in versions if it in of_set or not is_set(it.value)]
+
+
+def _values_of(record: bytes, wall_ms: int) -> list[Version]:
+    """The versions to write, oldest first. Expired ones are left out, or become tombstones."""
+    newest, *older = [
+        version if version.alive(wall_ms) else version._replace(value=b"", tombstone=True)
+        for version in records.newest_first(record)
+    ]
+    versions = [version for version in older if not version.tombstone][::-1]
+    return [
+        version._replace(expires_ms=0) if version.tombstone else version
+        for version in (*versions, newest)
+    ]
+
+
+def _is_there(record: bytes, versions: Sequence[Version], wall_ms: int) -> bool:
+    """Whether the ring has values of its own, not only some of these siblings."""
+    if not _has_value(record, wall_ms):
+        return False
+    live = records.live_values(record, wall_ms)
+    is_part = {*map(sets.content_of, live)} <= {sets.content_of(it.value) for it in versions}
+    return not is_part or len(records.dots_of(record)) >= len(versions)
+
+
+def _check(reply: m.Message) -> None:
+    """Raise the error of a write, unless it only refuses a sibling."""
+    if type(reply) is m.PutDone:
+        for code in set(reply.errors) - {0, m.PutError.SIBLINGS}:
+            raise put_error(code)
+        return
+    assert type(reply) is m.Failed
+    if reply.code == m.FailedCode.REGROUP:
+        # The caller repeats the whole batch, and begins with a new read.
+        raise Indeterminate(
+            reply.needed,
+            reply.got,
+            reply.failed,
+            "the keys moved to other members during the write",
+        )
+    raise error_of(reply)

@@ -1,0 +1,91 @@
+"""Sets in backups and exports. They need no serializer, because their items stay encoded.
+
+Rules:
+    - A restore merges the saved siblings, and writes their items as a new add. The saved dots mean
+      nothing in another ring, and in the same ring a later discard has seen them.
+    - Concurrent adds may have made a set larger than a value can be. It is then written as several
+      siblings.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Any, Final
+
+from dynamokv.api.serializers.values import decode_value
+from dynamokv.api.sets import stored
+from dynamokv.api.sets.calls import SET_BYTES_MAX, encode_items
+from dynamokv.bulk import plain_values
+from dynamokv.bulk.ring_rows import single_version
+from dynamokv.causality.add_wins_set import SetState
+from dynamokv.causality.vector_clock import Context
+from dynamokv.errors import SerializationError
+from dynamokv.ports import Serializer
+from dynamokv.records import record as records
+
+_ITEM_HEAD_BYTES: Final = 5
+"""At most this much precedes an item in CBOR."""
+
+
+def set_of(record: bytes, wall_ms: int) -> stored.StoredSet | None:
+    """The set in a record. None if no live sibling is one; a malformed one is kept as it is."""
+    if not record or not any(map(stored.is_set, records.live_values(record, wall_ms))):
+        return None
+    try:
+        return stored.set_in(record, wall_ms)
+    except SerializationError:
+        return None
+
+
+def siblings_of(items: list[bytes], seen: Context) -> list[bytes]:
+    """The values that replace what ``seen`` covers with these items; none for no items."""
+    parts: list[list[bytes]] = []
+    room = 0
+    for item in dict.fromkeys(items):
+        size = _ITEM_HEAD_BYTES + len(item)
+        if size > room:
+            parts.append([])
+            room = 2 * SET_BYTES_MAX
+        parts[-1].append(item)
+        room -= size
+    return [_value_of(part, seen) for part in parts]
+
+
+def content_of(value: bytes) -> bytes | frozenset[bytes]:
+    """What is equal each time that a restore writes this sibling: of a set, only the items."""
+    found = set_of(single_version(1, value, 0), 0) if stored.is_set(value) else None
+    return value if found is None else frozenset(found.state.items)
+
+
+def exported(state: SetState, serializer: Serializer, types: frozenset[type]) -> Any:
+    """The plain form of a set. If the serializer cannot read it, each item is as it is stored."""
+    try:
+        items = dict.fromkeys([decode_value(data, serializer) for data in state.items])
+        if set in types and {*map(type, items)} <= types:
+            return set(items)
+        return {"$set": [plain_values.plain(item, types) for item in items]}
+    except (SerializationError, TypeError):
+        return {"$set": [plain_values.stored(data) for data in dict.fromkeys(state.items)]}
+
+
+def imported(found: Any, serializer: Serializer) -> bytes:
+    """The value that stores the plain form of a set, or of a list of items.
+
+    Raises:
+        ValueError: it is neither, or an item cannot be in a set.
+    """
+    if type(found) is dict and list(found) == ["$set"]:
+        found = found["$set"]
+    if type(found) not in (list, set):
+        raise ValueError(f"the value of a set must be a list or a $set, not {type(found).__name__}")
+    items = [data for item in found if (data := plain_values.stored_in(item)) is not None]
+    others = [plain_values.value_of(it) for it in found if plain_values.stored_in(it) is None]
+    items += encode_items(others, serializer).values()
+    if any(len(item) > SET_BYTES_MAX for item in items):
+        raise ValueError(f"an item of a set may have at most {SET_BYTES_MAX:,} bytes encoded")
+    # A repeated import has to split the items as before, and Python's sets have no fixed order.
+    return _value_of(sorted(items) if type(found) is set else items, {})
+
+
+def _value_of(items: list[bytes], seen: Context) -> bytes:
+    return stored.encode(SetState({}, seen, []).adding(os.urandom(stored.ID_BYTES), items))

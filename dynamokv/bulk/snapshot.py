@@ -1,0 +1,319 @@
+"""A snapshot of a ring's atomic keys: a consistent cut, made by pausing all members at once.
+
+Each member keeps its own rows as they were during its pause (``runtime/commits/snapshots.py``).
+This file makes the pauses overlap, and reads the members' rows, for ``snapshot_rows.py``.
+
+Rules:
+    - No member is resumed before all have answered or timed out, and a member counts only if it was
+      still paused then. So all that count were paused at one instant, whatever the clocks say.
+      Otherwise the snapshot could have a write without an earlier one.
+    - Each partition is read from one fixed majority, its *sources*, and the highest ballot wins. A
+      single owner may be stale, and another majority may differ about a write that was under way.
+      But if all sources have just listed the same head, only one of them sends the value.
+    - Sources have the ring version of this process, so they are the owners that it takes them for.
+      A partition that is moving needs a majority of its old owners, and one of its next.
+    - Members that have failed earlier snapshots of the task are chosen last. Otherwise one full or
+      faulty disk would end every attempt, though the other owners are a majority. Before them come
+      those that leave the ring, which they may do before the snapshot ends.
+    - Members end a snapshot that nobody asks about. So it is renewed while a slow target or
+      callback holds its reader up, by a thread where the handle allows one.
+"""
+
+from __future__ import annotations
+
+import heapq
+import threading
+from collections import Counter, defaultdict
+from collections.abc import Container, Iterable, Iterator
+from contextlib import suppress
+from functools import cache, partial, reduce
+from itertools import groupby
+from operator import itemgetter
+from typing import Any, Final
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.bulk.pace import Pacer
+from dynamokv.errors import DynamoKVError, Overloaded
+from dynamokv.records import record as records
+from dynamokv.records.keys import ROW_PREFIX_BYTES, atomic_name, partition_of, prefix_range, row_key
+from dynamokv.records.registers import Register, latest
+from dynamokv.ring.record import JointOwners, MemberState
+from dynamokv.ring.regions import groups_at
+from dynamokv.types import Consistency, NodeId
+from dynamokv.util.threads import MaskedThread
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.pages import UNKNOWN
+from dynamokv.wire.messages.snapshots import (
+    IDLE_SECONDS,
+    SnapshotLoss,
+    SnapshotReply,
+    SnapshotRequest,
+    SnapshotStep,
+)
+
+RENEW_SECONDS: Final = IDLE_SECONDS / 10
+"""Between two renewals, so that several may fail."""
+
+ANSWER_MS: Final = 2000
+"""The wait for a step that reads nothing. A member that hangs costs all of it."""
+
+RETRY_PAUSES: Final = (0.5, 2.0, 5.0)
+"""Seconds before each repetition of a read that got no answer. A broken link is back by then."""
+
+AGREED_MAX: Final = 16_384
+"""Listed keys of which it is remembered that their sources agree; many pages of them."""
+
+_LOSSES: Final[dict[int, str]] = {
+    SnapshotLoss.NOT_OPEN: "has restarted, or has ended it",
+    SnapshotLoss.PAUSE_RAN_OUT: "was not resumed in time",
+    SnapshotLoss.ABANDONED: "was not asked for too long, or has too many snapshots",
+    SnapshotLoss.UNFIT: "is starting, closing or being repaired",
+    SnapshotLoss.RANGE_CHANGED: "has dropped or repaired a partition",
+    SnapshotLoss.NO_ROOM: "has no room for it",
+    SnapshotLoss.DISK_ERROR: "has a disk error",
+}
+
+
+class SnapshotLost(Exception):
+    """A snapshot could not be taken, or has ended. ``is_final``: another attempt would not help."""
+
+    def __init__(self, reason: str, *, is_final: bool = False) -> None:
+        super().__init__(reason)
+        self.reason, self.is_final = reason, is_final
+
+
+class RingSnapshot:
+    """One snapshot: ``take`` it, read it, and ``close`` it. The first two raise ``SnapshotLost``.
+
+    Args:
+        losses: how many snapshots each member has failed as a source. This one adds to them.
+
+    Attributes:
+        fingerprints: for each partition, that on which its sources agree, if any.
+    """
+
+    def __init__(self, store: BlockingStore, pace: Pacer, losses: Counter[NodeId]) -> None:
+        self.fingerprints: list[bytes] = []
+        self._store, self._pace, self._losses = Internals(store), pace, losses
+        self._ring = self._store.topology()
+        self._ids: dict[NodeId, bytes] = {}  # under which each member knows the snapshot
+        self._failures: dict[NodeId, str] = {}
+        self._too_old: set[NodeId] = set()
+        self._sources: list[frozenset[NodeId]] = []
+        self._agreed: set[bytes] = set()  # keys of which all sources have listed one head
+        self._is_busy = False
+        self._renewed = self._store.clock.monotonic()
+        self._closed = threading.Event()
+
+    def take(self, pause_ms: int) -> None:
+        """Pause and resume all members. None pauses for longer than ``pause_ms``."""
+        members = {it.node_id for it in self._ring.members if it.state is not MemberState.LOST}
+        # The other half of the time is for the answers, and for the way of the next step.
+        paused = self._tell(members, SnapshotStep.PAUSE, pause_ms // 2, pause_ms)
+        self._ids = {member: it.snapshot for member, it in paused.items()}
+        resumed = self._tell(paused, SnapshotStep.RESUME)
+        fit = {it for it in resumed if paused[it].ring_version == max(self._ring.versions)}
+        self._failures |= dict.fromkeys(resumed.keys() - fit, "knows other owners")
+        self._sources = self._majorities_among(fit)
+        if not all(self._sources):
+            raise self._lost(is_final=not all(self._majorities_among(members - self._too_old)))
+        needed = set[NodeId]().union(*self._sources)
+        self._end(self._ids.keys() - needed)
+        told = self._read([self._request(it, SnapshotStep.FINGERPRINTS) for it in sorted(needed)])
+        for partition, sources in enumerate(self._sources):
+            found = {told[it].fingerprints[partition] for it in sources}
+            self.fingerprints.append(found.pop() if len(found) == 1 else UNKNOWN)
+        if self._store.allows_threads():
+            with suppress(RuntimeError):  # the interpreter starts no more threads
+                MaskedThread(
+                    target=self._renew_until_closed, name="dynamokv-backup", daemon=True
+                ).start()
+
+    def close(self) -> None:
+        """End the snapshot. A member that is not reached ends it by itself later."""
+        self._closed.set()
+        with suppress(DynamoKVError):
+            self._end(self._ids.keys())
+
+    def keep_alive(self) -> None:
+        """Renew the snapshot, if that is due. A failure shows at the next read."""
+        if (now := self._store.clock.monotonic()) >= self._renewed + RENEW_SECONDS:
+            self._renewed = now
+            requests = [
+                self._request(it, SnapshotStep.RESUME, ANSWER_MS) for it in sorted(self._ids)
+            ]
+            with suppress(DynamoKVError):
+                self._store.run(_send(requests))
+
+    def heads(self, prefix: bytes, without: Container[int]) -> Iterator[tuple[bytes, set[bytes]]]:
+        """The keys of the atomic rows whose names have this prefix, in order, with the sources'
+        records, which are without values. The partitions ``without`` are left out."""
+        if prefix and prefix < atomic_name(b"", b""):
+            return
+        listings = [self._heads_of(it, prefix, without) for it in sorted(self._ids)]
+        for key, alike in groupby(heapq.merge(*listings), itemgetter(0)):
+            heads = [head for _, head in alike]
+            if len(self._agreed) >= AGREED_MAX:
+                self._agreed.clear()
+            if heads.count(heads[0]) == len(self._sources[partition_of(key)]):
+                self._agreed.add(key)
+            yield key, {*heads}
+
+    def registers(self, keys: list[bytes]) -> dict[bytes, list[Register]]:
+        """For each of these atomic rows that a source has, the register with the highest ballot,
+        followed by those of the sources that differ."""
+        copies, left = defaultdict[bytes, list[bytes]](list), defaultdict[NodeId, list[bytes]](list)
+        for key in keys:
+            sources = sorted(self._sources[partition_of(key)])
+            if key in self._agreed:
+                sources = [min(sources, key=lambda it: len(left[it]))]
+            for member in sources:
+                left[member].append(key)
+        while asked := [it for it in sorted(left) if left[it]]:
+            requests = [
+                self._request(it, SnapshotStep.RECORDS)._replace(keys=left[it]) for it in asked
+            ]
+            for member, reply in self._read(requests).items():
+                for key, record in zip(reply.keys, reply.records, strict=True):
+                    copies[key].append(record)
+                left[member] = left[member][len(reply.keys) :]
+        return {key: found for key in keys if (found := _registers_in(copies[key]))}
+
+    def _heads_of(
+        self, member: NodeId, prefix: bytes, without: Container[int]
+    ) -> Iterator[tuple[bytes, bytes]]:
+        own = [at for at, it in enumerate(self._sources) if member in it and at not in without]
+        start = row_key(0, prefix)
+        while own := [it for it in own if it >= partition_of(start)]:
+            request = self._request(member, SnapshotStep.HEADS)._replace(listed=own, start=start)
+            page = self._read([request])[member]
+            rows = zip(page.keys, page.records, strict=True)
+            yield from (it for it in rows if it[0].startswith(prefix, ROW_PREFIX_BYTES))
+            if not page.following:
+                return
+            start = _next_with(prefix, page.following)
+
+    def _majorities_among(self, members: set[NodeId]) -> list[frozenset[NodeId]]:
+        """For each partition, as few of these members as decide a write; none if they cannot."""
+
+        leaving = {it.node_id for it in self._ring.members if it.state is MemberState.LEAVING}
+        preferred = sorted(members, key=lambda it: (self._losses[it], it in leaving, it))
+
+        @cache
+        def majority(owners: tuple[NodeId, ...]) -> frozenset[NodeId]:
+            ((group, count),) = groups_at(Consistency.QUORUM, self._ring, owners, "", members)
+            chosen = [it for it in preferred if it in group][:count]
+            return frozenset(chosen if len(chosen) == count else ())
+
+        found = []
+        for owners in map(self._ring.owners_of, range(self._ring.partitions)):
+            old = majority(owners[:])
+            new = majority(owners.next_owners) if type(owners) is JointOwners else old
+            found.append(old and new and old | new)
+        return found
+
+    def _end(self, members: Iterable[NodeId]) -> None:
+        ended = {*members}
+        self._tell(ended, SnapshotStep.END)
+        self._ids = {member: id for member, id in self._ids.items() if member not in ended}
+
+    def _renew_until_closed(self) -> None:
+        while not self._closed.wait(RENEW_SECONDS):
+            self.keep_alive()
+
+    def _tell(
+        self,
+        members: Iterable[NodeId],
+        step: SnapshotStep,
+        budget_ms: int = ANSWER_MS,
+        pause_ms: int = 0,
+    ) -> dict[NodeId, SnapshotReply]:
+        """Send a step once. Returns the answers of those members that have their part."""
+        requests = [
+            self._request(it, step, budget_ms)._replace(pause_ms=pause_ms) for it in sorted(members)
+        ]
+        return self._successes(self._store.run(_send(requests)))
+
+    def _read(self, requests: list[SnapshotRequest]) -> dict[NodeId, SnapshotReply]:
+        """The answers to all of these requests, which are for different members."""
+        self.keep_alive()
+        found, pauses = dict[NodeId, SnapshotReply](), iter(RETRY_PAUSES)
+        while True:
+            replies = self._pace.run(partial(_send_rest, requests, {}), rests=self._is_busy)
+            self._failures.clear()
+            found |= self._successes(replies)
+            if not (requests := [it for it in requests if it.member not in found]):
+                self._is_busy = any(it.busy for it in found.values())
+                return found
+            has_ended = any(type(it) is SnapshotReply and it.loss for it in replies.values())
+            if has_ended or (pause := next(pauses, None)) is None:
+                self._losses.update(self._failures.keys())
+                raise self._lost()
+            self._pace.wait(pause)
+
+    def _request(self, member: NodeId, step: SnapshotStep, budget_ms: int = 0) -> SnapshotRequest:
+        budget_ms, id = budget_ms or self._store.scope.budget_ms, self._ids.get(member, b"")
+        return SnapshotRequest(
+            0, 0, budget_ms, member, self._ring.epoch, int(step), id, 0, [], b"", []
+        )
+
+    def _successes(self, replies: dict[NodeId, Any]) -> dict[NodeId, SnapshotReply]:
+        """The replies of the members that have their part. Notes why the others have none."""
+        found = {}
+        for member, reply in replies.items():
+            if type(reply) is m.Failed and reply.code == m.FailedCode.UNSUPPORTED:
+                self._too_old.add(member)
+                self._failures[member] = "runs an earlier release"
+            elif type(reply) is m.Failed:
+                self._failures[member] = "does not answer"
+            elif reply.loss:
+                self._failures[member] = _LOSSES.get(reply.loss, "has ended it")
+            else:
+                found[member] = reply
+        return found
+
+    def _lost(self, *, is_final: bool = False) -> SnapshotLost:
+        failed = [it for it in self._ring.members if it.node_id in self._failures]
+        reasons = "; ".join(f"{it.address} {self._failures[it.node_id]}" for it in failed)
+        return SnapshotLost(reasons or "too many members are lost", is_final=is_final)
+
+
+def _send(requests: list[SnapshotRequest]) -> Call[dict[NodeId, Any]]:
+    """The reply to each request, by its member."""
+    replies = (yield requests) if requests else []
+    return {NodeId(it.member): reply for it, reply in zip(requests, replies, strict=True)}
+
+
+def _send_rest(
+    requests: list[SnapshotRequest], replies: dict[NodeId, Any]
+) -> Call[dict[NodeId, Any]]:
+    """``_send`` for a ``Pacer``, which repeats it after a refusal for load or by a rate limit. The
+    other ``replies`` are kept, because a low limit may never admit all requests at once."""
+    refusal = None
+    unanswered = [it for it in requests if it.member not in replies]
+    for member, reply in (yield from _send(unanswered)).items():
+        if type(reply) is m.Failed and isinstance(error := error_of(reply), Overloaded):
+            refusal = error
+        else:
+            replies[member] = reply
+    if refusal is not None:
+        raise refusal
+    return replies
+
+
+def _registers_in(copies: list[bytes]) -> list[Register]:
+    """The register of the merged copies, if any, followed by the other ones."""
+    distinct = sorted({*copies} - {records.ABSENT})
+    if not distinct or (first := latest(reduce(records.join_records, distinct))) is None:
+        return []
+    others = map(latest, distinct) if len(distinct) > 1 else ()
+    return [first, *(it for it in others if it and it != first)]
+
+
+def _next_with(prefix: bytes, position: bytes) -> bytes:
+    """The first position, from this one on, at which names may have this prefix."""
+    first, end = prefix_range(partition_of(position), prefix)
+    return max(first, position) if position < end else row_key(partition_of(position) + 1, prefix)

@@ -1,0 +1,159 @@
+"""The rows of a ring with its atomic keys at one instant: ``RingRows`` that takes those keys from a
+``RingSnapshot``. Ordinary keys are read as they are at the time.
+
+Rules:
+    - A key that a transaction holds has its new value if the transaction's primary key shows the
+      commit in the same snapshot. The present primary cannot tell: it may be released already.
+    - So a held key can change while its row stays the same. The next backup takes over neither its
+      record nor its partition.
+    - A write that only some sources have may have failed. So it is left out if the ring still has
+      the value that it was to replace. Otherwise the backup could lack a key that was never gone.
+    - A partition has a fingerprint only if its ordinary keys were read in the state that the
+      snapshot has. Otherwise no state of the ring ever had these rows together.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Container, Iterator
+from itertools import islice
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.calls import is_shown
+from dynamokv.bulk import ring_rows
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.ring_rows import UNSETTLED_HEAD, RingRows, single_version
+from dynamokv.bulk.snapshot import RingSnapshot
+from dynamokv.records import record as records
+from dynamokv.records.intents import HELD_MS, INTENT, WriteIntent, intent_in
+from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_row, is_lock_row, partition_of
+from dynamokv.records.registers import Register
+from dynamokv.wire.messages.pages import UNKNOWN
+
+
+class SnapshotRows(RingRows):
+    """Its methods raise ``SnapshotLost`` when the snapshot has ended."""
+
+    is_consistent = True
+    skips_atomic = True
+
+    def __init__(self, store: BlockingStore, pace: Pacer, snapshot: RingSnapshot) -> None:
+        super().__init__(store, pace)
+        self._snapshot = snapshot
+        self._row_key = Internals(store).row_key
+        self._unsettled: set[int] = set()  # partitions
+
+    def confirmed(self) -> list[bytes]:
+        """The fingerprints at the instant of the snapshot."""
+        return self._snapshot.fingerprints
+
+    def keep_alive(self) -> None:
+        """Renew the snapshot, if that is due."""
+        self._snapshot.keep_alive()
+
+    def pages(self, without: Container[int] = ()) -> Iterator[list[tuple[bytes, bytes]]]:
+        """The present ordinary rows, merged with the atomic ones of the snapshot."""
+        heads = self._heads(without)
+        ahead = next(heads, None)
+
+        def heads_before(end: bytes) -> Iterator[tuple[bytes, bytes]]:
+            nonlocal ahead
+            while ahead and ahead[0] < end:
+                yield ahead
+                ahead = next(heads, None)
+
+        for ordinary in super().pages(without):
+            rows = heapq.merge(ordinary, heads_before(self.position))
+            size = len(ordinary) + ring_rows.READ_AT_ONCE
+            while len(page := [*islice(rows, size)]) == size:
+                yield page
+            yield page
+        for partition, fingerprint in self.fingerprints.items():
+            if fingerprint != self.confirmed()[partition] or partition in self._unsettled:
+                self.fingerprints[partition] = UNKNOWN
+
+    def atomic_records(self, names: list[bytes]) -> dict[bytes, bytes]:
+        """The records in the snapshot, with the outcome of each open transaction."""
+        found = self._without_failed_writes(self._registers(names))
+        intents = {name: it for name, held in found.items() if (it := intent_in(held.content))}
+        primaries = self._registers(sorted({it.primary for it in intents.values()}))
+        commits = {
+            it.id
+            for held, *_ in primaries.values()
+            if (it := intent_in(held.content)) and it.is_committed
+        }
+        for name, intent in intents.items():
+            found[name] = _released(found[name], intent, is_committed=intent.id in commits)
+        wall_ms = self.scope.clock.wall_ms()
+        return {
+            name: _record_of(it)
+            for name, it in found.items()
+            if it.content and not 0 < it.expires_ms <= wall_ms
+        }
+
+    def _registers(self, names: list[bytes]) -> dict[bytes, list[Register]]:
+        found = self._snapshot.registers([*map(self._row_key, names)])
+        return {key[ROW_PREFIX_BYTES:]: registers for key, registers in found.items()}
+
+    def _without_failed_writes(self, copies: dict[bytes, list[Register]]) -> dict[bytes, Register]:
+        """The first register of each key, or an earlier one that is still its present value."""
+        found = {name: registers[0] for name, registers in copies.items()}
+        earlier = [
+            (name, it)
+            for name, (first, *others) in copies.items()
+            for it in others
+            if it.content and it.version != first.version
+            if not first.content.startswith(INTENT) and not it.content.startswith(INTENT)
+        ]
+        present = super().atomic_records(sorted(dict(earlier))) if earlier else {}
+        return found | {name: it for name, it in earlier if present.get(name) == _record_of(it)}
+
+    def _heads(self, without: Container[int]) -> Iterator[tuple[bytes, bytes]]:
+        """The atomic rows that may have a value, in order."""
+        for key, heads in self._snapshot.heads(self.scope.prefix, without):
+            if is_lock_row(key) or not any(is_shown(self.scope, it) for it in heads):
+                continue
+            if len(heads) > 1 or _is_held(*heads):
+                self._unsettled.add(partition_of(key))
+                yield key, UNSETTLED_HEAD
+            else:
+                yield key, heads.pop()
+
+
+class OrdinaryRows(RingRows):
+    """The rows of partitions that had no atomic keys a moment ago, and so need no snapshot and no
+    pause. That moment serves as the instant, so those that have appeared since are left out."""
+
+    is_consistent = True
+
+    def pages(self, without: Container[int] = ()) -> Iterator[list[tuple[bytes, bytes]]]:
+        """The ordinary rows. A partition with others gets no fingerprint."""
+        for page in super().pages(without):
+            later = {key for key, _ in page if is_atomic_row(key)}
+            self.fingerprints |= dict.fromkeys(map(partition_of, later), UNKNOWN)
+            yield [it for it in page if it[0] not in later]
+
+    def atomic_records(self, names: list[bytes]) -> dict[bytes, bytes]:
+        """None of them had a value."""
+        return {}
+
+
+def _record_of(register: Register) -> bytes:
+    return single_version(register.version, register.content, register.expires_ms)
+
+
+def _is_held(head: bytes) -> bool:
+    """Whether any of a record's versions is an intent."""
+    return any(expires_ms == HELD_MS for *_, expires_ms, _ in records.version_heads(head)[1])
+
+
+def _released(held: Register, intent: WriteIntent, *, is_committed: bool) -> Register:
+    """What a held key has after its transaction."""
+    if not is_committed:
+        return held._replace(content=intent.old, expires_ms=intent.old_expires_ms)
+    if intent.new is None:
+        return held._replace(content=intent.old, expires_ms=intent.new_expires_ms)
+    return held._replace(
+        version=intent.new_version, content=intent.new, expires_ms=intent.new_expires_ms
+    )

@@ -1,0 +1,378 @@
+"""Entries: the form of a key in an exported file, and their conversion from and to rows.
+
+::
+
+    {"bucket": "carts", "key": "ada", "value": ["tea"], "expires": "2026-12-20T12:00:00.000+00:00"}
+
+``bucket`` and ``expires`` are left out if there is none; ``"atomic": true`` marks an atomic key,
+``"set": true`` a set of ``kv.sets``, and ``"evict": true`` a value that may be evicted. An import
+also takes ``ttl``, in seconds. Values have their ``plain_values``. One that another serializer has
+made is ``{"$stored": base64}``.
+
+An ordered item has ``partition_key`` and ``sort_key`` in place of ``key``. A counter has
+``"counter": true``, and its count as the value. Releases up to 0.5.0 refuse both, and 0.6.0
+refuses an item that is atomic. An entry with ``"indexes": true`` has no key, and the
+``definitions`` of its bucket's stored indexes as the value. Release 0.7.0 refuses it.
+
+Rules:
+    - A key has an entry for each of its ``siblings``. Those of a set or a counter are merged.
+    - ``"deleted": true`` marks a delete. It is exported only as the newest sibling, where it hides
+      the others from the resolver ``latest``. An older one changes no read.
+    - An unknown field is refused, so that a misspelt ``ttl`` does not make a key permanent.
+    - So is a ``ttl`` that looks like a date, with which an expired key would live for decades.
+"""
+
+from __future__ import annotations
+
+import re
+import reprlib
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from itertools import chain
+from typing import Any, Final, TypeAlias
+
+from dynamokv import limits
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.indexes.index_catalog import catalog_name
+from dynamokv.api.large import heads
+from dynamokv.api.plumbing.calls import Key, Scope, milliseconds
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.api.serializers.value_size import check_repeats
+from dynamokv.api.serializers.values import CBOR, decode_value, encode_value, evictable_value
+from dynamokv.api.sets import stored as stored_sets
+from dynamokv.bulk import counters, definitions, sets
+from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
+from dynamokv.bulk.ring_rows import single_version, split_name
+from dynamokv.bulk.ring_writes import DELETED, check_limits, copied_versions
+from dynamokv.causality.vector_clock import Version
+from dynamokv.errors import SerializationError, UsageError, ValueTooLarge
+from dynamokv.records import evictable
+from dynamokv.records.key_kinds import KeyKind, kind_of, own_key, split_item
+from dynamokv.records.keys import INDEX_BUCKET, is_atomic_name
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.atomic import VALUE
+
+FIELDS: Final = ("bucket", "key", "value", "expires", "ttl", "atomic", "set")
+"""What an entry may have in any format."""
+
+ITEM_FIELDS: Final = ("partition_key", "sort_key")
+"""What an ordered item has in place of ``key``."""
+
+_ALL_FIELDS: Final = (*FIELDS, *ITEM_FIELDS, "counter", "evict", "sibling", "deleted")
+"""Those of JSON and CBOR. In CSV, the last three are columns of data."""
+
+_NOT_OF_ITEMS: Final = ("key", "set", "counter")
+_NOT_OF_COUNTERS: Final = ("atomic", "set", "evict", "sibling", "deleted")
+
+NO_TTL: Final = -1
+"""What Redis reports as the ``ttl`` of a key without an expiry."""
+
+UNIX_SECONDS_MIN: Final = 10**9
+"""The year 2001 as a Unix time, and 31 years as a duration."""
+
+DATE_YEARS_AHEAD: Final = 20
+"""A ``ttl`` beyond this as a date, such as 9999999999, means "for ever" in either reading."""
+
+_YEAR_SECONDS: Final = 365 * 86_400
+
+PARTS_MAX: Final = 2 * limits.VALUE_BYTES_MAX
+"""Items in the lists and dicts of an entry. Each takes a stored byte, except for type tags."""
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECOND: Final = timedelta(milliseconds=1)
+_LAST_MS: Final = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
+"""The end of the year 9999. A later expiry has no ``datetime``, and is exported as this one."""
+
+
+class Foreign(NamedTuple):
+    """A value that no export has written, so that a dict such as ``{"$ref": "a"}`` is no tag."""
+
+    value: Any
+
+
+def bucket_scope(scope: Scope, bucket: Key, atomic: bool) -> Scope:
+    """The scope of a bucket; ``""`` for the keys without one. Raises ``UsageError``."""
+    if atomic:
+        scope = scope.atomic(bucket, None, None)
+        # Index entries never use the application's serializer.
+        return scope._replace(serializer=CBOR) if scope.prefix[1:] == INDEX_BUCKET else scope
+    return scope.within(bucket, None, None, None, None) if bucket else scope
+
+
+# --- from the ring --------------------------------------------------------------------------------
+
+
+def entries_of(
+    scope: Scope, name: bytes, record: bytes, types: frozenset[type]
+) -> list[dict[str, Any]]:
+    """The entries of a key, oldest sibling first. There are none if all its values are deleted or
+    have expired, and for an empty set."""
+    if name.startswith(definitions.CATALOGS):
+        with suppress(UsageError):  # a catalog that cannot be read is exported as it is
+            bucket, catalog = definitions.definitions_in(name, record)
+            place = {"bucket": plain(bucket, types)} if bucket else {}
+            value = [*map(definitions.exported, definitions.living(catalog))]
+            return [place | {"value": value, "indexes": True}] if value else []
+    wall_ms, place = scope.clock.wall_ms(), _place_of(name, types)
+    if kind_of(name) is KeyKind.COUNTER:
+        if (count := counters.count_in(name, record, wall_ms)) is None:
+            return []
+        return [place | {"value": count.value} | _expiry(count.expires_ms) | {"counter": True}]
+    merged, found = sets.set_of(record, wall_ms), list[dict[str, Any]]()
+    for version in copied_versions(record, merged, wall_ms):
+        if merged and stored_sets.is_set(version.value):
+            value = sets.exported(merged.state, scope.serializer, types)
+            found.append({"value": value} | _expiry(merged.expires_ms) | {"set": True})
+        elif not version.tombstone:
+            found.append(_fields_of(scope, version, is_atomic_name(name), types))
+        elif found:
+            found.append({"value": None, "deleted": True})
+    if len(found) == 1:
+        return [place | found[0]]
+    return [place | {"sibling": [number, len(found)]} | it for number, it in enumerate(found, 1)]
+
+
+OnFirst: TypeAlias = Callable[[dict[str, Any]], object] | None
+
+
+class FirstEntry:
+    """Shows a callback the first entry of an import that has not expired."""
+
+    def __init__(self, on_first: OnFirst) -> None:
+        self._on_first = on_first
+
+    def offer(self, name: bytes, record: bytes) -> None:
+        """Take the next row. The store's serializer is not used, so that no pickle is loaded."""
+        if not self._on_first or name.startswith(definitions.CATALOGS):
+            return
+        if entries := entries_of(Scope(), name, record, JSON_TYPES):
+            self._on_first(entries[0])
+            self._on_first = None
+
+
+def _fields_of(
+    scope: Scope, version: Version, atomic: bool, types: frozenset[type]
+) -> dict[str, Any]:
+    """The fields for a value that is no set."""
+    try:
+        value = _decoded(scope, version.value, atomic)
+        if scope.serializer is not CBOR:  # pickle keeps parts shared, and a file cannot
+            check_repeats(value)
+        value = plain(value, types)
+    except (SerializationError, TypeError, ValueTooLarge):
+        value = stored(version.value.removeprefix(evictable.HEADER))
+    found = {"value": value} | _expiry(version.expires_ms)
+    if version.value.startswith(evictable.KINDS if atomic else evictable.HEADER):
+        found["evict"] = True
+    return found | {"atomic": True} if atomic else found
+
+
+def _place_of(name: bytes, types: frozenset[type]) -> dict[str, Any]:
+    """The fields for the bucket and the key."""
+    prefix, key = split_name(name)[0], plain(shown(own_key(name)), types)
+    bucket = {"bucket": plain(shown(prefix[1:]), types)} if prefix[1:] else {}
+    if kind_of(name) is not KeyKind.ITEM:
+        return bucket | {"key": key}
+    # Releases up to 0.5.0 take a large object for a map of keys, unless they know its first field.
+    partition_key = plain(shown(split_item(name)[0]), types)
+    return (bucket or {"bucket": None}) | {"partition_key": partition_key, "sort_key": key}
+
+
+def _expiry(expires_ms: int) -> dict[str, Any]:
+    """The field for the expiry time, if there is one."""
+    if not expires_ms:
+        return {}
+    moment = _EPOCH + min(expires_ms, _LAST_MS) * _MILLISECOND
+    return {"expires": moment.isoformat(timespec="milliseconds")}
+
+
+def _decoded(scope: Scope, data: bytes, atomic: bool) -> Any:
+    if atomic and data[:1] in heads.KINDS:
+        raise SerializationError("the head of a large entry would be decoded as its stand-in")
+    return atomic_calls.decode(scope, data) if atomic else decode_value(data, scope.serializer)
+
+
+# --- into the ring --------------------------------------------------------------------------------
+
+
+def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, bytes]:
+    """The storage name and the record of an entry. ``defaults`` may have its ``bucket`` and
+    ``atomic``.
+
+    Raises:
+        ValueError, TypeError, ArithmeticError, RecursionError: it is faulty.
+    """
+    if type(found) is dict and _flag(found, "indexes"):
+        return _catalog_row(scope, found, defaults)
+    _check_fields(found)
+    is_set, is_counter, evict = _flag(found, "set"), _flag(found, "counter"), _flag(found, "evict")
+    is_ordinary = not (is_set or is_counter or "partition_key" in found)
+    # Nothing but an ordinary key can be made atomic by the default.
+    is_made_atomic = "atomic" not in found and is_ordinary and defaults.get("atomic", False)
+    bucket = _bucket_of(found, defaults)
+    atomic = is_made_atomic or _flag(found, "atomic")
+    if is_set and atomic:
+        raise ValueError("a set cannot be atomic: remove the field 'atomic' or the field 'set'")
+    if is_set and evict:
+        raise ValueError("a set is never evicted: remove the field 'evict' or the field 'set'")
+    if (is_set or is_counter) and not bucket:
+        kind = "set" if is_set else "counter"
+        raise ValueError(
+            f"a {kind} must have a 'bucket': add that field, or give the import a bucket"
+        )
+    scope = bucket_scope(scope, bucket, atomic)
+    name, value = _name_in(scope, found), found["value"]
+    if _flag(found, "deleted"):
+        if value is not None or "sibling" not in found:
+            raise ValueError("the field 'deleted' is only for a sibling whose value is null")
+        return name, DELETED
+    is_foreign = type(value) is Foreign
+    if is_foreign:
+        value = value.value
+    wall_ms = scope.clock.wall_ms()
+    expires_ms = _expires_ms(found.get("expires"), found.get("ttl"), wall_ms)
+    if is_counter:
+        return name, counters.imported(value, expires_ms)
+    check_parts(value)
+    data = sets.imported(value, scope.serializer) if is_set else stored_in(value)
+    if data is None:
+        value = value_of(value, lenient=is_foreign)
+        data = (atomic_calls.encode if atomic else _encoded)(scope, value)
+    elif is_made_atomic:
+        data = VALUE + data  # the stored value of an ordinary key lacks the byte for its kind
+    if evict and not atomic:
+        data = evictable_value(data)
+    elif evict and data[:1] == VALUE:
+        data = evictable.VALUE + data[1:]
+    record = single_version(1, data, expires_ms)
+    check_limits(name, record, wall_ms)
+    return name, record
+
+
+def _bucket_of(found: dict[str, Any], defaults: dict[str, Any]) -> Any:
+    named = found.get("bucket")
+    return value_of(defaults.get("bucket", "") if named is None else named)
+
+
+def _catalog_row(
+    scope: Scope, found: dict[str, Any], defaults: dict[str, Any]
+) -> tuple[bytes, bytes]:
+    """``row_of`` for the definitions of a bucket's indexes."""
+    if wrong := [name for name in found if name not in ("bucket", "value", "indexes")]:
+        raise ValueError(
+            "an entry with 'indexes' defines those of its bucket, and cannot have the field "
+            f"{reprlib.repr(wrong[0])}: remove one of the two"
+        )
+    name = catalog_name(bucket_scope(scope, _bucket_of(found, defaults), atomic=True))
+    return name, single_version(1, definitions.imported(found.get("value")), 0)
+
+
+def _name_in(scope: Scope, found: dict[str, Any]) -> bytes:
+    """The storage name of an entry in its bucket."""
+    if "partition_key" in found:
+        _refuse_fields(found, "an ordered item", _NOT_OF_ITEMS)
+        return scope.ordered(value_of(found["partition_key"])).name(value_of(found["sort_key"]))
+    if _flag(found, "counter"):
+        _refuse_fields(found, "a counter", _NOT_OF_COUNTERS)
+        scope = scope.counters()
+    return scope.name(value_of(found["key"]))
+
+
+def _refuse_fields(found: dict[str, Any], kind: str, fields: tuple[str, ...]) -> None:
+    if wrong := [name for name in fields if found.get(name, False) is not False]:
+        raise ValueError(f"{kind} cannot have the field {wrong[0]!r}: remove it")
+
+
+def _check_fields(found: Any) -> None:
+    if type(found) is not dict:
+        raise ValueError(
+            f"an entry must be an object with 'key' and 'value', not {type(found).__name__}"
+        )
+    keys = ("key",) if found.keys().isdisjoint(ITEM_FIELDS) else ITEM_FIELDS
+    if missing := [name for name in (*keys, "value") if name not in found]:
+        form = ", ".join(f'"{name}": ...' for name in (*keys, "value"))
+        hint = "for the rows of a table, pass --key-column"
+        if "Item" in found or "Items" in found:
+            hint = "for DynamoDB's JSON, pass --format dynamodb and --key-column"
+        raise ValueError(
+            f"the entry has no {missing[0]!r} field; each record must have the form {{{form}}} "
+            f"({hint})"
+        )
+    if unknown := [name for name in found if name not in _ALL_FIELDS]:
+        raise ValueError(
+            f"unknown field {reprlib.repr(unknown[0])}: an entry may have {', '.join(_ALL_FIELDS)}"
+        )
+    if any(type(found[name]) in (int, float) for name in keys):
+        raise ValueError("a key must be str or bytes, not a number: put it in quotes")
+    if any(type(found.get(name)) is list for name in ("bucket", *keys)):
+        raise ValueError("a key or a bucket's name must be str or bytes, not list")
+
+
+def check_parts(value: Any) -> None:
+    """Refuse a value of too many parts before it is converted, which would copy it."""
+    level, parts = [value], 0
+    while level := [it for it in level if type(it) in (list, dict)]:
+        parts += sum(map(len, level))
+        if parts > PARTS_MAX:
+            raise ValueError(
+                f"the value has more than {PARTS_MAX:,} parts, and may have "
+                f"{limits.VALUE_BYTES_MAX:,} bytes at most"
+            )
+        level = list(chain.from_iterable(it.values() if type(it) is dict else it for it in level))
+
+
+def _flag(found: dict[Any, Any], field: str) -> bool:
+    flag = found.get(field, False)
+    if type(flag) is not bool:
+        raise ValueError(f"the field {field!r} must be true or false, not {reprlib.repr(flag)}")
+    return flag
+
+
+def _encoded(scope: Scope, value: Any) -> bytes:
+    return encode_value(value, scope.serializer)
+
+
+def is_unix_time(ttl: Any, wall_ms: int) -> bool:
+    """Whether a ``ttl`` could be a Unix time in seconds or milliseconds."""
+    if type(ttl) not in (int, float, Decimal):
+        return False
+    last = wall_ms // 1000 + DATE_YEARS_AHEAD * _YEAR_SECONDS
+    return any(UNIX_SECONDS_MIN * unit < ttl < last * unit for unit in (1, 1000))
+
+
+def is_date(ttl: Any, wall_ms: int) -> bool:
+    """Whether a ``ttl`` looks like a date, as text or as a Unix time. Whole years and the largest
+    32-bit integer are the usual ways to write a long duration."""
+    if is_unix_time(ttl, wall_ms):
+        return bool(ttl % _YEAR_SECONDS != 0 and ttl != 2**31 - 1)
+    return type(ttl) is datetime or (type(ttl) is str and bool(re.match(r"\d{4}-\d\d-", ttl)))
+
+
+def zoned_time(found: Any) -> datetime | None:
+    """A ``datetime`` or a text in ISO 8601 as a time, if it has a zone."""
+    with suppress(ValueError, TypeError):
+        found = datetime.fromisoformat(found)
+    return found if type(found) is datetime and found.tzinfo is not None else None
+
+
+def _expires_ms(expires: Any, ttl: Any, wall_ms: int) -> int:
+    if ttl is not None and ttl != NO_TTL:
+        if expires is not None:
+            raise ValueError("an entry may have 'ttl' or 'expires', but not both")
+        if type(ttl) not in (int, float) and is_date(ttl, wall_ms):
+            cure = "pass" if zoned_time(ttl) else "make it a time with a zone, and pass"
+            raise ValueError(
+                f"the ttl {ttl!s:.40} looks like a date, but a ttl counts "
+                f"seconds from now: {cure} --expires-column ttl to read it as the time of expiry"
+            )
+        return wall_ms + milliseconds("the field 'ttl'", ttl)
+    if expires is None:
+        return 0
+    if not (moment := zoned_time(expires)):
+        raise ValueError(
+            "the field 'expires' must be an ISO 8601 time with a time zone, such as "
+            f"2026-12-20T12:00:00Z, not {expires!r} (--expires-column expires reads Unix seconds)"
+        )
+    return max(1, (moment - _EPOCH) // _MILLISECOND)

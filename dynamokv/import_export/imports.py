@@ -1,0 +1,419 @@
+"""Imports: the entries of a file, written to a ring as they are read.
+
+Rules:
+    - A faulty entry is named by its position. The entries before it were written, and the import
+      can be repeated.
+    - Before the first write, the file is read ahead: to recognise DynamoDB's formats, to find its
+      tables, and up to the first row with the expiry column, which may be misspelt. That part of a
+      pipe is kept in a temporary file.
+    - JSON Lines has one entry on each line, and nothing else. Documents have their own format,
+      ``json``.
+    - A preview takes the same way up to the stored bytes, so it refuses what an import refuses.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.calls import Key, Scope
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.plain_values import JSON_TYPES
+from dynamokv.bulk.progress import KEYS_A_REPORT, Progress, Report, Restored
+from dynamokv.bulk.ring_writes import RingWrites
+from dynamokv.errors import UsageError
+from dynamokv.import_export import tables
+from dynamokv.import_export.advice import NeedsOption, option
+from dynamokv.import_export.entries import FirstEntry, OnFirst, bucket_scope, entries_of
+from dynamokv.import_export.readers import (
+    cassandra_reader,
+    cbor_reader,
+    csv_reader,
+    dynamodb_reader,
+    json_reader,
+)
+from dynamokv.import_export.readers.dynamodb_envelopes import has_typed_items
+from dynamokv.import_export.readers.file_input import (
+    Entries,
+    IncompleteSource,
+    InvalidEntry,
+    PeekableFile,
+    Text,
+    content_of,
+    opened,
+    rewindable,
+)
+from dynamokv.import_export.readers.model_indexes import offer_indexes
+from dynamokv.import_export.redis.redis_import import import_redis
+from dynamokv.import_export.redis.redis_server import is_redis_url
+from dynamokv.import_export.siblings import rows_of
+from dynamokv.util.logs import get_logger
+
+_READERS: Final[dict[str, Callable[[PeekableFile], Entries]]] = {
+    "jsonl": json_reader.read_lines,
+    "json": json_reader.read_document,
+    "csv": csv_reader.read_rows,
+    "cbor": cbor_reader.read_items,
+    "map": json_reader.read_map,
+}
+
+IMPORT_FORMATS: Final = (*_READERS, "dynamodb", "cassandra")
+
+_BEGINNINGS: Final = (
+    (rb"\[\s*(\{|\]|$)", "a JSON array", ("json", "dynamodb")),
+    (rb"\{ *[\r\n]", "JSON with objects of several lines", ("json", "map", "dynamodb")),
+    (rb'\{\s*"', "JSON", ("json", "jsonl", "map", "dynamodb")),
+    (rb'(?i)([\w" ]*[,;\t|])*[" ]*(sort_)?key[" ]*[,;\t|]', "CSV", ("csv", "cassandra")),
+    (rb"(?s)[\x80-\xbf].{0,9}(ckey|fbucket|evalue)", "CBOR", ("cbor",)),
+)
+"""How a file begins, what it is then, and the formats that read it. The first match counts."""
+
+MESSAGE_CHARACTERS_MAX: Final = 400
+"""Of the reason for a refusal, which may quote megabytes of the entry."""
+
+_CSV_HEADER: Final = re.compile(r'"|[\w .()-]+,')
+_CONSOLE_HEADER: Final = re.compile(r'"[^"\r\n]+"[,\r\n]')
+"""The console puts each name in quotes, which Cassandra's ``COPY`` does not."""
+
+_log = get_logger("dynamokv.backup")
+
+
+def import_from(
+    store: BlockingStore,
+    file: BinaryIO | Path | str,
+    *,
+    format: str = "jsonl",
+    bucket: Key = "",
+    atomic: bool = False,
+    key_column: str | Sequence[str] = (),
+    sort_column: str | Sequence[str] = (),
+    expires_column: str | None = None,
+    columns: str = "",
+    delimiter: str | None = None,
+    backslashes: int | None = None,
+    table: str | None = None,
+    overwrite: bool = False,
+    share: float = 1.0,
+    progress: Report = lambda _: None,
+    on_first: OnFirst = None,
+) -> Restored:
+    """Load the keys and values of a file into the ring. An import is safe to repeat.
+
+    If the file has a key several times, its last entry counts. Entries that an export has marked
+    as siblings become siblings again, and are refused with ``atomic``. Indexes: see ``restore``.
+
+    Args:
+        store: a member or client of the ring.
+        file: a file opened for reading in binary mode, which may be compressed with gzip, or its
+            ``Path``. Or the ``Path`` of the folder of a DynamoDB export. Or the URL of a Redis
+            server, for which ``import_redis`` has more options.
+        format: ``"jsonl"``, ``"json"`` (also an array of entries, or an object of keys and values),
+            ``"map"`` (only such an object), ``"csv"``, ``"cbor"``, ``"dynamodb"`` (typed
+            items, also recognised in JSON and CSV) or ``"cassandra"`` (the CSV of ``COPY TO``).
+        bucket: the bucket for the entries that name none.
+        atomic: make atomic keys of the entries that have no field ``atomic``, and of a table's
+            rows, also with ``sort_column``. Entries of sets, items and counters stay what they are.
+        key_column: the column or columns of a table's partition key. Each row is then stored as a
+            dict, and a repeated key is refused.
+        sort_column: those of its sort key. The rows become the items of an ordered bucket.
+        expires_column: the column of expiry times, in Unix seconds or ISO 8601; ``""`` for none.
+            It is refused if no row has it.
+        columns: names and CQL types for CSV, as in ``"id uuid, tags set<text>"``. Other columns are
+            text. For a ``COPY`` without a header, list all in the file's order.
+        delimiter: of CSV, if the first row does not show it.
+        backslashes: how many a ``COPY`` has written for one, 2 or 4. Needed only if it has any.
+        table: the table to import, if DynamoDB's JSON has several.
+        overwrite: replace the keys that already exist in the ring. By default, they are skipped.
+        share: the fraction of time spent sending requests, above 0 and at most 1.
+        progress: called with a ``Progress`` after every 1,024 keys.
+        on_first: called with the first entry before it is written, in the form of ``preview``.
+
+    Returns:
+        A ``Restored`` with the numbers of written, skipped and expired keys.
+
+    Raises:
+        UsageError: an argument or an entry of the file is invalid. The message gives the entry's
+            line or number; all earlier entries were imported. Or a stored index has failed.
+        BackupError: the file cannot be read.
+        TooManySiblings: all keys were written, except those that the ring does not take whole.
+        UpgradeRequired: the import stopped at an item or a counter, which a member's release lacks.
+        QuorumError, Overloaded: the ring did not answer for two minutes.
+    """
+    schema = tables.schema_of(key_column, sort_column, expires_column, columns)
+    source = _ImportSource(file, format, schema, delimiter, backslashes, table)
+    if isinstance(file, str) and is_redis_url(file):
+        run = partial(import_redis, store, file, bucket=bucket, atomic=atomic)
+        copied = run(overwrite=overwrite, share=share, progress=progress, on_first=on_first)
+        return Restored("", copied.written, copied.kept, copied.expired)
+    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=bool(schema.keys))
+    rows = source.rows(Internals(store).scope, bucket, atomic)
+    return _write(source, rows, writes, progress, FirstEntry(on_first))
+
+
+def _write(
+    source: _ImportSource,
+    rows: Iterator[tuple[bytes, bytes]],
+    writes: RingWrites,
+    progress: Report,
+    first: FirstEntry,
+) -> Restored:
+    count = 0
+    try:
+        for count, row in enumerate(rows, 1):
+            first.offer(*row)
+            writes.add(*row)
+            if reason := writes.indexes.lacks_function:
+                writes.flush()
+                raise UsageError(f"the import has stopped, because {reason}")
+            if not count % KEYS_A_REPORT:
+                progress(Progress(source.part_read(), count, 0))
+    except InvalidEntry as error:
+        writes.flush()
+        raise _refusal(error, count, source.format, source.head) from error.__cause__
+    writes.finish()
+    return Restored("", writes.written, writes.kept, writes.expired)
+
+
+def preview(
+    file: BinaryIO | Path,
+    *,
+    format: str = "jsonl",
+    bucket: Key = "",
+    atomic: bool = False,
+    key_column: str | Sequence[str] = (),
+    sort_column: str | Sequence[str] = (),
+    expires_column: str | None = None,
+    columns: str = "",
+    delimiter: str | None = None,
+    backslashes: int | None = None,
+    table: str | None = None,
+) -> Iterator[dict[str, Any]]:
+    """Yield what ``import_from`` would store with these arguments, without a ring.
+
+    The entries are those of an export to JSON, with type tags. Expired ones are left out. The file
+    is read as far as the iterator is used, so run that to its end to check the whole file.
+
+    Raises:
+        UsageError: an argument or an entry of the file is invalid.
+        BackupError: the file cannot be read.
+    """
+    options = (key_column, sort_column, expires_column, columns, delimiter, backslashes, table)
+    for entries in preview_by_key(file, format, bucket, atomic, *options):
+        yield from entries
+
+
+def preview_by_key(
+    file: BinaryIO | Path,
+    format: str,
+    bucket: Key,
+    atomic: bool,
+    key_column: str | Sequence[str] = (),
+    sort_column: str | Sequence[str] = (),
+    expires_column: str | None = None,
+    columns: str = "",
+    delimiter: str | None = None,
+    backslashes: int | None = None,
+    table: str | None = None,
+) -> Iterator[list[dict[str, Any]]]:
+    """The entries of ``preview`` for each key of the file. A key that has expired has none."""
+    schema = tables.schema_of(key_column, sort_column, expires_column, columns)
+    source = _ImportSource(file, format, schema, delimiter, backslashes, table)
+    scope = Scope()
+    try:
+        for name, record in source.rows(scope, bucket, atomic):
+            yield entries_of(scope, name, record, JSON_TYPES)
+    except InvalidEntry as error:
+        raise _refusal(error, 0, source.format, source.head) from error.__cause__
+
+
+class _ImportSource:
+    """A file or a folder, and how to read it. Raises ``UsageError`` for options that conflict.
+
+    Attributes:
+        format: one of ``IMPORT_FORMATS``. It changes if the content shows another.
+        head: the first bytes of a file, once they are read.
+    """
+
+    def __init__(
+        self,
+        file: Any,
+        format: str,
+        schema: tables.TableSchema,
+        delimiter: str | None,
+        backslashes: int | None,
+        table: str | None,
+    ) -> None:
+        if format not in IMPORT_FORMATS:
+            raise UsageError(f"format must be one of {', '.join(IMPORT_FORMATS)}, not {format!r}")
+        is_server = isinstance(file, str) and is_redis_url(file)
+        if is_server and (any(schema) or delimiter or table is not None):
+            raise UsageError("columns and tables apply to a file, not to a Redis server")
+        if any(schema) and format == "map":
+            raise UsageError("--format map has no columns: omit the options that name them")
+        if backslashes is not None and (format != "cassandra" or backslashes not in (2, 4)):
+            raise UsageError("--backslashes must be 2 or 4, and needs --format cassandra")
+        if delimiter is not None and not re.fullmatch(r'[^\w "\\\r\n]', str(delimiter)):
+            raise UsageError(f"--delimiter must be one character, such as '|', not {delimiter!r}")
+        self.head = b""
+        self._file, self.format, self._schema = file, format, schema
+        self._delimiter, self._backslashes, self._table = delimiter, backslashes, table
+        self._items, self._is_console = dynamodb_reader.ItemReader(table), False
+        self._unread, self._stack = file, ExitStack()
+        self._rewind: Callable[[], object] = lambda: None
+
+    def rows(self, scope: Scope, bucket: Key, atomic: bool) -> Iterator[tuple[bytes, bytes]]:
+        """The storage name and the record of each key. Raises ``InvalidEntry``."""
+        bucket_scope(scope, bucket, atomic)  # a wrong name is no fault of the first entry
+        # Unlike ``Path.is_dir``, this raises no ``OSError``.
+        is_folder = isinstance(self._file, Path) and os.path.isdir(self._file)  # noqa: PTH112
+        with self._stack:
+            found = self._read_folder() if is_folder else self._read_file()
+            schema, defaults = self._schema, {"bucket": bucket, "atomic": atomic}
+            offer_indexes(self._items.indexes, bucket, atomic)
+            if schema.keys or self.format == "dynamodb":
+                yield from tables.table_rows(scope, found, defaults, schema)
+            else:
+                found = tables.with_expiry(found, schema.expires) if schema.expires else found
+                yield from rows_of(scope, found, defaults)
+
+    def part_read(self) -> float:
+        """The part of a file that was read; 0 for a source without a size, such as a pipe."""
+        try:
+            return float(min(1, self._file.tell() / os.fstat(self._file.fileno()).st_size))
+        except (OSError, AttributeError, ZeroDivisionError):
+            return 0.0
+
+    def _read_folder(self) -> Entries:
+        if self._schema.keys and self.format in ("json", "jsonl"):
+            self.format = "dynamodb"
+        if self.format != "dynamodb":
+            raise UsageError(f"{self._file} is a directory: name a file, or pass --format dynamodb")
+        self._check_options()
+        files = dynamodb_reader.data_files(self._file)
+        self._adopt_keys(self._items.survey(partial(dynamodb_reader.contents_of, files)))
+        if expires := self._schema.expires:
+            tables.check_expiry_column(self._items.read_export(files), expires)
+        return self._items.read_export(files)
+
+    def _read_file(self) -> Entries:
+        if isinstance(self._file, Path):
+            self._unread = self._file = self._stack.enter_context(opened(self._file))
+        if self.format in ("json", "jsonl", "dynamodb"):
+            self._recognise(Text(self._content()))
+        self._check_options()
+        if self.format == "dynamodb":
+            self._adopt_keys(self._items.survey(lambda: [self._content()]))
+        expires = self._schema.expires
+        if expires and self.format not in ("csv", "cassandra"):  # these check their header
+            tables.check_expiry_column(self._parse(self._content()), expires)
+        return self._parse(self._content(is_last_pass=True))
+
+    def _content(self, *, is_last_pass: bool = False) -> PeekableFile:
+        """The file from its start."""
+        self._rewind()
+        if not is_last_pass:
+            self._unread, self._rewind = self._stack.enter_context(rewindable(self._unread))
+        content = content_of(self._unread)
+        self.head = content.head
+        return content
+
+    def _recognise(self, text: Text) -> None:
+        """Change the format if the file is DynamoDB's JSON, or the CSV of its console."""
+        keys, is_dynamodb = self._schema.keys, self.format == "dynamodb"
+        with suppress(ValueError):  # damage is reported when the reader reaches its line
+            if text.skip_space() in ("[", "{"):
+                if not is_dynamodb and has_typed_items(json_reader.first_value(text), keys):
+                    self.format = "dynamodb"
+                    _log.warning(
+                        "the file has DynamoDB's typed items, and is read with --format dynamodb%s",
+                        "" if keys else " (--format map makes a key of each member of an object)",
+                    )
+            elif (is_dynamodb and _CSV_HEADER.match(text.peek_line())) or (
+                keys and _CONSOLE_HEADER.match(text.peek_line())
+            ):
+                self.format, self._is_console = "csv", is_dynamodb
+                if not is_dynamodb:
+                    _log.warning("the file is not JSON, and is read with --format csv")
+
+    def _check_options(self) -> None:
+        if (self._schema.types or self._delimiter) and self.format not in ("csv", "cassandra"):
+            raise UsageError("--columns and --delimiter need --format csv or --format cassandra")
+        if self._table is not None and self.format != "dynamodb":
+            raise UsageError("--table applies only to DynamoDB's JSON (--format dynamodb)")
+
+    def _adopt_keys(self, declared: tuple[str, ...]) -> None:
+        """Use the keys that a model declares, unless the user has named others."""
+        if not declared or declared == (*self._schema.keys, *self._schema.sort_keys):
+            return
+        options = " ".join(map(option, ("--key-column", "--sort-column"), declared))
+        if self._schema.keys:
+            _log.warning("your keys are used, but the model's are %s", options)
+        else:
+            self._schema = self._schema._replace(keys=declared[:1], sort_keys=declared[1:])
+            _log.warning("the model's keys are used: %s", options)
+
+    def _parse(self, content: PeekableFile) -> Entries:
+        schema = self._schema
+        if self.format == "dynamodb":
+            return self._items.read_file(content)
+        if self.format == "cassandra":
+            return cassandra_reader.read_copy(content, schema, self._delimiter, self._backslashes)
+        if self.format == "csv":
+            return csv_reader.read_rows(content, schema, self._delimiter, self._is_console)
+        if self.format == "json" and schema.keys:
+            return json_reader.read_objects(content)
+        return _READERS[self.format](content)
+
+
+def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> UsageError:
+    needs_option = isinstance(error.__cause__, NeedsOption)
+    if len(reason := str(error)) > MESSAGE_CHARACTERS_MAX and not needs_option:
+        reason = f"{reason[:MESSAGE_CHARACTERS_MAX]}..."
+    if isinstance(error, IncompleteSource):
+        return UsageError(f"{reason}; {imported:,} items were imported")
+    is_repeated = isinstance(error.__cause__, tables.RepeatedKey)
+    if imported and is_repeated:
+        return UsageError(
+            f"{reason}; all earlier entries were imported, and an import with other key columns "
+            "leaves their keys behind: delete them first, or use another bucket"
+        )
+    if imported and needs_option:
+        return UsageError(
+            f"{reason}; all earlier entries were imported, and the import can be repeated"
+        )
+    if imported:
+        return UsageError(
+            f"{reason}; all earlier entries were imported: correct this entry, and import the file "
+            "again"
+        )
+    if found := _other_format(head, format):
+        what, right = found
+        return UsageError(
+            f"the file is {what}, but was read as {format}; nothing was imported: pass --format "
+            f"{right} (in Python, format={right!r}), or omit it and end the file's name with "
+            f".{right}"
+        )
+    names_option = needs_option or is_repeated or re.search("pass --(format|expires)", reason)
+    if names_option or format in ("dynamodb", "cassandra"):
+        return UsageError(f"{reason}; nothing was imported")
+    return UsageError(
+        f"{reason}; nothing was imported: correct this entry, or give the file's format if it is "
+        f"not {format} (jsonl, json for an array or object, csv, cbor), and import the file again"
+    )
+
+
+def _other_format(head: bytes, format: str) -> tuple[str, str] | None:
+    """What a file with these first bytes is, and its format, if that is clearly not this one."""
+    # Without its byte order mark and its zero bytes, ASCII in UTF-16 is ASCII.
+    start = head.lstrip(b"\xef\xbb\xbf\xfe\xff").replace(b"\0", b"").lstrip()
+    for pattern, what, formats in _BEGINNINGS:
+        if re.match(pattern, start):
+            return None if format in formats else (what, formats[0])
+    return None

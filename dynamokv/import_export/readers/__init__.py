@@ -1,0 +1,1 @@
+"""Streaming readers of the files that can be imported."""

@@ -1,0 +1,283 @@
+r"""A streaming reader of the CSV that cqlsh's ``COPY TO`` writes.
+
+cqlsh first formats a text as for a terminal, with ``\\`` and ``\n``. Its CSV writer then puts a
+backslash before each quote, and since Python 3.10 before each backslash too (CASSANDRA-21131). The
+csv module cannot read this, because it takes ``\n`` for ``n``.
+
+Rules:
+    - ``\\n`` is a line end in one file, and a backslash and a letter in another. So a cell with a
+      backslash is refused, unless the user says which it is.
+    - The first row is a header if it has the name of a known column. It must then have them all, so
+      that a misspelt name does not turn the header into a row. A row that also has a cell which
+      cannot be a name is data, if it has few known names and none of the key.
+    - Without a header, ``--columns`` gives the order. A ``COPY`` of a whole table has another one
+      than ``CREATE TABLE``, so both readings are shown if a row fits that order too.
+    - The delimiter is the only one with which the first row fits.
+    - A cell may double its quotes instead, as with ``ESCAPE='"'``, if it has no backslash.
+    - Spaces are data, except around the names of a header.
+    - An empty cell is null. In a key, which cannot be null, it is empty text.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from functools import cache
+from typing import Any, Final
+
+from dynamokv.import_export.advice import NeedsOption, option
+from dynamokv.import_export.readers.cql_types import TEXT, cell_value, columns_text
+from dynamokv.import_export.readers.csv_reader import DELIMITERS, refuse_rounded, skip_preamble
+from dynamokv.import_export.readers.file_input import Entries, PeekableFile, Text, located
+from dynamokv.import_export.tables import TableSchema, check_header, key_correction
+from dynamokv.util.logs import get_logger
+
+EXCERPT_CHARACTERS: Final = 12
+"""What an error shows of a cell, before and after a backslash."""
+
+_ESCAPE: Final = re.compile(r"\\(x[0-9a-f]{2}|.?)", re.DOTALL)
+_ESCAPED: Final = {"\\": "\\", '"': '"', "n": "\n", "r": "\r", "t": "\t"}
+_ROW: Final = re.compile(r'(?:[^"\\\r\n]++|\\.|"(?:[^"\\]++|\\.)*+")*+', re.DOTALL)
+_NAME: Final = re.compile(r" *[^\W\d][\w ]*")
+
+_log = get_logger("dynamokv.backup")
+
+
+def read_copy(
+    content: PeekableFile, schema: TableSchema, delimiter: str | None, backslashes: int | None
+) -> Entries:
+    """The cells of each row that is not blank, by their columns."""
+    text, start, names = Text(content), 1, list[str]()
+    is_order_open = begins_spaced = False
+    with located(lambda: f"line {start}"):
+        skip_preamble(text)
+        while True:
+            start = text.line
+            if (row := _next_row(text)) is None:
+                return
+            if not row.strip(f" {delimiter or ''}"):
+                continue
+            text.begin_entry()
+            if not delimiter:
+                delimiter = _delimiter(row, schema)
+                begins_spaced = _is_spaced(row, delimiter)
+            cells = _cells(row, delimiter)
+            if not names:
+                is_header = not schema.types or (
+                    _is_header(cells, schema) and not _is_data(cells, schema)
+                )
+                names = [it.strip() for it in cells] if is_header else list(schema.types)
+                if is_header:
+                    _check_header(names, schema)
+                    continue
+                _check_names(names, schema)
+                _warn_of_similar_names(cells, names)
+                is_order_open = names != _default_order(schema)
+            if begins_spaced and _is_spaced(row, delimiter):
+                raise NeedsOption(
+                    "a space follows each delimiter: remove these, or pass "
+                    f"{option('--delimiter', delimiter)} to keep them"
+                )
+            if is_order_open:
+                is_order_open = not _compare_orders(cells, schema, backslashes)
+            found = _typed(names, cells, schema, backslashes)
+            for name in (*(schema.keys or ["key"]), *schema.sort_keys):
+                if type(key := found[name]) is str and f'"{key}"' not in row:
+                    refuse_rounded(key)
+            yield f"line {start}", found
+
+
+def _next_row(text: Text) -> str | None:
+    """The text of a row without its line end; None at the end of the file."""
+    while True:
+        end = _ROW.match(text.buffer, text.at).end()  # type: ignore[union-attr]
+        if text.buffer.startswith(("\r", "\n"), end):
+            row = text.take(end - text.at)
+            text.take(len(text.peek_line()))
+            return row
+        if not text.read_more():
+            if end < len(text.buffer):
+                raise ValueError("a quote or an escape does not end: is the file cut off?")
+            return text.take(end - text.at) or None
+
+
+@cache
+def _cell_pattern(delimiter: str) -> re.Pattern[str]:
+    mark = re.escape(delimiter)
+    escaped, doubled = r'"((?:[^"\\]++|\\.)*+)"', r'"((?:[^"\\]++|"")*+)"'
+    return re.compile(rf'(?s)(?:{escaped}|{doubled}|((?:[^"\\{mark}]++|\\.)*+))({mark}|\Z)')
+
+
+def _cells(row: str, delimiter: str) -> list[str]:
+    """The cells, without their quotes but with their escapes."""
+    pattern, cells, at = _cell_pattern(delimiter), list[str](), 0
+    while found := pattern.match(row, at):
+        escaped, doubled, bare, mark = found.groups("")
+        cells.append(escaped or doubled.replace('""', '"') or bare)
+        if not mark:
+            return cells
+        at = found.end()
+    raise ValueError(
+        f"cell {len(cells) + 1} has a quote without a backslash, which COPY does not write by "
+        "default: for another program's file, pass --format csv, which needs a header"
+    )
+
+
+def _is_header(cells: list[str], schema: TableSchema) -> bool:
+    known = {name.lower() for name in (*schema.keys, *schema.types)} or {"key"}
+    return any(cell.strip().lower() in known for cell in cells)
+
+
+def _is_data(cells: list[str], schema: TableSchema) -> bool:
+    """Whether a first row is data, although a cell is the name of a column."""
+    known = {it.strip().lower() for it in cells} & {it.lower() for it in schema.types}
+    return (
+        2 * len(known) <= len(cells) == len(schema.types)
+        and known.isdisjoint(it.lower() for it in schema.keys)
+        and not all(map(_NAME.fullmatch, cells))
+    )
+
+
+def _warn_of_similar_names(cells: list[str], names: list[str]) -> None:
+    """Warn if a first row that counts as data may be a header, with ``User Id`` for ``id``."""
+    found, known = ([re.sub(r"[\W_]", "", it).lower() for it in row] for row in (cells, names))
+    if all(map(str.__contains__, found, known)):
+        _log.warning(
+            "the first row is imported as data. If it is a header, use its names in --columns and "
+            "--key-column, or remove it: %.80r",
+            cells,
+        )
+
+
+def _default_order(schema: TableSchema) -> list[str]:
+    """The columns as ``COPY`` writes them if it is given no list."""
+    others = sorted(schema.types, key=str.lower)  # CQL folds names that are not in quotes
+    return [*dict.fromkeys((*schema.keys, *schema.sort_keys, *others))]
+
+
+def _compare_orders(cells: list[str], schema: TableSchema, backslashes: int | None) -> bool:
+    """Warn if a row fits both the listed and the default order, and raise ``ValueError`` if it fits
+    only the default. Returns False if the row shows no difference between them."""
+    listed, default = [*schema.types], _default_order(schema)
+    try:
+        _typed(default, cells, schema, backslashes)
+    except ValueError:
+        return True
+    moved = [it for it in zip(cells, listed, default, strict=True) if it[0] and it[1] != it[2]]
+    if not moved:
+        return False
+    readings = (
+        "the cell {!r:.40} is {!r} in the order of --columns, but {!r} in COPY's default order "
+        "(the key, then the alphabet)"
+    ).format(*moved[0])
+    columns = option("--columns", columns_text({it: schema.types[it] for it in default}))
+    try:
+        _typed(listed, cells, schema, backslashes)
+    except ValueError:
+        raise NeedsOption(
+            f"the row does not fit the listed types: {readings}. Export WITH HEADER=true, or pass "
+            f"{columns}"
+        ) from None
+    _log.warning(
+        "the file has no header, so its values may get into the wrong columns: %s. The order of "
+        "--columns is used. If that is wrong, import into an empty bucket with %s",
+        *(readings, columns),
+    )
+    return True
+
+
+def _delimiter(row: str, schema: TableSchema) -> str:
+    splits = {}
+    for delimiter in reversed(DELIMITERS):  # for a single column, the comma remains
+        with suppress(ValueError):
+            splits[tuple(_cells(row, delimiter))] = delimiter
+    splits = {cells: it for cells, it in splits.items() if len(cells) > 1 or it == ","}
+    fitting = [it for cells, it in splits.items() if _is_header(list(cells), schema)]
+    fitting = fitting or [it for cells, it in splits.items() if len(cells) == len(schema.types)]
+    if len(fitting) > 1:
+        options = " or ".join(option("--delimiter", it) for it in fitting)
+        raise NeedsOption(f"the first row fits several delimiters: pass {options}")
+    if not fitting:
+        cure = key_correction(row, schema.keys[0], DELIMITERS) if schema.keys else ""
+        count = len(max(splits, key=len, default=()) or _cells(row, ","))
+        raise NeedsOption(
+            f"the first row, with {count} cells, is no header with the column of --key-column. "
+            "Remove any title. Without a header, --columns must list all columns in the file's "
+            f"order, as in 'id uuid, age int'{cure}"
+        )
+    return fitting[0]
+
+
+def _is_spaced(row: str, delimiter: str) -> bool:
+    return 0 < row.count(delimiter) == row.count(f"{delimiter} ")
+
+
+def _check_header(names: list[str], schema: TableSchema) -> None:
+    try:
+        _check_names(names, schema)
+    except ValueError as error:
+        raise type(error)(
+            f"the first row is taken for a header (if it is data, put a header above it): {error}"
+        ) from None
+
+
+def _check_names(names: list[str], schema: TableSchema) -> None:
+    if not all(names):
+        raise ValueError("a name in the header is empty")
+    check_header(names, schema)
+    if not schema.keys and {*names} - {schema.expires} != {"key", "value"}:
+        raise ValueError("name the partition key with --key-column")
+
+
+def _typed(
+    names: list[str], cells: list[str], schema: TableSchema, backslashes: int | None
+) -> dict[str, Any]:
+    if len(cells) != len(names):
+        raise ValueError(f"the row has {len(cells)} cells, but the table has {len(names)} columns")
+    if {it.strip() for it in cells} == {*names}:
+        raise ValueError("only the first row may be a header: remove this row, or a title above it")
+    row = dict.fromkeys(names)
+    for name, cell in zip(names, cells, strict=True):
+        if cell or name in schema.keys or name in schema.sort_keys:
+            row[name] = cell_value(name, schema.types.get(name, TEXT), _text(cell, backslashes))
+    return row
+
+
+def _text(cell: str, backslashes: int | None) -> str:
+    text = _ESCAPE.sub(_unescaped, cell)
+    if "\\" not in text or backslashes == 2:
+        return text
+    if backslashes is None:
+        raise ValueError(
+            "a cell has backslashes, which versions of cqlsh write differently: pass "
+            f"--backslashes 4 (cqlsh on Python 3.10 and later) or 2. {_readings(text)}"
+        )
+    return _ESCAPE.sub(_unescaped, text)
+
+
+def _readings(text: str) -> str:
+    """What each value of ``--backslashes`` makes of the text around its first backslash."""
+    at = text.index("\\")
+    excerpt = slice(max(0, at - EXCERPT_CHARACTERS), at + EXCERPT_CHARACTERS)
+    with_two = f"With 2, it reads '{_visible(text[excerpt])}'"
+    try:
+        return f"{with_two}, and with 4 '{_visible(_ESCAPE.sub(_unescaped, text)[excerpt])}'"
+    except ValueError:
+        return f"{with_two}, and with 4 it is invalid"
+
+
+def _visible(text: str) -> str:
+    """A text with its control characters in words, because escapes would add backslashes."""
+    words = {"\n": "<line break>", "\r": "<carriage return>", "\t": "<tab>"}
+    return "".join(it if it.isprintable() else words.get(it, f"<U+{ord(it):04X}>") for it in text)
+
+
+def _unescaped(escape: re.Match[str]) -> str:
+    if len(code := escape[1]) > 1:
+        return chr(int(code[1:], 16))
+    if code not in _ESCAPED:
+        raise ValueError(
+            f"COPY writes no backslash before {code!r}: check --backslashes; or, without that "
+            "option, pass --format csv, where a cell in quotes keeps its backslashes"
+        )
+    return _ESCAPED[code]

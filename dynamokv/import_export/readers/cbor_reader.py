@@ -1,0 +1,90 @@
+"""A streaming reader of CBOR sequences (RFC 8742).
+
+Rules:
+    - References to shared values and strings are refused. With them, a few hundred bytes stand for
+      more data than any memory holds.
+    - So are tags that no value has and that are costly to decode, such as regular expressions.
+"""
+
+from __future__ import annotations
+
+import io
+from typing import Any, Final, NoReturn
+
+import cbor2
+
+from dynamokv import limits
+from dynamokv.errors import BackupError
+from dynamokv.import_export.readers.file_input import Entries, PeekableFile, TooLarge, located
+
+ENTRY_BYTES_MAX: Final = 4 * limits.VALUE_BYTES_MAX
+"""An entry with its type tags. Each byte may become a list or dict of 70 bytes in memory."""
+
+DECIMAL_BITS_MAX: Final = 1 << 18
+"""The digits of a Decimal, some 79,000. Converting them takes quadratic time."""
+
+_DECIMAL: Final = 4
+
+
+def read_items(content: PeekableFile) -> Entries:
+    """One entry from each item."""
+    metered, number = _Metered(content), 1
+    file = io.BufferedReader(metered)
+    decoder = cbor2.CBORDecoder(file, semantic_decoders=_DECODERS)
+    with located(lambda: f"object {number}"):
+        while file.peek(1):
+            try:
+                entry = decoder.decode()
+            except cbor2.CBORError as error:
+                raise _cause_of(error) from None
+            yield f"object {number}", entry
+            metered.size, number = 0, number + 1
+
+
+class _Metered(io.RawIOBase):
+    """Refuses to read beyond the bound of an entry, whose ``size`` the reader resets."""
+
+    def __init__(self, content: PeekableFile) -> None:
+        self.size = 0
+        self._content = content
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        if self.size > ENTRY_BYTES_MAX:
+            raise TooLarge(ENTRY_BYTES_MAX)
+        count = self._content.readinto(buffer)
+        self.size += count
+        return count
+
+
+def _cause_of(error: cbor2.CBORError) -> BaseException:
+    """cbor2 wraps what its file and its decoders raise, even a ``KeyboardInterrupt``."""
+    cause: BaseException = error
+    while isinstance(cause, cbor2.CBORError) and cause.__cause__:
+        cause = cause.__cause__
+    if isinstance(cause, (TooLarge, BackupError)) or not isinstance(cause, Exception):
+        return cause
+    return ValueError(f"the data cannot be read as CBOR: {cause}")
+
+
+def _refuse_reference(*_: Any) -> NoReturn:
+    raise ValueError("it has shared values; write the file without value or string sharing")
+
+
+def _refuse_type(*_: Any) -> NoReturn:
+    raise ValueError("it has a fraction, bigfloat, pattern or MIME message, which no value can be")
+
+
+def _decimal(parts: Any, _immutable: bool) -> Any:
+    if any(type(part) is not int or part.bit_length() > DECIMAL_BITS_MAX for part in parts):
+        raise ValueError("a decimal number is malformed, or has too many digits")
+    return cbor2.loads(cbor2.dumps(cbor2.CBORTag(_DECIMAL, parts)))
+
+
+_DECODERS: Final[dict[int, Any]] = {
+    **dict.fromkeys((25, 28, 29, 256), _refuse_reference),
+    **dict.fromkeys((5, 30, 35, 36), _refuse_type),
+    _DECIMAL: _decimal,
+}

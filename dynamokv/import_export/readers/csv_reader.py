@@ -1,0 +1,338 @@
+"""A streaming reader of CSV (RFC 4180), as spreadsheets save it.
+
+Rules:
+    - The first row names the columns. The delimiter is the one with which it has a column ``key``.
+    - Cells stay text, so that ``007`` keeps its zeros.
+    - Without a column ``value``, the value is a dict of the columns that are no fields of an entry.
+    - ``partition_key`` and ``sort_key`` are fields only in place of ``key``, and ``counter`` only
+      beside ``value``. In other files, columns of these names are data.
+    - A row with more or fewer cells than the first is refused: its cells may be in wrong columns.
+    - Spaces in quotes are data. Those around a cell are layout if the first row has one at each
+      delimiter. In other files they may be either, so they are refused. Only at the end of a value,
+      where spreadsheets often have them, they are kept with a warning.
+    - A number that a spreadsheet may have meant in another way is refused.
+    - So is a cell with a backslash before each quote, which is Cassandra's dialect.
+    - If the user names the key columns, a row is one of a table, and no other column is a field.
+      Its cells may hold the lists and maps of DynamoDB's console.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+import reprlib
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import pairwise
+from typing import Any, Final
+
+from dynamokv.import_export.advice import NeedsOption
+from dynamokv.import_export.entries import FIELDS, ITEM_FIELDS, Foreign
+from dynamokv.import_export.readers.dynamodb_types import (
+    TYPED_COLUMN,
+    CellValues,
+    collection_in,
+    has_collections,
+)
+from dynamokv.import_export.readers.file_input import Entries, PeekableFile, Text, located
+from dynamokv.import_export.tables import TableSchema, check_header, key_correction
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
+
+DELIMITERS: Final = ",;\t|"
+
+LINES_MAX: Final = 1 << 20
+"""Lines of an entry, with the blank rows before it: as many as a value or a spreadsheet has."""
+
+HEADER_CHARACTERS: Final = 1 << 14
+"""How far a first row of several lines is searched for the column ``key``, and a file for signs
+of DynamoDB's console."""
+
+_EXCEL_HINT: Final = re.compile(r'"?sep=."?\s*')
+_BLANK_ROWS: Final = re.compile(rf"[\s{DELIMITERS}]*[\r\n]")
+_KEY_FIELDS: Final = ("key", *ITEM_FIELDS)
+_FLAG_FIELDS: Final = ("atomic", "set", "counter")
+_FLAGS: Final = {"true": True, "false": False}
+_SPACES: Final = re.compile(" *")
+_NUMBER: Final = re.compile(r"-?\d+(\.\d+)?")
+_COUNT: Final = re.compile(r"-?[0-9]+")
+_THOUSANDS: Final = re.compile(r"[1-9]\d{0,2}\.\d{3}")
+_ROUNDED: Final = re.compile(r"\d([.,]\d+)?[Ee]\+\d\d")
+"""How a spreadsheet shows and saves a number of many digits."""
+
+_BARE_QUOTE: Final = re.compile(r'(?<!\\)"')
+_OF_ENTRIES: Final = TableSchema((), (), None, {})
+
+_log = get_logger("dynamokv.backup")
+
+
+class _Cell(NamedTuple):
+    """A cell, and the blank space around it that is not in quotes."""
+
+    before: str
+    text: str
+    after: str
+    is_quoted: bool
+
+
+def skip_preamble(text: Text) -> None:
+    """Use up what spreadsheets put before the first row."""
+    if _EXCEL_HINT.fullmatch(line := text.peek_line()):
+        text.take(len(line))
+    while text.peek_line() and (blank := _BLANK_ROWS.match(text.buffer, text.at)):
+        text.take(len(blank[0]))
+
+
+def read_rows(
+    content: PeekableFile,
+    schema: TableSchema = _OF_ENTRIES,
+    delimiter: str | None = None,
+    is_console: bool = False,
+) -> Entries:
+    """One entry, or one row of a table, from each row that is not blank."""
+    text, start = Text(content), 1
+    with located(lambda: f"line {start}"):
+        skip_preamble(text)
+        if not text.peek_line().strip():
+            return
+        start = text.line
+        try:
+            rows = _rows(text, _delimiter(text, schema.keys, delimiter or DELIMITERS))
+            is_console = is_console or has_collections(text.look_ahead(HEADER_CHARACTERS))
+            table = _Columns(next(rows), schema, is_console)
+            start = text.line
+            for row in rows:
+                if any(cell.text for cell in row):
+                    yield f"line {start}", table.entry(row, start)
+                    text.begin_entry()
+                start = text.line
+            table.finish()
+        except csv.Error as error:
+            raise ValueError(
+                f"the row is not valid CSV ({error}): check its quotes, and remove any space after "
+                "a closing one; if backslashes escape them, pass --format cassandra"
+            ) from None
+
+
+def _rows(text: Text, delimiter: str) -> Iterator[list[_Cell]]:
+    """The rows. The csv module does not tell which cells had quotes, so their lines are kept."""
+    lines: list[str] = []
+    reader = csv.reader(
+        _lines(text, lines), delimiter=delimiter, skipinitialspace=True, strict=True
+    )
+    for row in reader:
+        source, at, cells = "".join(lines), 0, []
+        lines.clear()
+        for found in row:
+            spaces = _SPACES.match(source, at)[0]  # type: ignore[index]
+            at += len(spaces)
+            if source.startswith('"', at):
+                cells.append(_Cell(spaces, found, "", True))
+                at += found.count('"') + len('""')
+            else:
+                if '"' in found and not _BARE_QUOTE.search(found):
+                    raise ValueError(
+                        "a cell has a backslash before each quote, as Cassandra's COPY writes it: "
+                        "pass --format cassandra, or quote the cell to keep its backslashes"
+                    )
+                bare = found.strip()
+                before, _, after = found.partition(bare) if bare else (found, "", "")
+                cells.append(_Cell(spaces + before, bare, after, False))
+            at += len(found) + len(delimiter)
+        yield cells
+
+
+def _lines(text: Text, taken: list[str]) -> Iterator[str]:
+    count = 0
+    while line := text.peek_line():
+        count = count + 1 if text.entry_size else 1
+        if count > LINES_MAX:
+            raise ValueError(f"the entry does not end within {LINES_MAX:,} lines")
+        # The limit of the csv module is global, so it is raised only for a file that needs it.
+        if (size := text.entry_size + len(line)) > csv.field_size_limit():
+            csv.field_size_limit(2 * size)
+        taken.append(text.take(len(line)))
+        yield line
+
+
+def _delimiter(text: Text, keys: tuple[str, ...], choices: str) -> str:
+    """The delimiter of the row that begins here, whose quoted names may span several lines."""
+    head = text.look_ahead(max(HEADER_CHARACTERS, len(text.peek_line())))
+    for delimiter in choices:
+        with suppress(csv.Error):
+            lines = io.StringIO(head, newline="")
+            names = next(csv.reader(lines, delimiter=delimiter, skipinitialspace=True))
+            names = [*_type_tags(names, keys)] or names
+            found, wanted = _lowered(names), [[keys[0].lower()]] if keys else [["key"], ITEM_FIELDS]
+            if any(map(found.issuperset, wanted)):
+                return delimiter
+    if keys:
+        raise NeedsOption(
+            f"the first row must name the columns, and one of them {keys[0]!r} (remove any title "
+            "above that row); for Cassandra's COPY, pass --format cassandra"
+            f"{key_correction(text.peek_line(), keys[0], choices)}"
+        )
+    raise ValueError(
+        "the first row must name the columns, and one of them 'key', as in: key,value (remove any "
+        "title above that row); ordered items have 'partition_key' and 'sort_key' instead. "
+        "--key-column names another column, and --format cassandra reads a COPY without a header"
+    )
+
+
+def _type_tags(header: list[str], keys: tuple[str, ...]) -> dict[str, str]:
+    """The types by column, if the header has one after each name and the user has omitted them."""
+    tags = {it[1]: it[2] for name in header if (it := TYPED_COLUMN.fullmatch(name))}
+    return tags if len(tags) == len(header) and keys and keys[0] in tags else {}
+
+
+def _lowered(header: list[str]) -> set[str]:
+    return {name.strip().lower() for name in header}
+
+
+def _fields(header: list[str]) -> tuple[str, ...]:
+    """The names that are fields of an entry in a file with this first row."""
+    names = _lowered(header)
+    if "key" not in names:
+        return FIELDS + ITEM_FIELDS
+    return (*FIELDS, "counter") if "value" in names else FIELDS
+
+
+def _columns(header: list[str], fields: tuple[str, ...]) -> list[str]:
+    names = [name.strip() for name in header]
+    columns = [name.lower() if name.lower() in fields else name for name in names]
+    named = [name for name in columns if name]
+    if len(set(named)) < len(named):
+        raise ValueError("two columns have the same name")
+    others = [name for name in named if name not in fields]
+    if "value" in columns and others:
+        raise ValueError(
+            f"unknown column {others[0]!r}: remove it, or rename the column 'value' to store each "
+            "row as a dict"
+        )
+    if "value" not in columns and not others:
+        raise ValueError("the file has no column 'value', and no other column with data")
+    return columns
+
+
+class _Columns:
+    """Makes entries of the rows that follow this first row."""
+
+    def __init__(self, header: list[_Cell], schema: TableSchema, is_console: bool) -> None:
+        names, expires = [cell.text.strip() for cell in header], (schema.expires or "").lower()
+        self._schema = schema
+        if schema.keys:
+            self._fields = self._keys = (*schema.keys, *schema.sort_keys)
+            tags = _type_tags(names, schema.keys)
+            self._columns = names = [*tags] or names
+            self._values = CellValues(schema.types, self._keys, tags, is_console)
+            check_header([name for name in names if name], schema)
+        else:
+            self._fields = (*_fields(names), expires) if expires else _fields(names)
+            self._keys, self._columns = _KEY_FIELDS, _columns(names, self._fields)
+            check_header([name for name in self._columns if name], schema._replace(expires=expires))
+        self._is_spaced = all(left.after or right.before for left, right in pairwise(header))
+        self._has_warned = self._has_typed_cells = False
+        self._is_quoted = all(cell.is_quoted for cell in header)
+
+    def finish(self) -> None:
+        """Warn of what only all rows together show."""
+        if self._schema.keys:
+            self._values.warn_of_untyped_columns(self._is_quoted)
+
+    def entry(self, row: list[_Cell], line: int) -> dict[str, Any]:
+        columns = self._columns
+        if len(row) != len(columns):
+            raise ValueError(f"the row has {len(row)} cells, but the first row has {len(columns)}")
+        pairs = list(zip(columns, row, strict=True))
+        if any(cell.text and not name for name, cell in pairs):
+            raise ValueError(
+                "the row has a cell in a column without a name: name or remove the column"
+            )
+        cells = {name: self._text(name, cell, line) for name, cell in pairs if name}
+        if self._schema.keys:
+            if all(name == cell for name, cell in cells.items()):
+                raise ValueError("the header is repeated: remove this row")
+            self._is_quoted = self._is_quoted and all(it.is_quoted for it in row if it.text)
+            return {name: self._values.value(name, cell) for name, cell in cells.items()}
+        self._warn_of_typed_cells(cells, line)
+        expires = self._schema.expires
+        entry: dict[str, Any] = {expires: cells.pop(expires.lower()).strip()} if expires else {}
+        entry |= {name: _field(name, cell) for name in self._fields if (cell := cells.get(name))}
+        others = {name: cell for name, cell in cells.items() if name not in self._fields}
+        if entry.get("counter") is True and _COUNT.fullmatch(count := cells["value"].strip()):
+            return entry | {"value": int(count)}
+        return entry | {"value": Foreign(cells.get("value", others))}
+
+    def _warn_of_typed_cells(self, cells: dict[str, str], line: int) -> None:
+        with suppress(RecursionError):  # as text, a cell may have any depth
+            if not self._has_typed_cells and any(map(collection_in, cells.values())):
+                self._has_typed_cells = True
+                _log.warning(
+                    "line %d: a cell has DynamoDB's typed JSON, and is imported as text; with "
+                    "--key-column, it becomes a list or a dict",
+                    line,
+                )
+
+    def _text(self, name: str, cell: _Cell, line: int) -> str:
+        field = name if name in self._fields else None
+        if field in self._keys:
+            if cell.text or field not in self._schema.sort_keys:
+                _check_key(name, cell)
+        elif field in ("ttl", "expires", *_FLAG_FIELDS):
+            return cell.text.strip()
+        if cell.before and not cell.is_quoted and cell.text.startswith('"'):
+            raise ValueError(f"a tab or a special space precedes the quote in the column {name!r}")
+        if self._is_spaced or cell.is_quoted or not (cell.before or cell.after):
+            return cell.text
+        if cell.before or field in ("bucket", *self._keys):
+            raise ValueError(
+                f"the cell in the column {name!r} {'begins' if cell.before else 'ends'} with a "
+                "space: remove the space, or put the cell in quotes to keep it"
+            )
+        if not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "line %d: the cell in the column %r ends with a space; such spaces are imported as "
+                "a part of the value",
+                line,
+                name,
+            )
+        return cell.text + cell.after
+
+
+def _check_key(column: str, cell: _Cell) -> None:
+    if not cell.text:
+        raise ValueError(f"the row's cell in the column {column!r} is empty")
+    if not cell.is_quoted:
+        refuse_rounded(cell.text)
+
+
+def refuse_rounded(key: str) -> None:
+    """Raise ``ValueError`` for a key whose digits a spreadsheet has dropped."""
+    if _ROUNDED.fullmatch(key):
+        raise ValueError(
+            f"the key {key} looks like a number that a spreadsheet has rounded: format the "
+            "column as text, or put the key in quotes to keep it"
+        )
+
+
+def _field(name: str, cell: str) -> Any:
+    """A cell as the type of its field. If it is no flag, it stays text, which the field refuses."""
+    if name in _FLAG_FIELDS:
+        return _FLAGS.get(cell.lower(), cell)
+    return _seconds(cell) if name == "ttl" else cell
+
+
+def _seconds(cell: str) -> float:
+    if _THOUSANDS.fullmatch(cell):
+        raise ValueError(
+            f"the point in the ttl {cell} may separate thousands or decimals: write "
+            f"{cell.replace('.', '')} or {cell}0"
+        )
+    if not _NUMBER.fullmatch(cell):
+        raise ValueError(
+            "the field 'ttl' must be seconds in plain digits, such as 86400 or 1.5, not "
+            f"{reprlib.repr(cell)} (--expires-column ttl reads dates)"
+        )
+    return float(cell)

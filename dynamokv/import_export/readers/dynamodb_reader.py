@@ -1,0 +1,245 @@
+"""A streaming reader of one table in DynamoDB's JSON: in a file, or in a full export to S3.
+
+Rules:
+    - Tables are never mixed. A survey finds their names before the first item is written.
+    - A part of a table must not pass for the whole. So the last page must not name a next one, and
+      an export must have the files and the numbers of items that its manifests list.
+    - Only the last part of a path in a manifest is used, so that it names no file elsewhere.
+    - An item that several facets of a model show is read once.
+"""
+
+from __future__ import annotations
+
+import json
+import reprlib
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from hashlib import sha256
+from itertools import chain
+from pathlib import Path
+from typing import Any, Final
+
+from dynamokv.errors import UsageError
+from dynamokv.import_export.advice import LISTED_NAMES_MAX, listed, option, shell_word
+from dynamokv.import_export.readers.dynamodb_envelopes import (
+    FULL_EXPORT,
+    UNNAMED,
+    Envelopes,
+    FoundItem,
+)
+from dynamokv.import_export.readers.dynamodb_types import attribute_value, has_type
+from dynamokv.import_export.readers.file_input import (
+    Entries,
+    IncompleteSource,
+    InvalidEntry,
+    PeekableFile,
+    Text,
+    content_of,
+    located,
+    opened,
+)
+from dynamokv.import_export.readers.json_reader import read_objects
+from dynamokv.util.logs import get_logger
+
+_FILES: Final = "manifest-files.json"
+_SUMMARY: Final = "manifest-summary.json"
+
+SURVEY_ITEMS: Final = 10_000
+"""After this many items without a table's name, the file counts as a plain scan or export. The
+survey then ends, so that a large pipe is not copied to disk."""
+
+_log = get_logger("dynamokv.backup")
+
+
+class ItemReader:
+    """Reads the items of the table with this name, or with None those of the only table."""
+
+    def __init__(self, table: str | None) -> None:
+        self._table, self._is_chosen = table, table is not None
+        self._envelopes = Envelopes()
+
+    def survey(self, contents: Callable[[], Iterable[PeekableFile]]) -> tuple[str, ...]:
+        """Find the table, and return its key attributes if the file declares them.
+
+        Raises:
+            UsageError: the file lacks the chosen table, or has several of which none is chosen.
+        """
+        names, is_whole = self._names(contents())
+        if self._envelopes.late_names:
+            names, is_whole = self._names(contents())
+        if not self._is_chosen:
+            if len(names) > 1:
+                raise UsageError(
+                    "the file has several tables; nothing was imported: give each its own bucket, "
+                    f"and choose one, as with {option('--table', names[0])} (in Python, table=). "
+                    f"They are {listed(names)}"
+                )
+            self._table = names[0] if names else None
+        elif is_whole and self._table not in names:
+            raise UsageError(
+                f"the file has no items for --table {self._table!r}; nothing was imported: omit "
+                f"the option, or name another table. The file has {listed(names)}"
+            )
+        if self._envelopes.keys and is_whole and not names:
+            _log.warning("the file is a NoSQL Workbench model without items")
+        return self._envelopes.keys.get(self._table or "", ())
+
+    @property
+    def indexes(self) -> dict[str, tuple[str, ...]]:
+        """After ``survey``, the key attributes of each index that the file declares, by name."""
+        return self._envelopes.indexes.get(self._table or "", {})
+
+    def read_file(self, content: PeekableFile) -> Entries:
+        """The attributes of each item of a file."""
+        if not content.head:  # as are the data files of empty partitions
+            _log.warning("the file is empty: if it should hold a scan, that scan has failed")
+        self._envelopes.rewind()
+        yield from self._read(content)
+        self._check_last_page()
+
+    def read_export(self, files: list[tuple[Path, int | None]]) -> Entries:
+        """The attributes of each item of these ``data_files``."""
+        self._envelopes.rewind()
+        for path, expected in files:
+            count = 0
+            with _content(path) as content:
+                for where, item in self._read(content):
+                    count += 1
+                    yield f"{path.name}, {where}", item
+            if expected not in (None, count):
+                raise IncompleteSource(
+                    f"{path.name} has {count:,} items, but {_FILES} lists {expected}: download it "
+                    "again"
+                )
+        self._check_last_page()
+
+    def _names(self, contents: Iterable[PeekableFile]) -> tuple[list[str], bool]:
+        """The tables that have items, and whether the source was read to its end."""
+        self._envelopes.rewind()
+        names: dict[str, None] = {}
+        with suppress(InvalidEntry):  # damage is reported when the import reaches it
+            for count, item in enumerate(chain.from_iterable(map(self._found, contents))):
+                if len(names) <= LISTED_NAMES_MAX or item.table == self._table:
+                    names[item.table] = None
+                if count == SURVEY_ITEMS and not self._is_chosen and [*names] == [UNNAMED]:
+                    break
+            else:
+                return [*names], True
+        return [*names], False
+
+    def _found(self, content: PeekableFile) -> Iterator[FoundItem]:
+        text = Text(content)
+        with located(lambda: f"line {text.line}"):
+            if content.head.startswith(b"$ion"):
+                raise ValueError(f"the file is Amazon Ion: {FULL_EXPORT}")
+            yield from self._envelopes.items(text)
+
+    def _read(self, content: PeekableFile) -> Entries:
+        in_model: set[bytes] = set()
+        for count, found in enumerate(self._found(content)):
+            if self._table not in (None, found.table):
+                if self._is_chosen:
+                    continue
+                raise InvalidEntry(
+                    f"{found.where}: the file has several tables: choose one, as with "
+                    f"{option('--table', found.table)}"
+                )
+            item = _attributes(found, is_first=not count)
+            if found.table in self._envelopes.keys:
+                with located(partial(str, found.where)):
+                    text = json.dumps(found.typed, sort_keys=True, default=repr)
+                    digest = sha256(text.encode()).digest()
+                if digest in in_model:
+                    continue
+                in_model.add(digest)
+            yield found.where, item
+
+    def _check_last_page(self) -> None:
+        for table, cursor in self._envelopes.cursors.items():
+            if cursor and (not self._is_chosen or table in ("", self._table)):
+                raise IncompleteSource(
+                    f"the scan is incomplete, because its last page has a {cursor}: scan "
+                    "without --max-items, --limit and --no-paginate, or append the other pages"
+                )
+
+
+def _attributes(found: FoundItem, *, is_first: bool) -> dict[str, Any]:
+    where, item, name = found.where, {}, ""
+    if found.request:
+        raise InvalidEntry(f"{where}: an import only puts items: remove this {found.request}")
+    if type(found.typed) is not dict:
+        raise InvalidEntry(f"{where}: an item must be an object, not {reprlib.repr(found.typed)}")
+    # After a typed item, the extracted array would be recognised as DynamoDB's again.
+    if is_first and found.typed and not any(map(has_type, found.typed.values())):
+        raise InvalidEntry(
+            f'{where}: no attribute is a typed value such as {{"N": "1.5"}}: for plain objects, '
+            "extract their array with jq, and pass --format json"
+        )
+    with located(lambda: f"{where}, attribute {listed([name])}"):
+        for name, typed in found.typed.items():
+            item[name] = attribute_value(typed, strict=False)
+    return item
+
+
+def contents_of(files: list[tuple[Path, int | None]]) -> Iterator[PeekableFile]:
+    """The bytes of these ``data_files``, one after the other."""
+    for path, _ in files:
+        with _content(path) as content:
+            yield content
+
+
+@contextmanager
+def _content(path: Path) -> Iterator[PeekableFile]:
+    try:
+        with opened(path) as file:
+            yield content_of(file)
+    except InvalidEntry as error:
+        raise InvalidEntry(f"{path.name}, {error}") from error.__cause__
+
+
+def data_files(folder: Path) -> list[tuple[Path, int | None]]:
+    """The files to read, each with its number of items if a manifest has that."""
+    places = ["", "*/", "AWSDynamoDB/*/", *["../"] * (folder.resolve().name == "data")]
+    exports = {it.parent for place in places for it in folder.glob(f"{place}manifest-*.json")}
+    if len(exports) > 1:
+        example = shell_word(str(max(exports).absolute()))
+        raise UsageError(f"{folder} has {len(exports)} exports: name one, such as {example}")
+    if exports:
+        return _listed_files(exports.pop())
+    patterns = ("[!.]*.json", "[!.]*.json.gz", "data/[!.]*.json", "data/[!.]*.json.gz")
+    if not (paths := [path for it in patterns for path in folder.glob(it)]):
+        raise UsageError(f"{folder} has no {_FILES} and no .json.gz files: name an export's folder")
+    _log.warning("%s has no %s, so a missing data file would go unnoticed", folder, _FILES)
+    # Page 9 precedes page 10.
+    return [(path, None) for path in sorted(paths, key=lambda it: (len(it.name), it))]
+
+
+def _listed_files(folder: Path) -> list[tuple[Path, int | None]]:
+    summary = next(_manifest(folder / _SUMMARY), {}) if (folder / _SUMMARY).exists() else {}
+    for field, wanted in (("outputFormat", "DYNAMODB_JSON"), ("exportType", "FULL_EXPORT")):
+        if (found := summary.get(field) or wanted) != wanted:
+            raise UsageError(f"the export's {field} is {reprlib.repr(found)}: {FULL_EXPORT}")
+    files: dict[Path, int] = {}
+    for line in _manifest(folder / _FILES):
+        name = str(line.get("dataFileS3Key")).rpartition("/")[2]
+        names = (name, name.removesuffix(".gz"))
+        paths = [place / it for place in (folder / "data", folder) for it in names]
+        if path := next(filter(Path.is_file, paths), None):
+            files[path] = line["itemCount"]
+        elif line["itemCount"]:
+            raise IncompleteSource(f"the export lacks data/{name}: download its whole folder")
+    if (total := sum(files.values())) != summary.get("itemCount", total):
+        raise IncompleteSource(
+            f"{_FILES} lists {total:,} items, but {_SUMMARY} {summary['itemCount']:,}: download "
+            "both again"
+        )
+    return list(files.items())
+
+
+def _manifest(path: Path) -> Iterator[dict[str, Any]]:
+    with _content(path) as content:
+        for where, found in read_objects(content):
+            if type(found) is not dict or type(found.get("itemCount")) is not int:
+                raise InvalidEntry(f"{where}: the manifest has no itemCount: download it again")
+            yield found

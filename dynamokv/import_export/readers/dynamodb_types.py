@@ -1,0 +1,206 @@
+"""DynamoDB's typed values (``AttributeValue``), in JSON and in the CSV of its console.
+
+Rules:
+    - No number passes through a float.
+    - A list or map may hold plain JSON, as in models of NoSQL Workbench. One that mixes both is
+      refused, because its ``{"S": "a"}`` may be a text or a map.
+    - A cell is a list or a map only if all its parts are valid typed values. Other JSON is text.
+    - The console writes the number 7 and the text "7" alike. So such a cell stays text, unless the
+      user or the header gives its type. After the last row, a warning names types that fit all.
+    - The cell ``null`` is None in a column whose type has no such value.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import reprlib
+from base64 import b64decode
+from contextlib import suppress
+from decimal import Decimal
+from typing import Any, Final
+
+from dynamokv.import_export.advice import option
+from dynamokv.import_export.readers.cql_types import NUMBER, CqlType, cell_value, columns_text
+from dynamokv.util.logs import get_logger
+
+TYPE_TAG: Final = "(?:[SNB]S?|M|L|BOOL|NULL)"
+
+TYPED_COLUMN: Final = re.compile(rf"(.+) \(({TYPE_TAG})\)")
+"""A name in the header of the older console, such as ``id (S)``."""
+
+_NUMBER: Final = re.compile(NUMBER)
+_TYPE_TAG: Final = re.compile(TYPE_TAG)
+_COLLECTION: Final = re.compile(rf'(?:\[|\{{\s*"(?:[^"\\]|\\.)*+"\s*:)\s*\{{\s*"{TYPE_TAG}"\s*:')
+_EMPTY_COLLECTION: Final = re.compile(r"\[ *\]|\{ *\}")
+_QUOTED_CELL: Final = re.compile(r'"((?:[^"]++|"")*+)"')
+
+_INT: Final = r"-?(?:0|[1-9][0-9]{0,125})"
+_FRACTION: Final = rf"{_INT}(?:\.[0-9]+)?(?:[eE][-+]?[0-9]{{1,3}})?"
+_SPELLINGS: Final = {
+    CqlType("int"): re.compile(_INT),
+    CqlType("decimal"): re.compile(_FRACTION),
+    CqlType("boolean"): re.compile("true|false"),
+    **{
+        CqlType("set", (CqlType(name),)): re.compile(rf'\{{ *"{form}"(?: *, *"{form}")*+ *\}}')
+        for name, form in (
+            ("int", _INT),
+            ("decimal", _FRACTION),
+            ("text", r'(?:[^"\\\0-\x1f]|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})*+'),
+        )
+    },
+}
+"""How the console writes the types that it does not mark, the narrowest first."""
+
+_log = get_logger("dynamokv.backup")
+
+
+def attribute_value(typed: Any, *, strict: bool = True) -> Any:
+    """The value of an ``AttributeValue``. Raises ``ValueError``.
+
+    Without ``strict``, a number may lack its quotes, and a list or map the types of its parts, as
+    in files that were written by hand. That is only for files known to be DynamoDB's, because plain
+    JSON may have ``{"N": 1}`` too.
+    """
+    match next(iter(typed.items())) if type(typed) is dict and len(typed) == 1 else None:
+        case ("S", str(value)) | ("BOOL", bool(value)):
+            return value
+        case "N", str(digits) if _NUMBER.fullmatch(digits):
+            return int(digits) if digits.lstrip("+-").isdigit() else Decimal(digits)
+        case "N", number if type(number) in (int, Decimal) and not strict:
+            return number
+        case "B", str(encoded):
+            try:
+                return b64decode(encoded, validate=True)
+            except ValueError:
+                raise ValueError(f"expected base64, found {reprlib.repr(encoded)}") from None
+        case "NULL", True:
+            return None
+        case ("L", list(parts)) | ("M", dict(parts)) if not strict and _is_plain(parts):
+            return parts
+        case "L", list(items):
+            return [attribute_value(it, strict=strict) for it in items]
+        case "M", dict(named):
+            return {name: attribute_value(it, strict=strict) for name, it in named.items()}
+        case ("SS" | "NS" | "BS") as kind, list(items):
+            return {attribute_value({kind[0]: it}, strict=strict) for it in items}
+    raise ValueError(f'expected a typed value such as {{"N": "1.5"}}, found {reprlib.repr(typed)}')
+
+
+def has_type(found: Any) -> bool:
+    """Whether this has the form of an ``AttributeValue``, which need not be valid."""
+    return type(found) is dict and len(found) == 1 and bool(_TYPE_TAG.fullmatch(str(*found)))
+
+
+def _is_plain(collection: Any) -> bool:
+    """Whether no part of a list or dict has a type, at any depth."""
+    for part in collection.values() if type(collection) is dict else collection:
+        if has_type(part) or (type(part) in (list, dict) and not _is_plain(part)):
+            return False
+    return True
+
+
+def is_typed(found: Any) -> bool:
+    """Whether this is a valid ``AttributeValue``."""
+    if type(found) is dict and len(found) == 1:
+        with suppress(ValueError):
+            attribute_value(found)
+            return True
+    return False
+
+
+def collection_in(cell: str) -> Any:
+    """The list or map of typed values in a cell, or None."""
+    if _COLLECTION.match(cell):
+        with suppress(ValueError):
+            return attribute_value({"L" if cell[0] == "[" else "M": json.loads(cell)})
+    return None
+
+
+def has_collections(rows: str) -> bool:
+    """Whether a cell of this CSV is a list or map of typed values."""
+    with suppress(RecursionError):  # reported when the reader reaches its line
+        return any(collection_in(it[1].replace('""', '"')) for it in _QUOTED_CELL.finditer(rows))
+    return False
+
+
+class CellValues:
+    """Converts the cells of a table in CSV, which the console may have written.
+
+    Args:
+        declared: the types of ``--columns``.
+        keys: the key columns, which are text unless they have a type.
+        tags: the types in the header, by column.
+        is_console: whether the file is known to be the console's, so that ``[]`` is a list.
+    """
+
+    def __init__(
+        self,
+        declared: dict[str, CqlType],
+        keys: tuple[str, ...],
+        tags: dict[str, str],
+        is_console: bool,
+    ) -> None:
+        self._declared, self._keys, self._tags = declared, keys, tags
+        self._is_console, self._has_warned = is_console or bool(tags), False
+        self._fitting: dict[str, list[CqlType]] = {}
+
+    def value(self, column: str, cell: str) -> Any:
+        """The value of a cell. Raises ``ValueError``."""
+        kind, tag = self._declared.get(column), self._tags.get(column)
+        if cell == "null" and (not kind.is_text if kind else tag in ("N", "BOOL")):
+            return None
+        if kind:
+            found = _declared_collection(column, kind, cell) if kind.parts else None
+            return found or cell_value(column, kind, cell)
+        if not tag:
+            self._note_types(column, cell)
+            if column in self._keys:
+                return cell
+        if tag in ("S", "N", "B"):
+            return attribute_value({tag: cell}) if cell or tag == "S" else None
+        if tag == "BOOL":
+            return cell_value(column, CqlType("boolean"), cell)
+        if tag == "NULL":
+            return None
+        if found := collection_in(cell):
+            self._warn(column, cell, found)
+            return found
+        return json.loads(cell) if self._is_console and _EMPTY_COLLECTION.fullmatch(cell) else cell
+
+    def _note_types(self, column: str, cell: str) -> None:
+        is_absent = cell in ("", "null") and column not in self._keys
+        if not is_absent and (kinds := self._fitting.get(column, _SPELLINGS)):
+            self._fitting[column] = [it for it in kinds if _SPELLINGS[it].fullmatch(cell)]
+
+    def warn_of_untyped_columns(self, is_quoted: bool) -> None:
+        """Name the columns that may be no text. ``is_quoted``: all cells were, as the console's."""
+        found = {column: kinds[0] for column, kinds in self._fitting.items() if kinds}
+        if found and (is_quoted or self._is_console):
+            _log.warning(
+                "the file looks like the CSV of DynamoDB's console, which has no types. So its "
+                "numbers, booleans and sets stay text, in which 10 precedes 9. To convert them, "
+                "import into an empty bucket with %s",
+                option("--columns", columns_text(self._declared | found)),
+            )
+
+    def _warn(self, column: str, cell: str, found: Any) -> None:
+        if not self._has_warned:
+            self._has_warned = self._is_console = True
+            _log.warning(
+                "the file looks like the CSV of DynamoDB's console, so the column %r is read as "
+                "%.80r. To keep the text %.80r, declare it as text in --columns",
+                *(column, found, cell),
+            )
+
+
+def _declared_collection(column: str, kind: CqlType, cell: str) -> Any:
+    """The collection in a cell if it has the console's spelling, and otherwise None."""
+    if kind.name != "set":
+        return collection_in(cell)
+    if cell[:1] + cell[-1:] in ("{}", "[]") and not kind.parts[0].parts:
+        with suppress(json.JSONDecodeError):
+            members = json.loads(f"[{cell[1:-1]}]")
+            if all(type(it) is str for it in members):
+                return {cell_value(column, kind.parts[0], it) for it in members}
+    return None

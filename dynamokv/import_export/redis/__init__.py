@@ -1,0 +1,1 @@
+"""Copies keys from a running Redis server into a ring, and back."""

@@ -1,0 +1,136 @@
+"""Copies the strings of a running Redis server into a ring, under the keys that they have.
+
+Rules:
+    - The server is only read.
+    - A key that cannot be copied is counted by its reason, and logged. It does not stop the import,
+      because a running server cannot be corrected like a file.
+    - No adapter reads what this import writes. So it warns of keys that look like an adapter's,
+      which ``redis_moves`` copies.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from typing import Final
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.calls import Key
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.progress import Report
+from dynamokv.bulk.ring_writes import RingWrites
+from dynamokv.errors import InvalidKey, ValueTooLarge
+from dynamokv.import_export.entries import FirstEntry, OnFirst, bucket_scope, row_of
+from dynamokv.import_export.redis.layouts import adapter_of
+from dynamokv.import_export.redis.redis_server import INVALID_KEY, TOO_LARGE, Server
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.atomic import INTEGER_MAX
+
+NOT_TEXT: Final = "not UTF-8"
+
+_INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
+"""What ``INCR`` takes for a number."""
+
+_log = get_logger("dynamokv.backup")
+
+
+class Copied(NamedTuple):
+    """The result of ``import_redis``: how many keys were written or skipped.
+
+    Attributes:
+        written: the number of keys written.
+        kept: the number of keys skipped because they already existed in the ring.
+        expired: the number of keys that expired or were deleted during the import.
+        unsupported: the numbers of keys that cannot be copied, by their Redis type (such as
+            ``"hash"``) or another reason (such as ``"value over 1 MiB"``).
+    """
+
+    written: int
+    kept: int
+    expired: int
+    unsupported: dict[str, int]
+
+
+def import_redis(
+    store: BlockingStore,
+    url: str,
+    *,
+    match: Key = "*",
+    bucket: Key = "",
+    atomic: bool = False,
+    text: bool = False,
+    overwrite: bool = False,
+    share: float = 1.0,
+    progress: Report = lambda _: None,
+    on_first: OnFirst = None,
+) -> Copied:
+    """Copy the strings of a Redis server into the ring, with their expiry. It is safe to repeat.
+
+    Values become ``bytes``, as redis-py returns them. Keys of other types are counted and logged,
+    but not copied. For the keys of Django and other libraries, use ``import_for``. Needs
+    ``pip install 'dynamokv[redis]'``.
+
+    Args:
+        store: a member or client of the ring.
+        url: ``redis://HOST:PORT/DB``, ``rediss://HOST:PORT/DB`` or ``unix:///PATH?db=DB``. The
+            password is in the URL, or in the environment variable ``REDISCLI_AUTH``.
+        match: copy only the keys that match this pattern of ``SCAN``, such as ``"session:*"``.
+        bucket: the bucket that gets the keys.
+        atomic: make atomic keys. Strings that are integers become ``int``, so that ``incr`` goes on
+            counting.
+        text: make the values ``str``, decoded as UTF-8. Other values are counted, but not copied.
+        overwrite: replace the values of keys that already exist in the ring. By default, existing
+            keys are skipped.
+        share: the fraction of time spent sending requests, above 0 and at most 1.
+        progress: called with a ``Progress`` after each page of keys.
+        on_first: called with the first entry before it is written, in the form of ``preview``.
+
+    Returns:
+        A ``Copied`` with the numbers of written, skipped, expired and unsupported keys.
+
+    Raises:
+        UsageError: an argument is invalid, or the package redis is missing.
+        BackupError: the server cannot be reached, or refuses a command.
+        QuorumError, Overloaded: the ring did not answer for two minutes.
+    """
+    scope, defaults = Internals(store).scope, {"bucket": bucket, "atomic": atomic}
+    bucket_scope(scope, bucket, atomic)  # a wrong name is refused even if there are no keys
+    first = FirstEntry(on_first)
+    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
+    adapters: Counter[str] = Counter()
+    with Server(url) as server:
+        for key, data, ttl in server.strings(match, progress):
+            if adapter := adapter_of(key, data):
+                adapters[adapter] += 1
+            try:
+                entry = {"key": key, "value": _value(data, atomic, text), "ttl": ttl}
+                row = row_of(scope, entry, defaults)
+            except UnicodeDecodeError:
+                server.leave_out(key, NOT_TEXT)
+            except ValueTooLarge:
+                server.leave_out(key, TOO_LARGE)
+            except InvalidKey:
+                server.leave_out(key, INVALID_KEY)
+            else:
+                first.offer(*row)
+                writes.add(*row)
+    writes.finish()
+    _warn_of(adapters)
+    return Copied(writes.written, writes.kept, writes.expired + server.gone, server.report("Redis"))
+
+
+def _warn_of(adapters: Counter[str]) -> None:
+    for adapter, number in sorted(adapters.items()):
+        _log.warning(
+            "%d keys look like those of %s, whose adapter will not find them: import them with "
+            "--for %s (in Python, backup.import_for)",
+            *(number, adapter, adapter),
+        )
+
+
+def _value(data: bytes, atomic: bool, text: bool) -> int | str | bytes:
+    if atomic and _INTEGER.fullmatch(data) and abs(number := int(data)) <= INTEGER_MAX:
+        return number
+    return data.decode() if text else data

@@ -1,0 +1,356 @@
+"""Copies the keys of one adapter from Redis into a ring, and back: docs/from-redis.md.
+
+Rules:
+    - Both directions use the same ``layouts``, keep each key's expiry, and leave their source as it
+      is. Neither deletes a key, and neither replaces one unless it is told to.
+    - A value over 1 MiB becomes a large entry if its layout has those. Each goes back whole.
+    - An imported value may be evicted if the adapter's ``set`` would have allowed that.
+    - A key that is not copied is counted by its reason, and logged.
+    - Django's caches often share a database, each with a ``KEY_PREFIX``. If the caller names none,
+      a first pass over the source finds them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, TypeAlias
+
+from dynamokv import limits
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.large import heads
+from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.api.large.upgrades import is_upgraded
+from dynamokv.api.plumbing.calls import Key, Scope
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.progress import SHARE, Progress, Report
+from dynamokv.bulk.ring_rows import READ_AT_ONCE, RingRows, single_version, split_name
+from dynamokv.bulk.ring_writes import RingWrites
+from dynamokv.errors import InvalidKey, SerializationError, UsageError, ValueTooLarge
+from dynamokv.import_export.entries import NO_TTL, FirstEntry, OnFirst
+from dynamokv.import_export.redis.layouts import (
+    LAYOUTS,
+    OTHER_PREFIX,
+    UNKNOWN_VALUE,
+    Django,
+    Layout,
+    LeftOut,
+    adapter_of,
+)
+from dynamokv.import_export.redis.redis_server import INVALID_KEY, READ_BYTES, TOO_LARGE, Server
+from dynamokv.records import record as records
+from dynamokv.records.key_kinds import KeyKind, kind_of
+from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_name
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
+
+ADAPTERS: Final = tuple(sorted(LAYOUTS))
+"""The names that ``import_for`` and ``export_for`` take."""
+
+NO_ADAPTER: Final = "of no adapter"
+
+_String: TypeAlias = tuple[bytes, bytes, int | None]
+"""A key of Redis, its value, and the milliseconds that it has to live."""
+
+_log = get_logger("dynamokv.backup")
+
+
+class Moved(NamedTuple):
+    """The result of ``import_for`` and ``export_for``.
+
+    These are the reasons in ``unsupported``:
+
+    - ``for celery``, ``another key prefix``: import again with that ``adapter`` or ``key_prefix``.
+    - ``of no adapter``: your own key: use ``import_redis``.
+    - ``compressed, or of an unknown serializer``: a cached value that is not an integer, a pickle
+      or JSON. Sessions under django-redis's lz4 compressor or MessagePack serializer are lost,
+      unless the engine is ``cached_db``.
+    - ``moving or sliding window``, ``list``: such a rate limit starts again at zero. Celery's
+      queues stay with the broker.
+    - ``running chord``: let chords finish before you move.
+    - ``hash``, ``set``, ``zset``, ``stream``: no adapter reads it.
+    - ``value over 1 MiB``: it cannot be a large entry: it is py-key-value's, or Django's while a
+      member is down, or exceeds 32 MiB.
+    - ``long key``: on the way back, a key of over about 1,000 bytes, of which the ring has only a
+      hash.
+
+    Attributes:
+        written: the number of keys written.
+        kept: the number of keys skipped because the destination already had them.
+        expired: the number of keys that expired or were deleted during the copy.
+        unsupported: the numbers of keys that were not copied, by their Redis type or another
+            reason, such as ``"for celery"``.
+        buckets: the names of the atomic buckets in which the adapter has these keys.
+    """
+
+    written: int
+    kept: int
+    expired: int
+    unsupported: dict[str, int]
+    buckets: list[str]
+
+
+def import_for(
+    store: BlockingStore,
+    url: str,
+    adapter: str,
+    *,
+    key_prefix: Key | None = None,
+    bucket: Key = "",
+    match: Key = "*",
+    overwrite: bool = False,
+    evict: bool = True,
+    share: float = 1.0,
+    progress: Report = lambda _: None,
+    on_first: OnFirst = None,
+) -> Moved:
+    """Copy what a library keeps in Redis to where its dynamokv adapter reads it, with each expiry.
+
+    Nothing is unpickled. Keys of others, and those that the adapter cannot read, are counted and
+    logged, but not copied. Needs ``pip install 'dynamokv[redis]'``.
+
+    Args:
+        store: a member or client of the ring.
+        url: of the Redis server, as for ``import_redis``.
+        adapter: one of ``ADAPTERS``, such as ``"django"``.
+        key_prefix: the key prefix in the library's settings. Default: the library's default, and
+            for Django all prefixes that are found.
+        bucket: the adapter's atomic bucket, if it is not the one that follows from the prefix.
+        match: look only at the keys that match this pattern of ``SCAN``.
+        overwrite: replace the values of keys that already exist in the ring. By default, existing
+            keys are skipped.
+        evict: let the ring evict the entries of a cache, except for sessions and integers.
+        share: the fraction of time spent sending requests, above 0 and at most 1.
+        progress: called with a ``Progress`` after each page of keys.
+        on_first: called with the first entry before it is written, in the form of ``preview``.
+
+    Raises:
+        UsageError: an argument is invalid, or a package is missing.
+        BackupError: the server cannot be reached, or refuses a command.
+        QuorumError, Overloaded: the ring did not answer for two minutes, or the write of a large
+            entry failed. Run the import again.
+    """
+    layouts = [_layout(store, adapter, key_prefix, bucket)]
+    first = FirstEntry(on_first)
+    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
+    bytes_max = heads.BYTES_MAX if LAYOUTS[adapter].HAS_LARGE_ENTRIES else limits.VALUE_BYTES_MAX
+    if adapter == "django" and key_prefix is None and not bucket:
+        with Server(url) as server:
+            strings = server.strings(match, bytes_max=bytes_max)
+            layouts = _caches(Django.prefix_in_redis(*it[:2]) for it in strings)
+    used, as_json, unpacked, large = set[Layout](), 0, 0, Counter[bool]()
+    with Server(url) as server:
+        for key, data, ttl in server.strings(match, progress, bytes_max):
+            try:
+                layout, name, value = _converted(layouts, key, data)
+                scope = _scope(store, layout).evicting(evict and layout.may_evict(key, value))
+                if row := _row(scope, name, value, ttl):
+                    first.offer(*row)
+                    writes.add(*row)
+                else:
+                    large[_write_large(store, layout, scope, name, value, ttl, overwrite)] += 1
+            except LeftOut as reason:
+                server.leave_out(key, str(reason))
+            else:
+                used.add(layout)
+                as_json += layout.needs_json(value)
+                unpacked += layout.unpacks(data)
+    writes.finish()
+    _warn_of_serializer(unpacked, as_json)
+    expired = writes.expired + server.gone
+    written, kept = writes.written + large[True], writes.kept + large[False]
+    return Moved(written, kept, expired, server.report("Redis"), _names(used))
+
+
+def _warn_of_serializer(unpacked: int, as_json: int) -> None:
+    if unpacked:
+        _log.warning("%d values were decompressed: the cache's serializer must not do so", unpacked)
+    if as_json:
+        _log.warning("%d values are JSON: give the cache a JSON serializer, as in Redis", as_json)
+
+
+def export_for(
+    store: BlockingStore,
+    url: str,
+    adapter: str,
+    *,
+    key_prefix: Key | None = None,
+    bucket: Key = "",
+    overwrite: bool = False,
+    share: float = SHARE,
+    progress: Report = lambda _: None,
+) -> Moved:
+    """Copy an adapter's keys to where its library's Redis backend reads them, with each expiry.
+
+    This is the reverse of ``import_for``, and has its errors and its arguments, except ``match``,
+    ``evict`` and ``on_first``. ``overwrite`` replaces the keys that Redis already has.
+
+    Ordered items and counters belong to no adapter, and are left out with a warning.
+    """
+    layouts, pace = [_layout(store, adapter, key_prefix, bucket)], Pacer(store, share)
+    used, written, kept = set[Layout](), 0, 0
+    with Server(url, "written") as server:
+        server.ping()  # a wrong URL is refused even if there are no keys
+        if adapter == "django" and key_prefix is None and not bucket:
+            layouts = _caches(Django.prefix_in_ring(*it) for it in _atomic_keys(store, pace))
+        for finished, layout in enumerate(layouts):
+            scope, rows = _scope(store, layout), RingRows(store, pace)
+            rows.scope = rows.scope._replace(prefix=scope.prefix)
+            for page in rows.pages():
+                for start in range(0, len(page), READ_AT_ONCE):
+                    found = rows.records(page[start : start + READ_AT_ONCE])
+                    for strings in _pipelines(_strings(store, server, layout, found)):
+                        taken = server.write(strings, overwrite=overwrite)
+                        written, kept = written + taken, kept + len(strings) - taken
+                    used.add(layout)
+                progress(Progress((finished + rows.done) / len(layouts), written + kept, 0))
+    if _has_items_or_counters(store, pace):
+        _log.warning(
+            "ordered items and counters are not copied to Redis, because they belong to no "
+            "adapter: export them to a file"
+        )
+    return Moved(written, kept, server.gone, server.report("ring"), _names(used))
+
+
+def _has_items_or_counters(store: BlockingStore, pace: Pacer) -> bool:
+    return Internals(store).has_key_kinds() and any(
+        kind_of(key[ROW_PREFIX_BYTES:]) is not KeyKind.ORDINARY
+        for page in RingRows(store, pace).pages()
+        for key, _ in page
+    )
+
+
+def _layout(store: BlockingStore, adapter: str, key_prefix: Key | None, bucket: Key) -> Layout:
+    """The layout that the arguments name. Raises ``UsageError``."""
+    if adapter not in ADAPTERS:
+        raise UsageError(f"the adapter must be one of {', '.join(ADAPTERS)}, not {adapter!r}")
+    prefix = None if key_prefix is None else _bytes("key_prefix", key_prefix)
+    layout = LAYOUTS[adapter](prefix, _bytes("bucket", bucket))
+    _scope(store, layout)  # a wrong name is refused even if there are no keys
+    return layout
+
+
+def _bytes(argument: str, name: Key) -> bytes:
+    if not isinstance(name, (str, bytes)):
+        raise UsageError(f"{argument} must be str or bytes, not {type(name).__name__}")
+    return name.encode("utf-8", "surrogatepass") if isinstance(name, str) else name
+
+
+def _caches(prefixes: Iterable[bytes | None]) -> list[Layout]:
+    """Django's caches with these prefixes. Of two that fit a key, the longer one comes first."""
+    return [Django(it) for it in sorted({it for it in prefixes if it is not None}, reverse=True)]
+
+
+def _scope(store: BlockingStore, layout: Layout) -> Scope:
+    """The adapter's bucket. The serializer of the caller's handle does not count."""
+    return Internals(_bucket(store, layout)).scope
+
+
+def _bucket(store: BlockingStore, layout: Layout) -> AtomicBucket[Any]:
+    return Internals(store).adapter_bucket(layout.bucket)
+
+
+def _names(layouts: set[Layout]) -> list[str]:
+    return sorted(it.bucket.decode(errors="backslashreplace") for it in layouts)
+
+
+# --- into the ring --------------------------------------------------------------------------------
+
+
+def _converted(layouts: list[Layout], key: bytes, data: bytes) -> tuple[Layout, bytes, Any]:
+    """The layout that takes a string, with its key and value in the ring. Raises ``LeftOut``."""
+    for layout in layouts:
+        if found := layout.to_ring(key, data):
+            return layout, *found
+    if (owner := adapter_of(key, data)) is None:
+        raise LeftOut(NO_ADAPTER)
+    is_own = any(isinstance(it, LAYOUTS[owner]) for it in layouts)
+    raise LeftOut(OTHER_PREFIX if is_own else f"for {owner}")
+
+
+def _row(scope: Scope, key: bytes, value: Any, ttl: float) -> tuple[bytes, bytes] | None:
+    """The storage name and the record of an atomic key; None if the value is too large for one.
+    Raises ``LeftOut``."""
+    ttl_ms = min(round(ttl * 1000), limits.DURATION_MS_MAX)
+    expires_ms = 0 if ttl == NO_TTL else scope.clock.wall_ms() + ttl_ms
+    try:
+        return scope.name(key), single_version(1, atomic_calls.encode(scope, value), expires_ms)
+    except ValueTooLarge:
+        return None
+    except InvalidKey:
+        raise LeftOut(INVALID_KEY) from None
+    except SerializationError:
+        raise LeftOut(UNKNOWN_VALUE) from None
+
+
+def _write_large(
+    store: BlockingStore,
+    layout: Layout,
+    scope: Scope,
+    key: bytes,
+    value: Any,
+    ttl: float,
+    overwrite: bool,
+) -> bool:
+    """Write a large entry, and return whether the key was free for it. Raises ``LeftOut``."""
+    if not layout.HAS_LARGE_ENTRIES or (layout.NEEDS_UPGRADE and not is_upgraded(store)):
+        raise LeftOut(TOO_LARGE)
+    bucket = LargeBucket(_bucket(store, layout), is_lasting=layout.IS_LASTING)
+    bucket = bucket.evicting if scope.evict else bucket
+    write = bucket.put if overwrite else bucket.add
+    try:
+        return bool(write(key, value, ttl=None if ttl == NO_TTL else ttl))
+    except ValueTooLarge:
+        raise LeftOut(TOO_LARGE) from None
+
+
+# --- back to Redis --------------------------------------------------------------------------------
+
+
+def _atomic_keys(store: BlockingStore, pace: Pacer) -> Iterator[tuple[bytes, bytes]]:
+    """Each atomic key of the ring, after the name of its bucket."""
+    rows = RingRows(store, pace)
+    rows.with_values = False
+    for page in rows.pages():
+        for row_key, _ in page:
+            if is_atomic_name(name := row_key[ROW_PREFIX_BYTES:]):
+                prefix, key = split_name(name)
+                yield prefix[1:], key
+
+
+def _pipelines(strings: Iterable[_String]) -> Iterator[list[_String]]:
+    """The strings, some at a time. A page of heads may stand for gigabytes."""
+    pipeline, room = [], READ_BYTES
+    for string in strings:
+        pipeline.append(string)
+        if (room := room - len(string[1])) <= 0:
+            yield pipeline
+            pipeline, room = [], READ_BYTES
+    yield pipeline
+
+
+def _strings(
+    store: BlockingStore, server: Server, layout: Layout, found: dict[bytes, bytes]
+) -> Iterator[_String]:
+    """These records as strings of Redis."""
+    scope = _scope(store, layout)
+    for row_key, record in found.items():
+        key, version = split_name(row_key[ROW_PREFIX_BYTES:])[1], records.newest_first(record)[0]
+        ttl_ms = version.expires_ms - scope.clock.wall_ms() if version.expires_ms else None
+        if ttl_ms is not None and ttl_ms <= 0:
+            server.gone += 1
+            continue
+        try:
+            if version.value[:1] not in heads.KINDS:
+                value = atomic_calls.decode(scope, version.value)
+            elif (value := LargeBucket(_bucket(store, layout)).get(key)) is None:
+                server.gone += 1
+                continue
+            yield *layout.to_redis(key, value), ttl_ms
+        except SerializationError:
+            server.leave_out(key, UNKNOWN_VALUE)
+        except LeftOut as reason:
+            server.leave_out(key, str(reason))

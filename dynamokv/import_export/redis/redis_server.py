@@ -1,0 +1,230 @@
+"""A running Redis server, whose strings are read by ``SCAN`` and pipelines, or are written.
+
+Rules:
+    - Each command takes the server a short time.
+    - Sizes are read before values, so that a batch has bounded memory, and a string that no ring
+      takes is never fetched.
+    - No message has the URL, and no error has a cause, because either may hold the password.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from dynamokv import limits
+from dynamokv.api.plumbing.calls import Key
+from dynamokv.bulk.progress import Progress, Report
+from dynamokv.errors import BackupError, UsageError
+from dynamokv.import_export.entries import NO_TTL
+from dynamokv.util.logs import get_logger
+
+SCAN_KEYS: Final = 500
+"""Keys of one ``SCAN``, and of one pipeline: a millisecond of the server's time."""
+
+READ_BYTES: Final = 8 * limits.MiB
+"""Values of one pipeline."""
+
+TIMEOUT_SECONDS: Final = 30.0
+"""For a connection and for each answer, unless the URL gives other times."""
+
+PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"
+
+TOO_LARGE: Final = "value over 1 MiB"
+INVALID_KEY: Final = "key empty or over 1,024 bytes"
+
+_URL: Final = re.compile(r"(rediss?|unix)://", re.IGNORECASE)
+
+_WRONG_TYPE: Final = object()
+
+_log = get_logger("dynamokv.backup")
+
+
+def is_redis_url(text: str) -> bool:
+    """Whether this names a Redis server, and not a file."""
+    return bool(_URL.match(text))
+
+
+class Server:
+    """A connection to Redis, for the time of a ``with`` block.
+
+    Args:
+        action: ``"read"`` or ``"written"``, for the text of errors.
+
+    Attributes:
+        gone: the number of keys that were listed, but no longer there to be read.
+    """
+
+    def __init__(self, url: str, action: str = "read") -> None:
+        try:
+            import redis
+        except ImportError:
+            raise UsageError(
+                "a copy from or to Redis needs the package redis: pip install 'dynamokv[redis]'"
+            ) from None
+        self._unsupported: Counter[str] = Counter()
+        self._examples: dict[str, bytes] = {}
+        self.gone = 0
+        self._action = action
+        self._library: Any = redis
+        self._options = options = _options_of(url, self._library.connection.parse_url)
+        self._name = options.get("path") or f"{options['host']}:{options.get('port', 6379)}"
+        with self._explained():
+            self._pool = self._library.ConnectionPool(**options)
+            self._client = self._library.Redis(connection_pool=self._pool)
+
+    def __enter__(self) -> Server:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._pool.disconnect()
+
+    def strings(
+        self, match: Key, progress: Report = lambda _: None, bytes_max: int = limits.VALUE_BYTES_MAX
+    ) -> Iterator[tuple[bytes, bytes, float]]:
+        """The keys that match and hold strings, each with its value and its ``ttl``."""
+        size, count = self._size(), 0
+        for number, keys in enumerate(self._pages(match), 1):
+            yield from self._strings_among(keys, bytes_max)
+            count += len(keys)
+            # A SCAN visits about as many keys as it is asked for, however few of them match.
+            progress(Progress(min(1.0, number * SCAN_KEYS / size) if size else 0.0, count, 0))
+
+    def write(self, strings: list[tuple[bytes, bytes, int | None]], *, overwrite: bool) -> int:
+        """Set keys to values, each for some milliseconds or for ever. Returns how many were set."""
+        with self._explained():
+            pipeline = self._client.pipeline(transaction=False)
+            for key, value, ttl_ms in strings:
+                pipeline.set(key, value, px=ttl_ms, nx=not overwrite)
+            return sum(_checked(it) is True for it in pipeline.execute(raise_on_error=False))
+
+    def ping(self) -> None:
+        """Raise ``BackupError`` unless the server answers."""
+        with self._explained():
+            self._client.ping()
+
+    def leave_out(self, key: bytes, reason: str) -> None:
+        """Count a key that is not copied."""
+        self._unsupported[reason] += 1
+        self._examples.setdefault(reason, key)
+
+    def report(self, source: str) -> dict[str, int]:
+        """Log the keys that were left out of this source, and return their numbers by reason."""
+        counts = dict(sorted(self._unsupported.items()))
+        for reason, number in counts.items():
+            example = self._examples[reason][:100]
+            _log.warning("%s keys not copied (%s): %d, such as %r", source, reason, number, example)
+        return counts
+
+    def _size(self) -> int:
+        """The number of keys in the database; 0 if this user may not ask for it."""
+        with self._explained(), suppress(self._library.ResponseError):
+            return int(self._client.dbsize())
+        return 0
+
+    def _pages(self, match: Key) -> Iterator[list[bytes]]:
+        """The keys that match, some at a time."""
+        self._warn_of_cluster()
+        cursor = None
+        while cursor != 0:
+            with self._explained():
+                cursor, keys = self._client.scan(cursor or 0, match=match, count=SCAN_KEYS)
+            yield keys
+
+    def _strings_among(
+        self, keys: list[bytes], bytes_max: int
+    ) -> Iterator[tuple[bytes, bytes, float]]:
+        batch, room = [], READ_BYTES
+        for key, size, kind in self._ask(keys, "STRLEN", "TYPE"):
+            if kind not in (b"string", b"none"):
+                self.leave_out(key, kind.decode())
+            elif size is not _WRONG_TYPE and size > bytes_max:
+                self.leave_out(key, TOO_LARGE)
+            else:
+                batch.append(key)
+                room -= 0 if size is _WRONG_TYPE else size
+            if room <= 0:
+                yield from self._read(batch)
+                batch, room = [], READ_BYTES
+        yield from self._read(batch)
+
+    def _read(self, keys: list[bytes]) -> Iterator[tuple[bytes, bytes, float]]:
+        for key, value, ttl_ms in self._ask(keys, "GET", "PTTL"):
+            if value is _WRONG_TYPE:
+                self.leave_out(key, "type changed meanwhile")
+            elif value is None or (ttl_ms <= 0 and ttl_ms != NO_TTL):
+                self.gone += 1
+            else:
+                yield key, value, NO_TTL if ttl_ms == NO_TTL else ttl_ms / 1000
+
+    def _ask(self, keys: list[bytes], first: str, second: str) -> Iterator[tuple[bytes, Any, Any]]:
+        """Each key with the answers to two commands, all in one round trip."""
+        with self._explained():
+            pipeline = self._client.pipeline(transaction=False)
+            for key in keys:
+                pipeline.execute_command(first, key).execute_command(second, key)
+            answers = [_checked(answer) for answer in pipeline.execute(raise_on_error=False)]
+        return zip(keys, answers[::2], answers[1::2], strict=True)
+
+    def _warn_of_cluster(self) -> None:
+        # A user may lack the right to ask, and still read all keys.
+        with self._explained(), suppress(self._library.ResponseError):
+            if self._client.info("cluster").get("cluster_enabled"):
+                _log.warning(
+                    "%s is one node of a Redis Cluster, and has only a part of the keys: import "
+                    "each primary",
+                    self._name,
+                )
+
+    @contextmanager
+    def _explained(self) -> Iterator[None]:
+        try:
+            yield
+        except (self._library.RedisError, OSError, TypeError, ValueError) as error:
+            reason = str(error).rstrip(".")
+            if password := self._options.get("password"):
+                # A server may quote a command that it does not know, also in part.
+                reason = reason.partition(", with args")[0].replace(password, "...")
+            raise BackupError(
+                f"Redis at {self._name} cannot be {self._action} ({type(error).__name__}: "
+                f"{reason}): check the URL, the password (in the URL or in {PASSWORD_VARIABLE}) "
+                "and the user's rights, and try again"
+            ) from None
+
+
+def _checked(answer: Any) -> Any:
+    """An answer in a pipeline, where errors are returned and not raised."""
+    if not isinstance(answer, Exception):
+        return answer
+    if "WRONGTYPE" not in str(answer):
+        raise answer
+    return _WRONG_TYPE
+
+
+def _options_of(url: str, parse: Callable[[str], dict[str, Any]]) -> dict[str, Any]:
+    """The options of a connection. Raises ``UsageError``."""
+    options: dict[str, Any] = {}
+    with suppress(ValueError):  # its text may quote the password
+        parts = urlsplit(url)
+        # redis-py would take the start of a password with a slash for the host, and would read
+        # database 0 in place of one that is no number.
+        is_path_valid = parts.scheme == "unix" or re.fullmatch(r"/?\d*/?", parts.path)
+        if is_path_valid and (parts.scheme == "unix" or "@" not in parts.query + parts.fragment):
+            options = parse(parts.scheme + url[len(parts.scheme) :])
+    if not (options.get("host") or options.get("path")):
+        raise UsageError(
+            "invalid Redis URL: use redis://HOST:PORT/DB, rediss://HOST:PORT/DB or unix:///PATH; "
+            f"put a password into {PASSWORD_VARIABLE}, or percent-encode it in the URL"
+        )
+    defaults = {
+        "password": os.environ.get(PASSWORD_VARIABLE) or None,
+        "socket_timeout": TIMEOUT_SECONDS,
+        "socket_connect_timeout": TIMEOUT_SECONDS,
+        "protocol": 2,
+    }
+    return defaults | options | {"decode_responses": False}

@@ -1,0 +1,206 @@
+"""The quorum write: a put at its coordinator, as in sections 4.5 and 4.6 of the Dynamo paper.
+
+1. The coordinator, one of the key's N owners, creates the new version. It writes the record
+   locally, and sends it to the other owners. For an owner that is down, it sends a hint to a
+   fallback member.
+2. It waits until its own write is durable, and W replicas have acknowledged, itself included. The
+   request's consistency *level* says what W is.
+3. It replies with the context of the new version.
+
+A put that fails before anything was sent ends as ``UNAVAILABLE``. Afterwards it ends as
+``INDETERMINATE``: some owner may hold it, and nothing is rolled back.
+
+The table of pending requests calls ``start`` and the ``on_`` methods, and the runtime carries out
+the effects that they return. Members run the subclass ``PutOp`` (``put.py``), which
+adds what the paper leaves out, such as owners that change during the put.
+"""
+
+from __future__ import annotations
+
+from dynamokv.ports import Row
+from dynamokv.protocol.base.effects import NO_RECORDS, AcknowledgedRecords, Coordinated, Effect
+from dynamokv.protocol.coordinator import visibility
+from dynamokv.protocol.coordinator.new_versions import count_refusals, make_all
+from dynamokv.protocol.coordinator.quorum import LOST, WON, QuorumOperation, quorum_of
+from dynamokv.protocol.coordinator.sloppy_quorum import NO_FALLBACKS, Fallbacks, prefer_owners_until
+from dynamokv.protocol.coordinator.write_path import replicate
+from dynamokv.protocol.coordinator.write_set import SPLIT_BATCH, WriteSet
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import FailedCode, Message, PutDone, PutRequest, Replicate
+
+
+class QuorumPut(QuorumOperation[NodeState]):
+    """One ``PutRequest``, which may be a batch of keys with the same owners.
+
+    Attributes:
+        writes: the keys and their new records.
+        owner_sets: the owners of the keys. There are several sets only after a change of the ring.
+        quorum: who has acknowledged (``yes``) and who has ``failed``. Its ``result`` is ``WON`` at
+            W acknowledgements, and ``LOST`` once W is out of reach.
+        fallbacks: the unreachable owners, and the members that stand in for them.
+        stored: the local write is durable, or none is needed.
+    """
+
+    request: PutRequest
+    writes: WriteSet
+    owner_sets: visibility.OwnerSets
+    fallbacks = NO_FALLBACKS
+    stored = False
+
+    # --- 1. Create the new version, write it locally, and send it to the other owners -------------
+
+    def start(self, state: NodeState) -> list[Effect]:
+        """Begin the put, or refuse it before anything is written."""
+        keys, owners = state.ring.locate_all(self.request.names)
+        if owners is None:
+            # The ring has changed since the sender made this batch. It groups the names again.
+            return self._end(FailedCode.REGROUP, "the keys have different owners now")
+        if state.node_id not in owners:
+            # The sender took this node for a former member at its address. It tries the next owner.
+            text = "the put was sent to a member that does not own its keys: retry the call"
+            return self._end(FailedCode.UNAVAILABLE, text)
+        self.owner_sets = (owners,)
+        peers = self._choose_replicas(state, keys[0], self.request.level)
+        if self.quorum.result is LOST:
+            return self._end(*self.quorum.why_not(state))
+        self.writes = writes = self._create_versions(state, keys)
+        if not writes.keys:
+            return self._refuse(state)
+        return self._replicate(state, [*zip(writes.keys, writes.records, strict=True)], peers)
+
+    def _choose_replicas(self, state: NodeState, key: bytes, level: int) -> list[NodeId]:
+        """Return the other owners that can be reached, and find fallback members for the rest."""
+        self.epoch, self.quorum = state.ring.epoch, quorum_of(state, level, *self.owner_sets)
+        peers, unreachable = [], {}
+        for owner in self.quorum.owners:
+            if owner == state.node_id:
+                continue
+            if why_not := state.why_not(owner):
+                unreachable[owner] = why_not
+            else:
+                peers.append(owner)
+        self.fallbacks = NO_FALLBACKS
+        if unreachable:
+            self.fallbacks = Fallbacks.find(state, self.request, self.owner_sets, key, unreachable)
+            if self.fallbacks.stand_in(self.quorum):
+                # A sloppy quorum is possible. Until this timer fires, a strict one is preferred.
+                self.turn = min(self.deadline, prefer_owners_until(state, level, peers))
+        return peers
+
+    def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
+        """Give each key a new version, whose vector clock covers the versions that it replaces."""
+        if state.reader.working_set.may_retry:
+            # Read the hints' rows now: once versions exist, it is too late for ``WouldBlock``.
+            others = [it for it in self.owner_sets[0] if it != state.node_id]
+            state.hints.require(filter(state.why_not, others), keys)
+        writes = WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)
+        if writes.errors:
+            count_refusals(state, writes.errors)
+        if self.request.contexts:  # The records may keep siblings, whose memory is limited.
+            self.stored_bytes = sum(map(len, writes.records)) - sum(map(len, self.request.values))
+        return writes
+
+    def _refuse(self, state: NodeState) -> list[Effect]:
+        """End a put that has made no version: each key has its error, or the batch is too large."""
+        if self.writes.errors:
+            return self._reply(state)
+        return self._end(SPLIT_BATCH, "the keys keep too large siblings for one batch")
+
+    def _replicate(self, state: NodeState, rows: list[Row], peers: list[NodeId]) -> list[Effect]:
+        """Write ``rows`` locally, and send the records to these owners and the fallback members."""
+        message, hints = self._message(state, self.writes.keys, self.writes.records), []
+        if self.fallbacks.unreachable:
+            # The coordinator keeps hints too, and writes them together with its own copy.
+            rows += (
+                [] if self.stored else self.fallbacks.local_hints(state, self.quorum, self.writes)
+            )
+            hints = self.fallbacks.send_hints(state.ring, self.quorum, message)
+        return replicate(state, self.id, None if self.stored else rows, message, peers) + hints
+
+    def _message(self, state: NodeState, keys: list[bytes], records: list[bytes]) -> Replicate:
+        """The message that asks an owner to store these records."""
+        purpose = visibility.purpose_of(state.ring, self.request.level, self.owner_sets)
+        return Replicate(*self._head(state), keys, records, purpose)
+
+    # --- 2. Wait for W acknowledgements -----------------------------------------------------------
+
+    def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
+        """Count an acknowledgement. This node's own durable write arrives here as well."""
+        replica = NodeId(peer)
+        self.stored |= replica == state.node_id
+        if replica in self.fallbacks.owner_of:
+            self.fallbacks.on_acknowledged(self.quorum, replica)
+        else:
+            self.quorum.add(replica)
+        return self._advance(state)
+
+    def on_failure(
+        self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
+    ) -> list[Effect]:
+        """Note that a replica will not acknowledge. A fallback member fails for its owner."""
+        if owner := self.fallbacks.owner_of.get(NodeId(peer)):
+            reason = self.fallbacks.why_owner_failed(reason)
+        self.quorum.fail(owner or NodeId(peer), reason)
+        if peer == state.node_id:
+            return self._give_up(f"the coordinator's own disk failed: {reason}")
+        # Hints that the quorum did not seem to need may have been held back. Send them now.
+        return self.fallbacks.take_deferred() + self._advance(state)
+
+    def on_timer(self, state: NodeState, now: float) -> list[Effect]:
+        """At the deadline, fail. Before it, the owners are late, so a sloppy quorum will do."""
+        if now >= self.deadline:
+            for owner in self.quorum.owners:
+                self.quorum.fail(owner, "no answer in time")
+            return self._give_up()
+        self.turn, self.quorum.prefer_owners = self.deadline, False
+        return self.fallbacks.take_deferred() + self._advance(state)
+
+    def waits_for(self, peer: bytes) -> bool:
+        """Whether this replica has neither acknowledged nor failed."""
+        return super().waits_for(self.fallbacks.owner_of.get(NodeId(peer), peer))
+
+    def _advance(self, state: NodeState) -> list[Effect]:
+        """End the wait, if the answers so far decide the put."""
+        if (result := self.quorum.result) is LOST:
+            return self._lose(state)
+        # Without the local write, a crash could make this node forget a version that it issued.
+        return self._reply(state) if result is WON and self.stored else []
+
+    def _lose(self, state: NodeState) -> list[Effect]:
+        """W is out of reach."""
+        return self._give_up()
+
+    # --- 3. Reply ---------------------------------------------------------------------------------
+
+    def _reply(self, state: NodeState) -> list[Effect]:
+        self.done = True
+        return self._acknowledge(state, self, self.writes)
+
+    def _acknowledge(self, state: NodeState, call: Coordinated, writes: WriteSet) -> list[Effect]:
+        """Tell the origin of ``call`` that ``writes`` have their quorum."""
+        quorum, written = self.quorum, NO_RECORDS
+        if quorum.fallbacks and quorum.sloppy:  # W was reached only with fallback members.
+            state.counters["sloppy_writes"] += len(writes.keys)
+        elif visibility.meets_quorum_reads(state.ring, self.request.level, self.owner_sets):
+            # R + W > N, so quorum reads must see this write, even those that a read lease answers
+            # from a cache. ``acknowledge`` holds the reply back until no cached copy is older.
+            stored = [it for it in quorum.yes if it not in quorum.fallbacks]
+            asked = {*quorum.owners}.difference(quorum.failed, self.fallbacks.unreachable)
+            written = AcknowledgedRecords(writes.keys, writes.records, stored, asked, is_new=True)
+        return state.acknowledge(call, self._receipt(writes), written)
+
+    def _receipt(self, writes: WriteSet) -> Message:
+        return PutDone(
+            id=self.origin.id,
+            epoch=self.epoch,
+            needed=self.quorum.needed,
+            replicas=self.quorum.replicas(),
+            sloppy=self.quorum.sloppy,
+            hinted=[*self.fallbacks.hinted],
+            contexts=writes.contexts,
+            errors=writes.errors,
+        )
+
+    def _give_up(self, detail: str = "") -> list[Effect]:
+        return self._end(FailedCode.INDETERMINATE, detail)

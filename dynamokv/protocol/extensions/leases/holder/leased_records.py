@@ -1,0 +1,314 @@
+"""The *copies* of a lease holder: the records that it may show without a quorum.
+
+These are the records of *settled* keys, whose latest write the own store is known to have. The read
+table caches some of them for other threads and processes, and borrowers cache some that were lent.
+This file keeps all three true as writes, reads and messages of the other owners come in.
+
+``key in settled`` says whether a key is settled: its Merkle branch has equalled those of the other
+owners, and it is no exception. The exceptions are in ``settled.unsettled``, each with the time at
+which it became one. ``settled.missed`` are those of which a write has ended without this holder,
+and ``settle`` clears both. ``settled.was_cached`` has the keys that have left the table only
+because a write was staged. ``distrust`` and ``forget`` discard what comparisons have shown.
+
+For example, an atomic key is in the table, and is then written:
+
+1. The write is staged (``_on_stage``). The key leaves the table, is recalled from borrowers
+   (``loans.recall``), and enters ``unsettled`` and ``was_cached``. Reads now need a quorum.
+2. The write is answered. Another coordinator says so by a notice, which comes to ``after_write``.
+   An own write is queued in ``ended``, for ``settle_ended``. The key returns to the table.
+3. Had the write not reached this holder, its coordinator would have sent the record's digest before
+   it answered (``drop_others``). The key would be ``missed`` until a quorum read (``after_read``)
+   or a comparison showed that the holder has caught up.
+
+``LeaseHolder`` sets ``until``, ``without`` and ``allowance`` as it renews its leases, and calls
+``reset`` whenever a write may have passed it by. A record's *head* is its beginning, which is
+enough for its digest.
+
+Rules:
+    - A key leaves the table, and is recalled from borrowers, when a write of it is staged. That is
+      before any message shows or acknowledges the write. It returns only when none is staged.
+    - An ordinary key stays settled meanwhile, and its durable record is shown. The store has every
+      acknowledged write that the holder has not missed, and a quorum read promises no more.
+    - An atomic key is unsettled, because its new value may never be chosen. So is a key whose row
+      is removed, which the other owners may still have.
+    - A *barrier* is a write that stands for any write of a member that has crashed. While the
+      holder lacks the lease of an absent owner, a staged barrier drops all copies. That owner and
+      the holder may be its whole quorum, so that no other owner asks for this.
+    - A quorum read settles a key if its result is the holder's own record. Where the rest of the
+      Merkle branch is not settled, only the table remembers that.
+    - A read that began before ``since`` settles nothing. It may have missed a write that this
+      holder lacks, and that has been answered meanwhile.
+    - Nor does a read in which an absent owner has counted. That owner may be about to store a write
+      for which the others have waited already.
+    - The news that an atomic write was answered settles its record, unless the holder has missed a
+      write of the key. The key returns to the table only if it was there, so keys that are only
+      written take no room.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence, Set
+from math import inf
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.ports import CopyTable, Reader, Row, WouldBlock
+from dynamokv.protocol.base.cleared import has_cleared_value
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.extensions.leases.holder.settled import SettledKeys
+from dynamokv.protocol.extensions.leases.lender.loans import Loans
+from dynamokv.records import record as records
+from dynamokv.records.context import seal_of
+from dynamokv.records.intents import INTENT
+from dynamokv.records.keys import (
+    ROW_PREFIX_BYTES,
+    is_atomic_row,
+    is_barrier_row,
+    is_lock_row,
+    partition_of,
+)
+from dynamokv.records.registers import latest
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.atomic import AtomicDone, encode_outcome
+
+WAS_CACHED_MAX: Final = 4096
+ENDED_MAX: Final = 1024
+
+_NO_VALUE: Final = encode_outcome(False, 0, b"", 0)
+_HELD: Final = encode_outcome(False, 0, b"", records.LONG_AGO_MS)
+"""The copy of a key that a transaction holds. It has expired, so every release asks the ring."""
+
+
+class LeasedCopies:
+    """The copies of one member; without a table, it has none.
+
+    Attributes:
+        distrust_borrowed: drops the borrowed copy of a key, by its name.
+        partitions: those that have all the leases they need, though these may have run out.
+        until: when the first of these leases ends, by the monotonic and by the wall clock.
+        without: the owners whose leases it goes without.
+        since: reads that began before this time settle no key; in the clock's monotonic seconds.
+        writes, unsettling: rows that were staged while it followed them, and those of them that
+            have unsettled their keys.
+        table_reads, store_reads: copies that ``get`` has found in the table, and in the store.
+        ended: the keys and digests of own atomic writes, which are settled after their answers.
+        allowance: how many keys reads may still add to the table (``balance.py``).
+    """
+
+    def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
+        self.table = table
+        self.settled, self.loans = SettledKeys(), Loans(state)
+        self.distrust_borrowed: Callable[[bytes], None] = lambda _: None
+        self.partitions: set[int] = set()
+        self.until = -inf, 0
+        self.without: frozenset[NodeId] = frozenset()
+        self.since = inf
+        self.writes = self.unsettling = self.table_reads = self.store_reads = self.allowance = 0
+        self.ended: deque[tuple[Sequence[bytes], list[int]]] = deque(maxlen=ENDED_MAX)
+        self._state, self._clock = state, state.clock
+        self._reader = reader
+
+    def seconds_left(self) -> float:
+        """Of the leases. The monotonic clock stands still while a machine is suspended."""
+        until, until_ms = self.until
+        return min(until - self._clock.monotonic(), (until_ms - self._clock.wall_ms()) / 1000)
+
+    def get(self, name: bytes) -> bytes | None:
+        """A key's copy, from the table or else the store. Only the member's thread may call."""
+        assert self.table is not None
+        if (copy := self.table.get(name)) is not None:
+            self.table_reads += 1
+            return copy
+        return self.from_store(name, waits=True)
+
+    def from_store(self, name: bytes, *, waits: bool) -> bytes | None:
+        """The copy of a settled key that the table lacks. ``waits``: a request waits for a cold
+        row, and is repeated. Otherwise that is a miss."""
+        assert self.table is not None
+        key = self._state.ring.locate(name)[0]
+        if self.ended and key in self.settled.unsettled:
+            self.settle_ended()
+        if key not in self.settled or self.seconds_left() <= 0:
+            return None
+        record = self._visible(key, waits=True) if waits else self._in_memory(key)
+        clears = self._state.ring.clears
+        if record is None or (clears and has_cleared_value(clears, key, record)):
+            return None
+        self.store_reads += 1
+        copy = self._copy_of(key, record)
+        # A key that returns to the table costs no allowance.
+        is_back = key in self.settled.was_cached
+        if (is_back or self.allowance) and key not in self._reader.staged:
+            self.allowance -= not is_back
+            self.settled.was_cached.discard(key)
+            self.table.put(name, copy)
+        return copy
+
+    def _in_memory(self, key: bytes) -> bytes | None:
+        """Like ``_visible``, but it starts no read of the disk, and pins no row in memory."""
+        try:
+            return self._reader.cached(key) or b""
+        except (WouldBlock, StorageError):
+            return None
+
+    def durable(self, key: bytes, *, head: bool = False) -> bytes | None:
+        """The own record; ``None`` if it is being written, is cold, or cannot be read."""
+        return None if key in self._reader.staged else self._visible(key, head=head)
+
+    def _visible(self, key: bytes, *, waits: bool = False, head: bool = False) -> bytes | None:
+        """The own record, without staged writes; ``None`` if it is cold, or cannot be read.
+        ``waits``: a request rather waits for a cold row, and is repeated."""
+        rows = self._reader.working_set
+        read = self._reader.visible_head if head else self._reader.visible
+        # With ``may_retry``, a cold row raises ``WouldBlock``, and is not waited for. The error is
+        # passed on only if the step really can be repeated.
+        could_retry, rows.may_retry = rows.may_retry, True
+        try:
+            return read(key) or b""
+        except WouldBlock:
+            if could_retry and waits and self._state.can_store():
+                raise
+            return None
+        except StorageError:
+            return None
+        finally:
+            rows.may_retry = could_retry
+
+    # --- what unsettles ---------------------------------------------------------------------------
+
+    def reset(self, partitions: Set[int]) -> None:
+        """Drop all copies. New ones are made in these partitions."""
+        self._begin_with(partitions)
+        self.settled.distrust()
+
+    def withdraw(self, changed: Set[int]) -> None:
+        """These partitions, which ``settled`` has forgotten, lose their leases. The records of the
+        others remain copies, and return to the table as they are read."""
+        self._begin_with(self.partitions - changed)
+
+    def _begin_with(self, partitions: Set[int]) -> None:
+        """Empty the table and the loans, which cannot drop single partitions."""
+        if self.table is not None and self.partitions:
+            self.table.clear()
+        self.partitions &= partitions  # in place, because it is a flag of ``Leases``
+        self.partitions |= partitions
+        self.loans.recall_all()
+        self.since = self._clock.monotonic()
+
+    def extend(self, partitions: Set[int]) -> bool:
+        """These partitions have their leases too. Returns whether any is new. No branch of those is
+        current, and writes may have passed them by until now."""
+        if partitions <= self.partitions:
+            return False
+        self.partitions |= partitions
+        self.settled.losses += 1  # which has them compared
+        self.since = self._clock.monotonic()
+        return True
+
+    def clear(self) -> None:
+        """Drop all copies."""
+        self.reset(self.partitions)
+
+    def follow_writes(self, *, follows: bool) -> None:
+        """Begin or end listening to the store. There are no copies without that."""
+        self._reader.on_stage = self._on_stage if follows else None
+        self.settled.forget(range(len(self._state.ring.owners)))
+
+    def _on_stage(self, rows: Sequence[Row]) -> None:
+        """The store calls this for all rows that are staged. A record of ``None`` removes its
+        row."""
+        self.writes += len(rows)
+        if self.without and any(is_barrier_row(key) for key, _ in rows):
+            self.clear()
+        if self.loans.lent:
+            self.loans.recall(dict(rows))
+        settled, leased, now = self.settled, self.partitions, self._clock.monotonic()
+        for key, record in rows:
+            # Without leases no branch is current, so only atomic keys have a state that lasts.
+            if is_atomic_row(key) or (leased and (record is None or key in settled.unsettled)):
+                settled.unsettled[key] = now
+                self.unsettling += 1
+            if leased and self.table.drop(key[ROW_PREFIX_BYTES:]):  # type: ignore[union-attr]
+                partition = partition_of(key)
+                if partition in leased and partition not in settled.damaged:
+                    settled.was_cached.add(key)
+        if len(settled.was_cached) > WAS_CACHED_MAX:
+            settled.was_cached.clear()
+
+    def drop_others(self, keys: Sequence[bytes], digests: Sequence[int]) -> None:
+        """Drop the copies of those keys of which this holder lacks the record with this digest."""
+        if not self.partitions:
+            return
+        assert self.table is not None
+        for key, digest in zip(keys, digests, strict=True):
+            if (head := self.durable(key, head=True)) is None or records.digest(head) != digest:
+                self.table.drop(key[ROW_PREFIX_BYTES:])
+                self.settled.was_cached.discard(key)
+                self.loans.recall([key])
+                self.settled.missed.add(key)
+                self.settled.unsettled[key] = self.since = self._clock.monotonic()
+
+    # --- what settles -----------------------------------------------------------------------------
+
+    def after_read(
+        self, began: float, keys: Iterable[bytes], found: Iterable[bytes], quorum: Iterable[bytes]
+    ) -> None:
+        """Settle the records that a quorum read has found."""
+        if began > self.since and self.without.isdisjoint(quorum):
+            for key, shown in zip(keys, found, strict=False):
+                # Such a key has no exception to clear, and the table may take no new key.
+                if not self.allowance and key not in self.settled.unsettled:
+                    continue
+                if (record := self._record_with(key, records.digest(shown))) is not None:
+                    self.settled.settle(key)
+                    self.allowance = max(0, self.allowance - 1)
+                    self._cache(key, record)
+
+    def after_write(self, keys: Iterable[bytes], digests: Iterable[int]) -> bool:
+        """Settle the records of writes that have ended. Returns whether the table has had any."""
+        settled, is_in_use = self.settled, False
+        for key, digest in zip(keys, digests, strict=True):
+            if key not in settled.missed and (record := self._record_with(key, digest)):
+                settled.unsettled.pop(key, None)
+                if key in settled.was_cached:
+                    self._cache(key, record)
+                    is_in_use = True
+        return is_in_use
+
+    def settle_ended(self) -> bool:
+        """``after_write`` for all of ``ended``."""
+        in_use = [self.after_write(*write) for write in self.ended] if self.partitions else ()
+        self.ended.clear()
+        return any(in_use)
+
+    def after_forwarded_read(self, began: float, key: bytes, done: AtomicDone) -> None:
+        """Take a coordinator's read for an own one, if the key has not changed meanwhile."""
+        record = self.settled.unsettled.get(key, -inf) < began and self.durable(key)
+        # ``done`` is the coordinator's reply: an id, and then the fields of a copy. Its quorum is
+        # unknown, so all owners are taken to have counted.
+        if record and self._copy_of(key, record) == encode_outcome(*done[1:]):
+            self.after_read(began, [key], [record], self._state.ring.owners[partition_of(key)])
+
+    def _record_with(self, key: bytes, digest: int) -> bytes | None:
+        record = self.durable(key)
+        return record if records.digest(record) == digest else None
+
+    def _cache(self, key: bytes, record: bytes) -> None:
+        assert self.table is not None
+        self.settled.was_cached.discard(key)
+        if partition_of(key) in self.partitions and not is_lock_row(key):
+            self.table.put(key[ROW_PREFIX_BYTES:], self._copy_of(key, record))
+
+    def _copy_of(self, key: bytes, record: bytes) -> bytes:
+        """A record as the table has it. For an ordinary key, that is the checksum of its context
+        and then the record. For an atomic key, it is the encoded result of a read."""
+        if not is_atomic_row(key):
+            topology = self._state.ring.record
+            return seal_of(records.context_bytes(record), key, topology.context_key) + record
+        register = latest(record)
+        if register is None or not register.content:
+            return _NO_VALUE
+        if register.content[:2] == INTENT:
+            return _HELD
+        return encode_outcome(True, register.version, register.content, register.expires_ms)

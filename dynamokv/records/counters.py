@@ -1,0 +1,249 @@
+"""Counters that merge (a PN-counter with observed resets), as the siblings of an ordinary record.
+
+Each sibling is one of three parts (``docs/formats/counters.md``):
+
+- A *share* is the running total of one actor, which alone replaces it. So concurrent increments
+  are siblings, and a read adds them up. A share that has rested for its time is *closed* for ever.
+- A *base* is the sum of all shares that had closed before its *cut*, and replaces them.
+- A *reset* replaces all that it has seen, and notes the last total of each actor as an *offset*.
+
+For example, a reset replaces a's share of 100, while a raises that share to 105. The merge has the
+share of 105 and the offset of 100, so the count is 5.
+
+Rules:
+    - Of several bases, only that with the latest cut counts, because two owners may fold at once.
+    - No base counts whose cut is before a reset. Its maker may not have known of the reset.
+    - Of an actor's offsets, only the latest counts. Otherwise two resets would subtract twice.
+    - Each expiry is summed apart, so that no increment outlives the expiry that it has joined.
+    - A reset counts even after its own expiry, which only says when the record may be collected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from struct import Struct
+from typing import Any, Final
+
+from dynamokv.causality.hlc import COUNTER_BITS, time_at
+from dynamokv.causality.vector_clock import Version
+from dynamokv.records import record as records
+from dynamokv.records.key_kinds import COUNTERS
+from dynamokv.records.keys import ROW_PREFIX_BYTES, split_name
+from dynamokv.types import Actor
+from dynamokv.util.classes import NamedTuple
+
+SHARE, BASE, RESET = b"\xffS", b"\xffB", b"\xffR"
+"""The tags of the parts. No CBOR item begins like them."""
+
+AMOUNT_BYTES: Final = 16
+"""Sums of 64-bit amounts never fill this. It is fixed, so that an increment needs no new room."""
+
+_SHARE: Final = Struct(">2sQI16s")
+_BASE: Final = Struct(">2sQ16s")
+_RESET: Final = Struct(">2sQ")
+_OFFSET: Final = Struct(">8sQQ16s")
+
+INCREMENT: Final = b"+"
+"""As the context of a put: add the amount that is its value. No token begins like this."""
+
+DELETE, ASSIGN = b"-", b"="
+"""Before the token of a read, as the context of a put: delete the counter, or give it a count. The
+value is that count, and then a reset with the offsets of what was read."""
+
+CHANGES: Final = {INCREMENT: "incr", DELETE: "delete", ASSIGN: "reset"}
+
+
+def is_counter_row(key: bytes) -> bool:
+    """Whether this is the row key of a counter."""
+    return COUNTERS in key and split_name(key[ROW_PREFIX_BYTES:])[1].startswith(COUNTERS)
+
+
+def is_change(put: Any) -> bool:
+    """Whether a ``PutRequest`` changes counters."""
+    return bool(put.contexts) and put.contexts[0][:1] in CHANGES
+
+
+def encode_amount(amount: int) -> bytes:
+    """Two's complement, which wraps around."""
+    return (amount % (1 << 8 * AMOUNT_BYTES)).to_bytes(AMOUNT_BYTES)
+
+
+def decode_amount(data: bytes) -> int:
+    return int.from_bytes(data, signed=True)
+
+
+class Count(NamedTuple):
+    """What a counter shows, and when the last of it expires; 0 for never."""
+
+    value: int
+    expires_ms: int
+
+
+class Share(NamedTuple):
+    """The total since the hybrid time ``opened``. It closes ``rest_ms`` after its last dot."""
+
+    opened: int
+    rest_ms: int
+    total: int
+
+    def encode(self) -> bytes:
+        return _SHARE.pack(SHARE, self.opened, self.rest_ms, encode_amount(self.total))
+
+
+class FoldedShares(NamedTuple):
+    """A base."""
+
+    cut: int
+    total: int
+
+    def encode(self) -> bytes:
+        return _BASE.pack(BASE, self.cut, encode_amount(self.total))
+
+
+class ShareOffset(NamedTuple):
+    """A share as a reset has seen it: the time of its dot, when it would close, and its total."""
+
+    time: int
+    closes: int
+    total: int
+
+
+def encode_reset(cut: int, offsets: dict[Actor, ShareOffset]) -> bytes:
+    return _RESET.pack(RESET, cut) + b"".join(
+        _OFFSET.pack(actor, time, closes, encode_amount(total))
+        for actor, (time, closes, total) in sorted(offsets.items())
+    )
+
+
+class CounterParts:
+    """The decoded siblings of a counter, in the order of their dots.
+
+    Attributes:
+        cut, offsets: the merge of all ``resets``.
+        foreign: values that are no part of a counter. Only a client before 0.6 can write one.
+    """
+
+    def __init__(self, versions: Iterable[Version]) -> None:
+        self.shares: dict[Version, Share] = {}
+        self.bases: dict[Version, FoldedShares] = {}
+        self.resets: list[Version] = []
+        self.foreign: list[Version] = []
+        self.cut = 0
+        self.offsets: dict[Actor, ShareOffset] = {}
+        for version in versions:
+            value = version.value
+            if value[:2] == SHARE and len(value) == _SHARE.size:
+                _, opened, rest_ms, total = _SHARE.unpack(value)
+                self.shares[version] = Share(opened, rest_ms, decode_amount(total))
+            elif value[:2] == BASE and len(value) == _BASE.size:
+                _, cut, total = _BASE.unpack(value)
+                self.bases[version] = FoldedShares(cut, decode_amount(total))
+            elif self.merge_reset(value):
+                self.resets.append(version)
+            elif not version.tombstone:
+                self.foreign.append(version)
+
+    @classmethod
+    def of(cls, record: bytes) -> CounterParts:
+        """The parts of a record, which may be absent."""
+        return cls(records.decode(record).versions if record else ())
+
+    def merge_reset(self, value: bytes) -> bool:
+        """Take in an encoded reset. Returns False if the value is none."""
+        if value[:2] != RESET or len(value) % _OFFSET.size != _RESET.size:
+            return False
+        self.cut = max(self.cut, _RESET.unpack_from(value)[1])
+        for actor, time, closes, total in _OFFSET.iter_unpack(value[_RESET.size :]):
+            offset = ShareOffset(time, closes, decode_amount(total))
+            self.offsets[actor] = max(offset, self.offsets.get(actor, offset))
+        return True
+
+    def latest_share(self, actor: Actor) -> Version | None:
+        """The only share that this actor may still replace."""
+        return max((it for it in self.shares if it.dot.actor == actor), default=None)
+
+    def closes(self, share: Version) -> int:
+        """The hybrid time from which its actor no longer replaces a share."""
+        return share.dot.time + time_at(self.shares[share].rest_ms)
+
+    def offset_of(self, share: Version) -> int:
+        """How much of a share's total was reset."""
+        offset = self.offsets.get(share.dot.actor)
+        return offset.total if offset and self.shares[share].opened <= offset.time else 0
+
+    def offsets_after_reset(self) -> dict[Actor, ShareOffset]:
+        """The offsets of a reset that replaces all these parts. One for each actor is enough,
+        because only its latest share can grow."""
+        offsets = dict(self.offsets)
+        for version, share in self.shares.items():
+            offset = ShareOffset(version.dot.time, self.closes(version), share.total)
+            offsets[version.dot.actor] = max(offset, offsets.get(version.dot.actor, offset))
+        return offsets
+
+    def sums(self, shares: Iterable[Version]) -> dict[int, int]:
+        """By expiry, the sum of these shares and of the base that counts."""
+        by_cut = sorted((base, it.expires_ms) for it, base in self.bases.items())
+        sums = {expires_ms: base.total for base, expires_ms in by_cut if base.cut >= self.cut}
+        for it in shares:
+            amount = self.shares[it].total - self.offset_of(it)
+            sums[it.expires_ms] = sums.get(it.expires_ms, 0) + amount
+        return sums
+
+    def count(self, wall_ms: int) -> Count | None:
+        """The count at this time; ``None`` if the counter is missing, deleted or expired."""
+        live = {end: it for end, it in self.sums(self.shares).items() if not 0 < end <= wall_ms}
+        return Count(sum(live.values()), 0 if 0 in live else max(live)) if live else None
+
+
+def count_of(record: bytes, wall_ms: int) -> Count | None:
+    """The count in a record with its values; ``None`` if the counter is missing, deleted or has
+    expired. The head of a record does not tell: a deleted counter may have a live sibling.
+
+    Raises:
+        ValueError: the record holds a value that is no part of a counter.
+    """
+    parts = CounterParts.of(record)
+    if parts.foreign:
+        raise ValueError("the record holds a value that is no part of a counter")
+    return parts.count(wall_ms)
+
+
+def is_long(record: bytes) -> bool:
+    """Whether a counter has so many parts or actors that a later horizon is worth a round."""
+    return max(record[records.VERSION_COUNT], record[records.ENTRY_COUNT]) > records.SHORT
+
+
+def may_change_expiry(sent: bytes, merged: bytes) -> bool:
+    """Whether ``sent`` has a share whose coordinator might have chosen another expiry, had it known
+    ``merged``. Shares that have only grown do not matter, so a hot counter is rarely reported."""
+    return _outline(sent) != _outline(merged) and bool(CounterParts.of(sent).shares)
+
+
+def _outline(record: bytes) -> list[tuple[Actor, int, int]]:
+    """The actor, expiry and time of each part, but without the times of shares."""
+    return [
+        (actor, expires_ms, 0 if length == _SHARE.size else time)
+        for actor, time, _, expires_ms, length in records.version_heads(record)[1]
+    ]
+
+
+def with_raised_share(held: bytes, actor: Actor, time: int, amount: bytes, wall_ms: int) -> bytes:
+    """The record after the usual increment, without decoding it: the actor's last write is an open
+    share, whose expiry all shares and bases have. Empty in any other case."""
+    at, heads = records.version_heads(held)
+    start, last, expiries = 0, 0, set()
+    for writer, written, _, expires_ms, length in heads:
+        tag = held[at : at + 2]
+        if tag != RESET:
+            expiries.add(expires_ms)
+        if writer == actor and tag == SHARE and length == _SHARE.size:
+            start, last = at, written
+        at += length
+    if not start or len(expiries) > 1 or 0 < expiries.pop() <= wall_ms:
+        return b""
+    _, _, rest_ms, total = _SHARE.unpack_from(held, start)
+    head, end = records.with_later_dot(held, actor, last, time), start + _SHARE.size
+    if not head or time >= last + (rest_ms << COUNTER_BITS):
+        return b""
+    total = encode_amount(int.from_bytes(total) + int.from_bytes(amount))
+    return head + held[len(head) : end - AMOUNT_BYTES] + total + held[end:]

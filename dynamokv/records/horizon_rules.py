@@ -1,0 +1,81 @@
+"""Tombstone garbage collection, rules for single records: which versions are refused below a
+horizon, and when a record can be deleted.
+
+The *horizon* of a partition is a hybrid time. Every owner of the partition knows all writes below
+it, and no coordinator creates one any more.
+
+Rules:
+    - The functions depend only on the record and the horizon, not on a clock. So all owners decide
+      alike, and no owner brings back what another has collected.
+    - If an owner does not know a version below the horizon, that version was deleted and collected.
+      It is removed from an incoming record. Its context entry stays, which is harmless.
+    - A record is collectable when all its versions are dead, and its whole context is below the
+      horizon.
+"""
+
+from __future__ import annotations
+
+from dynamokv.causality.hlc import time_at
+from dynamokv.causality.vector_clock import Context, KeyState, Version, covers, pruned
+from dynamokv.records import record as records
+
+
+def unknown_below(incoming: bytes, ours: Context, horizon: int) -> bool:
+    """Whether a record has versions below the horizon that ``ours`` does not cover."""
+    return any(dot.time < horizon and not covers(ours, dot) for dot in records.dots_of(incoming))
+
+
+def admit(incoming: bytes, ours: Context, horizon: int) -> bytes:
+    """The part of an incoming record that an owner may merge, if it knows ``ours`` of the key.
+
+    Returns the same object if that is all of it, and ``records.ABSENT`` if it is nothing.
+
+    Args:
+        incoming: a validated record.
+    """
+    if not unknown_below(incoming, ours, horizon):
+        return incoming
+    versions, context = records.decode(incoming)
+    left = tuple(v for v in versions if v.dot.time >= horizon or covers(ours, v.dot))
+    if not left and max(context.values()) < horizon:
+        return records.ABSENT
+    return records.encode(pruned(left, context))
+
+
+def part_below(record: bytes | None, time: int) -> bytes:
+    """All that a horizon at this time depends on, as a record without values: the versions below
+    the time, and the context up to it. Further writes of the actors that have written the key
+    since that time leave it as it is, unless they replace such a version."""
+    if not record:
+        return records.ABSENT
+    context = {actor: min(known, time) for actor, known in records.context_of(record).items()}
+    return records.encode(KeyState(_versions_below(record, time), context))
+
+
+def gains_below(earlier: bytes | None, later: bytes | None, time: int) -> bool:
+    """Whether the later record of a key has a version below this time that the earlier one lacked,
+    or that was dead below the time and has another expiry now. Their heads are enough.
+
+    An eviction is no gain: it does not make a record collectable below a time that has settled.
+    """
+    before = set(_versions_below(earlier, time))
+    dots = {it.dot for it in before}
+    gains = [it for it in _versions_below(later, time) if it not in before]
+    return not all(it.tombstone and it.dot in dots for it in gains)
+
+
+def _versions_below(record: bytes | None, time: int) -> tuple[Version, ...]:
+    """An expiry after the time counts as none, because a touch may extend it at any moment."""
+    return tuple(
+        version if time_at(version.expires_ms) <= time else version._replace(expires_ms=0)
+        for version in (records.versions_without_values(record) if record else ())
+        if version.dot.time < time
+    )
+
+
+def collectable_at(record: bytes) -> int | None:
+    """The lowest horizon at which the whole record can be deleted; ``None`` if it has a value that
+    does not expire. Its head is enough."""
+    if not records.is_passing(record):
+        return None
+    return max(records.latest_time(record) + 1, time_at(records.last_expiry_ms(record)))

@@ -1,0 +1,119 @@
+"""An *intent*: the content of an atomic key that a transaction holds.
+
+::
+
+    intent = 5 u8 | 0xFF | CBOR array of the fields of ``WriteIntent``
+
+Earlier releases skip the first byte, and refuse the second, so none decodes an intent as a value.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from enum import IntEnum
+from typing import Final
+
+import cbor2
+
+from dynamokv.causality.hlc import WALL_MS_MAX
+from dynamokv.records.keys import is_atomic_name, is_atomic_row
+from dynamokv.records.registers import latest
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import U64_MAX
+
+INTENT: Final = b"\x05\xff"
+
+HELD_MS: Final = WALL_MS_MAX - 1
+"""The expiry in the head of an intent's record. By it, a listing knows which keys it must read."""
+
+
+class Release(IntEnum):
+    """What a ``RELEASE`` does with the intent that it names. Append only."""
+
+    APPLY = 0
+    UNDO = 1
+    UNDO_IF_LATE = 2
+    """Also returns what the key holds afterwards. No other request shows an intent."""
+    UNDO_AFTER_CONFLICT = 3
+    """Differs from ``UNDO`` only in the metrics."""
+
+
+class WriteIntent(NamedTuple):
+    """A change that takes effect if its transaction commits. The key keeps its version until then.
+
+    Attributes:
+        id: of one attempt.
+        primary: the name of the key whose intent decides the outcome.
+        others: in the primary's intent, the names of the other held keys.
+        patience_ms: from ``began_ms``; afterwards anyone may abort the transaction.
+        new: the content after a commit; None if content and version stay.
+        old, new_version, began_ms: set by the member that takes the hold.
+        catalog_version: of the stored indexes that the writer has kept; 0 for none. Only a request
+            has it. It is not stored, so that clients of 0.7.0 can read every intent.
+    """
+
+    id: bytes
+    primary: bytes
+    others: list[bytes]
+    patience_ms: int
+    new: bytes | None = None
+    new_expires_ms: int = 0
+    old_expires_ms: int = 0
+    old: bytes = b""
+    new_version: int = 0
+    began_ms: int = 0
+    is_committed: bool = False
+    catalog_version: int = 0
+
+    def encode(self) -> bytes:
+        return INTENT + cbor2.dumps([*self] if self.catalog_version else [*self[:-1]])
+
+
+def intent_in(content: bytes) -> WriteIntent | None:
+    """The intent; None for any other content. Raises ``ValueError`` if it is malformed."""
+    if content[:2] != INTENT:
+        return None
+    try:
+        intent = WriteIntent(*cbor2.loads(content[2:]))
+    except (cbor2.CBORDecodeError, TypeError, ValueError) as error:
+        raise ValueError(f"the intent of a transaction is malformed: {error}") from None
+    if not _is_valid(intent):
+        raise ValueError("the intent of a transaction has an invalid field")
+    return intent
+
+
+def without_values(content: bytes) -> bytes:
+    """What remains of a key's content when its value is removed without a request that could wait.
+
+    An intent remains, because the other keys of its transaction may depend on it. It loses its old
+    and its new value, so the key is empty after either outcome.
+    """
+    if (intent := intent_in(content)) is None:
+        return b""
+    new = None if intent.new is None else b""
+    return intent._replace(old=b"", old_expires_ms=0, new=new, new_expires_ms=0).encode()
+
+
+def is_hold_without_growth(key: bytes, record: bytes) -> bool:
+    """Whether a row has an intent whose new value is no longer than its old one. The room for that
+    intent returns at its release."""
+    with suppress(ValueError):
+        register = latest(record) if is_atomic_row(key) else None
+        if register and (intent := intent_in(register.content)):
+            return len(intent.new or b"") <= len(intent.old)
+    return False
+
+
+def _is_valid(it: WriteIntent) -> bool:
+    if type(it.others) is not list or type(it.is_committed) is not bool:
+        return False
+    names, contents = [it.primary, *it.others], (it.old, b"" if it.new is None else it.new)
+    times = it.patience_ms, it.new_expires_ms, it.old_expires_ms, it.began_ms
+    numbers = *times, it.new_version, it.catalog_version
+    return (
+        {*map(type, (it.id, *names, *contents))} == {bytes}
+        and {*map(type, numbers)} == {int}
+        and 0 <= min(numbers) <= max(numbers) <= U64_MAX
+        and all(map(is_atomic_name, names))
+        and not contents[1].startswith(INTENT)
+    )

@@ -1,0 +1,65 @@
+"""The names of the parts of a large entry. Each tells its owners the size of the whole entry.
+
+::
+
+    key   = "part:" | token in hexadecimal | ":" | number of the part
+    token = 0x512ED001 | bytes of all parts u32 | 8 random bytes
+            or any other 16 bytes, from an earlier release
+"""
+
+from __future__ import annotations
+
+import re
+from struct import Struct
+from typing import Final
+
+from dynamokv.limits import MiB
+from dynamokv.records import evictable
+from dynamokv.records.keys import atomic_name
+from dynamokv.records.registers import latest
+
+PARTS_BUCKET: Final = "dynamokv.parts"
+"""The atomic bucket of all parts and labels."""
+
+PART_BYTES: Final = MiB // 2
+"""A part, which is an ordinary value. With its encoding, it stays well below their limit."""
+
+HEAD_KINDS: Final = (b"\2", evictable.HEAD)
+HEAD_FORMAT: Final = 1
+HEAD_FIELDS: Final = Struct(">B16sH??I16s")
+HEAD_TRAILER: Final = bytes.fromhex("ff8e1d6ac35b97f0")
+"""The layout of a head (``api/large/heads.py``). The trailer is the mark of the default serializer,
+whose readers ignore what is between an item and this mark."""
+
+_SIZED: Final = bytes.fromhex("512ed001")
+_PREFIX: Final = atomic_name(PARTS_BUCKET.encode(), b"part:" + _SIZED.hex().encode())
+_STEM: Final = re.compile(re.escape(_PREFIX) + rb"(0[0-2][0-9a-f]{6})[0-9a-f]{16}:")
+
+
+def sized_token(size_bytes: int, unique: bytes) -> bytes:
+    """The token of an entry whose parts have this size in all. ``unique``: random bytes."""
+    return _SIZED + size_bytes.to_bytes(4) + unique[:8]
+
+
+def part_names(token: bytes, parts: int) -> list[str]:
+    """The keys of the parts of one write."""
+    return [f"part:{token.hex()}:{number}" for number in range(parts)]
+
+
+def parts_of(record: bytes) -> list[bytes]:
+    """The storage names of the parts of the head in a record. Empty if it has no head."""
+    content = register.content if (register := latest(record)) else b""
+    start = len(content) - len(HEAD_TRAILER) - HEAD_FIELDS.size
+    if not content.startswith(HEAD_KINDS) or start < 1 or content[start] != HEAD_FORMAT:
+        return []
+    _, token, parts, *_ = HEAD_FIELDS.unpack_from(content, start)
+    return [atomic_name(PARTS_BUCKET.encode(), key.encode()) for key in part_names(token, parts)]
+
+
+def parts_beside(name: bytes) -> dict[bytes, int]:
+    """For the storage name of a part, those of all parts of its entry, with their sizes. Empty for
+    any other name, and if the token has no size."""
+    if not (stem := _STEM.match(name)):
+        return {}
+    rests = enumerate(range(int(stem[1], 16), 0, -PART_BYTES))
+    return {b"%b%d" % (stem[0], number): min(rest, PART_BYTES) for number, rest in rests}

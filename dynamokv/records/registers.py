@@ -1,0 +1,149 @@
+"""The stored form of an atomic key: a CASPaxos register, with the ballot that wrote it.
+
+A register is the value of an ordinary record, so its copies travel, merge and are collected like
+all others. It also lists the last requests that changed it, each by its *token* (a unique id that
+usually has the time at which the request began), so that a retry is applied only once.
+
+::
+
+    value   = format u8 = 1 | ballot 24 bytes | version u64 | expires_ms u64 | crowded_ms u64
+              | requests u8 | requests x (token 16 bytes | version u64 | number i64)
+              | content
+
+Ballots, tokens and contents are stored as messages carry them (``wire/messages/atomic.py``).
+"""
+
+from __future__ import annotations
+
+import struct
+from contextlib import suppress
+from typing import Final
+
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.records import record as records
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.atomic import date_of
+
+FORMAT: Final = 1
+
+_HEAD: Final = struct.Struct(">B24sQQQB")
+_APPLIED: Final = struct.Struct(">16sQq")
+_APPLIED_BYTES: Final = _APPLIED.size
+
+EMPTIED_BYTES_MAX: Final = _HEAD.size + 255 * _APPLIED_BYTES
+"""A longer register has content."""
+
+
+class Register(NamedTuple):
+    """What an atomic key holds.
+
+    Attributes:
+        ballot: under which it was written.
+        version: of the value, or of the delete. It does not change when another coordinator writes
+            the same again.
+        expires_ms: 0 for never.
+        crowded_ms: no request that was dropped from ``applied`` began later than this.
+        applied: the last requests that changed the key, encoded, oldest first.
+        content: nothing, if there is no value.
+    """
+
+    ballot: bytes
+    version: int
+    expires_ms: int
+    crowded_ms: int
+    applied: bytes
+    content: bytes
+
+    def encode(self) -> bytes:
+        ballot, version, expires_ms, crowded_ms, applied, content = self
+        count = len(applied) // _APPLIED_BYTES
+        return (
+            _HEAD.pack(FORMAT, ballot, version, expires_ms, crowded_ms, count) + applied + content
+        )
+
+    def outcome_of(self, token: bytes) -> tuple[int, int] | None:
+        """The version that the request with this token made, and the number that was its result;
+        None if it is not among the last ones."""
+        if token not in self.applied:
+            return None
+        at = self.applied.find(token)
+        while at > 0 and at % _APPLIED_BYTES:
+            at = self.applied.find(token, at + 1)
+        if at < 0:
+            return None
+        _, version, number = _APPLIED.unpack_from(self.applied, at)
+        return version, number
+
+    def remembers(self, version: int) -> bool:
+        """Whether the request that made this version is among the last ones."""
+        return any(made == version for _, made, _ in _APPLIED.iter_unpack(self.applied))
+
+    def youngest_ms(self) -> int:
+        """No request that was applied to the key began later than this."""
+        remembered = _APPLIED.iter_unpack(self.applied)
+        return max([self.crowded_ms, *(_began_ms(token, made) for token, made, _ in remembered)])
+
+    def requests_with(
+        self, token: bytes, version: int, number: int, oldest: int, most: int
+    ) -> tuple[int, bytes]:
+        """``crowded_ms`` and ``applied`` with one more request, and without those of versions
+        before ``oldest``. These are ``most`` at most."""
+        applied, crowded_ms = self.applied, self.crowded_ms
+        for first, made, _ in _APPLIED.iter_unpack(applied):
+            if made >= oldest and len(applied) < most * _APPLIED_BYTES:
+                break
+            applied = applied[_APPLIED_BYTES:]
+            crowded_ms = max(crowded_ms, _began_ms(first, made))
+        return crowded_ms, applied + _APPLIED.pack(token, version, number)
+
+
+def _began_ms(token: bytes, version: int) -> int:
+    """When a remembered request began. One without a date began before it made its version."""
+    return date_of(token) or wall_ms_of(version)
+
+
+def decode(value: bytes) -> Register:
+    """What an atomic key holds.
+
+    Raises:
+        ValueError: ``Register.encode`` did not make this.
+    """
+    try:
+        form, ballot, version, expires_ms, crowded_ms, count = _HEAD.unpack_from(value)
+    except struct.error:
+        raise ValueError(
+            f"the stored value of an atomic key is truncated: it has only {len(value)} bytes"
+        ) from None
+    end = _HEAD.size + count * _APPLIED_BYTES
+    if form != FORMAT or len(value) < end:
+        raise ValueError(
+            "the stored value of an atomic key is truncated or has an unknown format: its format "
+            f"is {form}, and this release reads {FORMAT}"
+        )
+    fields = (ballot, version, expires_ms, crowded_ms, value[_HEAD.size : end], value[end:])
+    return tuple.__new__(Register, fields)  # saves a call for each row of a batch or a listing
+
+
+def is_emptied(value: bytes) -> bool:
+    """Whether this is an encoded register without content. It copies nothing."""
+    if len(value) < _HEAD.size:
+        return False
+    count: int = _HEAD.unpack_from(value)[-1]
+    return len(value) == _HEAD.size + count * _APPLIED_BYTES
+
+
+def latest(record: bytes) -> Register | None:
+    """The register with the highest ballot in a record, and among those the newest; None if there
+    is none. Its siblings are left from proposals that were not chosen."""
+    value = records.only_value(record)
+    if value is not None:
+        try:
+            return decode(value)
+        except ValueError:
+            return None
+    found: list[tuple[bytes, int, Register]] = []
+    for version in records.decode(record).versions if record else ():
+        with suppress(ValueError):
+            register = decode(version.value)
+            found.append((register.ballot, version.dot.time, register))
+    return max(found)[2] if found else None

@@ -1,0 +1,1 @@
+from tests.api.atomic.conftest import simulated, small_steps, store  # noqa: F401

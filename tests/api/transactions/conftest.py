@@ -1,0 +1,1 @@
+from tests.api.atomic.conftest import simulated, store  # noqa: F401

@@ -1,0 +1,138 @@
+"""Atomic items, index entries and intents in backups, restores, exports and imports."""
+
+import io
+import pickle
+from pathlib import Path
+
+import pytest
+
+import dynamokv
+from dynamokv import Index, backup
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.calls import Scope
+from dynamokv.bulk.plain_values import stored
+from dynamokv.import_export.entries import row_of
+from dynamokv.records.intents import INTENT
+from dynamokv.testing import Ring
+from tests.bulk.test_key_kinds import ITEM, exported, load, new_version
+from tests.support.dead_callers import AFTER, BEFORE, abandon_transfer, balances
+from tests.support.upgraded import founded_earlier
+
+GOLDEN = (Path(__file__).parents[1] / "golden" / "export-v4.jsonl").read_bytes()
+ATOMIC_ITEM = ITEM | {"atomic": True}
+
+slow = pytest.mark.slow
+
+
+@pytest.fixture
+def other():
+    """The member of an empty ring, which places its keys differently."""
+    with Ring(1, partitions=4, seed=99) as ring:
+        yield ring[0]
+
+
+def users_of(kv):
+    return kv.atomic("users", indexes=[Index("email", lambda it: it, unique=True)])
+
+
+def test_a_table_with_a_sort_column_becomes_atomic_items(other):
+    rows = [{"id": "ada", "at": at} for at in (10, 9)]
+    load(other, *rows, bucket="events", key_column="id", sort_column="at", atomic=True)
+    events = other.atomic("events").ordered("ada")
+    assert [row for _, row in events.items()] == rows[::-1]
+    assert not events.add(dynamokv.sort_key(9), "again")
+
+
+@slow
+@pytest.mark.parametrize("format", backup.FORMATS)
+def test_the_golden_export_survives_each_format(kv, other, format):
+    backup.import_from(kv, io.BytesIO(GOLDEN))
+    assert dict(kv.atomic("events").ordered("ada").items()) == {"0001": "joined"}
+    assert len(exported(kv, bucket="events").splitlines()) == 2
+    backup.import_from(other, io.BytesIO(exported(kv, format=format)), format=format)
+    assert sorted(exported(other).splitlines()) == sorted(GOLDEN.splitlines())
+    assert other.atomic("").ordered("ada").incr("visits") == 8
+
+
+@slow
+def test_an_import_raises_the_level_for_the_first_atomic_item():
+    with founded_earlier(), dynamokv.join(partitions=4) as kv:
+        load(kv, ITEM, {"key": "k", "value": 1, "atomic": True})
+        assert not Internals(kv).has_transactions()
+        load(kv, ITEM, ATOMIC_ITEM)
+        assert Internals(kv).has_transactions()
+    with dynamokv.join(rollback_to="0.6.0", partitions=4) as old:
+        with pytest.raises(dynamokv.UpgradeRequired):
+            load(old, ITEM, ATOMIC_ITEM)
+        assert len(exported(old).splitlines()) == 1
+
+
+@slow
+@pytest.mark.parametrize("settings", [{}, {"serializer": pickle}])
+@pytest.mark.parametrize(("bucket", "missing"), [(None, 0), ("users", 1)])
+def test_only_an_export_of_the_whole_ring_has_the_index_entries(settings, bucket, missing):
+    with Ring(1, partitions=4) as ring:
+        users_of(ring[0])["ada"] = "a@x"
+        file = io.BytesIO(exported(ring[0], bucket=bucket))
+    with Ring(1, partitions=4, seed=99, **settings) as ring:
+        backup.import_from(ring[0], file)
+        users = users_of(ring[0])
+        assert users.check_index("email", repair=True)[1:] == (missing, 0, [])
+        assert [it.key for it in users.query("email", "a@x")] == ["ada"]
+
+
+def test_an_intent_is_not_imported():
+    with pytest.raises(ValueError, match="intent"):
+        row_of(Scope(), ATOMIC_ITEM | {"value": stored(INTENT + b"\x80")}, {})
+
+
+@slow
+def test_a_backup_keeps_indexes_and_has_version_4_only_with_atomic_items(ring, kv, other, tmp_path):
+    for number in range(60):
+        kv.bucket("a long name").ordered(str(number))["item"] = 1
+    kv.atomic("plain")["key"] = 1
+    assert new_version(kv, tmp_path) == 3
+    users_of(kv).ordered("guests")["ada"] = "a@x"
+    ring.advance(1)
+    assert new_version(kv, tmp_path) == 4
+    assert new_version(kv, tmp_path) == 4, "all partitions are taken over unread"
+    backup.restore(other, tmp_path)
+    with pytest.raises(dynamokv.UniqueViolation):
+        users_of(other)["bob"] = "a@x"
+    with dynamokv.join(rollback_to="0.6.0", partitions=4) as old:
+        with pytest.raises(dynamokv.UpgradeRequired):
+            backup.restore(old, tmp_path)
+        assert exported(old) == b""
+    users_of(kv).clear()
+    assert new_version(kv, tmp_path) == 3
+
+
+@slow
+@pytest.mark.parametrize("committed", [False, True])
+@pytest.mark.parametrize(
+    "bank_of", [lambda kv: kv.atomic("b"), lambda kv: kv.atomic("b").ordered("p")]
+)
+class TestTheIntentsOfADeadCaller:
+    @pytest.fixture(autouse=True)
+    def _abandoned(self, ring, kv, tmp_path, bank_of, committed):
+        bank_of(kv).batch_put(BEFORE).raise_for_errors()
+        ring.advance(1)
+        backup.create(kv, tmp_path / "incremental", share=1)
+        abandon_transfer(kv, bank_of(kv), committed=committed)
+        ring.advance(1)
+
+    @pytest.mark.parametrize("place", ["full", "incremental"])
+    def test_backups_have_the_outcome(self, kv, tmp_path, bank_of, committed, place):
+        for _ in range(2):
+            assert backup.create(kv, tmp_path / place, share=1).keys == 2
+            with Ring(1, partitions=4) as other:
+                backup.restore(other[0], tmp_path / place)
+                assert balances(bank_of(other[0])) == (AFTER if committed else BEFORE)
+
+    def test_an_export_has_the_outcome(self, kv, other, bank_of, committed):
+        backup.import_from(other, io.BytesIO(exported(kv)))
+        assert balances(bank_of(other)) == (AFTER if committed else BEFORE)
+
+    def test_a_restore_replaces_the_outcome(self, kv, tmp_path, bank_of, committed):
+        backup.restore(kv, tmp_path / "incremental", overwrite=True)
+        assert dict(bank_of(kv).items()) == (AFTER | BEFORE if committed else BEFORE)

@@ -1,0 +1,1 @@
+from tests.backup.conftest import kv, ring, small_files  # noqa: F401
