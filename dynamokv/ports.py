@@ -106,7 +106,8 @@ class WholeStore:
     def prefetch(self, keys: Iterable[bytes], *, heads: bool = False) -> None:
         """No row is cold."""
 
-    off_loop, require = attempt, prefetch
+    off_loop = attempt
+    require = prefetch
 
 
 class Reader(Protocol):

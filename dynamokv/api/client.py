@@ -33,7 +33,8 @@ THREAD_NAME = "dynamokv-client"
 
 
 def _session(config: ClientConfig, seconds: float) -> RingConnection:
-    opener, hint = partial(open_client, config, seconds), "this client is not connected"
+    opener = partial(open_client, config, seconds)
+    hint = "this client is not connected"
     return RingConnection(opener, hint, switch_interval=config.switch_interval)
 
 
@@ -69,7 +70,8 @@ class RealClient(ABC):
         """Make the session, which waits this long for its connection."""
 
     def _describe(self) -> str:
-        config, (life, _) = self.config, self._session.peek()
+        config = self.config
+        (life, _) = self._session.peek()
         return f"of ring {config.cluster!r} at {','.join(config.nodes)}, {life.name.lower()}"
 
 

@@ -41,7 +41,8 @@ THREAD_NAME = "dynamokv-node"
 
 
 def _session(node: RealMember, seconds: float, hint: str) -> RingConnection:
-    interval, hands_over = node.config.switch_interval, may_hand_over(node.config)
+    interval = node.config.switch_interval
+    hands_over = may_hand_over(node.config)
     if node.config.shared:
         return RingConnection(
             lambda hooks: _open_worker(node, seconds, hooks),

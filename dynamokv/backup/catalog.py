@@ -86,11 +86,14 @@ class BackupManifest(NamedTuple):
         """Its file, in the lowest version that keeps away the releases below its level. They would
         misplace some of its keys, stop in the middle of a restore, or restore the definitions of
         indexes without the fences that make writers keep them."""
-        version, fields = 5 if self.level == Feature.STORED_INDEXES else 4, [*self]
+        version = 5 if self.level == Feature.STORED_INDEXES else 4
+        fields = [*self]
         if self.level == Feature.KEY_KINDS:
-            version, fields = 3, [*self[:-1], True]
+            version = 3
+            fields = [*self[:-1], True]
         elif not self.level:
-            version, fields = 2, [*self[:-1]]
+            version = 2
+            fields = [*self[:-1]]
         return frames.header(BackupFileKind.MANIFEST, version) + frames.frame(fields)
 
     @property

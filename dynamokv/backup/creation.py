@@ -130,7 +130,9 @@ class _Backup:
 
     def __init__(self, target: Target, began_ms: int, progress: Report) -> None:
         self.read = self.copied = 0
-        self._target, self._began_ms, self._progress = target, began_ms, progress
+        self._target = target
+        self._began_ms = began_ms
+        self._progress = progress
 
     def attempt(self, rows: RingRows) -> tuple[str, BackupManifest]:
         """Write the rows. Returns the name of the backup, and its manifest."""
@@ -149,7 +151,8 @@ class _Backup:
         return name, Earlier(catalog, rows.ring[0], self._began_ms, rows.confirmed)
 
     def _write(self, rows: RingRows, name: str, earlier: Earlier) -> tuple[str, BackupManifest]:
-        ring, clock = rows.ring, rows.scope.clock
+        ring = rows.ring
+        clock = rows.scope.clock
         with closing(BackupWriter(self._target, name)) as writer:
             copier = _Copier(rows, writer, earlier)
             try:

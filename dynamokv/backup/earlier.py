@@ -131,7 +131,8 @@ class Earlier:
         return "", None
 
     def _whole(self, names: list[str]) -> list[Extent]:
-        sizes, start = self._catalog.sizes, frames.HEADER_BYTES
+        sizes = self._catalog.sizes
+        start = frames.HEADER_BYTES
         return [Extent(name, start, sizes[name] - start) for name in names if name in sizes]
 
     def _unchanged(
@@ -154,7 +155,8 @@ class Earlier:
             return False  # reported when its keys are looked for
 
     def _merged(self, extents: list[Extent]) -> Iterator[ListedKey]:
-        last, reported = b"", set[str]()
+        last = b""
+        reported = set[str]()
         for extent in extents:
             try:
                 for entry in self._entries_at(extent) if extent.file in self._usable else ():

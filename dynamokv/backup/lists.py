@@ -50,7 +50,10 @@ class ListedKey(NamedTuple):
 def item_of(entries: Iterable[ListedKey]) -> Any:
     """The item of a list frame."""
     frames: dict[Frame, int] = {}
-    keys, heads, refs, indexes = [], [], [], []
+    keys = []
+    heads = []
+    refs = []
+    indexes = []
     for key, record, frame, index in entries:
         keys.append(key)
         heads.append(record)

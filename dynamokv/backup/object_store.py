@@ -190,7 +190,9 @@ class ObjectStoreTarget:
         return _is_busy(error) or (self._has_answered and "HTTP error" in str(error))
 
     def _explained(self, failure: str, error: Exception) -> BackupError:
-        start, status, code = f"{self._url} {failure}", _found(_STATUS, error), _found(_CODE, error)
+        start = f"{self._url} {failure}"
+        status = _found(_STATUS, error)
+        code = _found(_CODE, error)
         if isinstance(error, self._library.exceptions.InvalidPathError):
             return _InvalidKey(
                 f"{start}, because the key {_found(_KEY, error)!r} is no valid path: rename that "

@@ -145,7 +145,8 @@ class DirectoryTarget:
 
     def close(self) -> None:
         """See ``Target``."""
-        lock, self._lock = self._lock, None
+        lock = self._lock
+        self._lock = None
         if lock is not None:
             lock.release()
             self._files.close()

@@ -175,7 +175,9 @@ class BackupWriter:
         ]
         for number, alike in groupby(entries, lambda entry: partition_of(entry.key)):
             self._list_keys(number, list(alike))
-        self._entries, self._records, self._records_bytes = [], [], 0
+        self._entries = []
+        self._records = []
+        self._records_bytes = 0
 
     def _list_keys(self, number: int, entries: list[ListedKey]) -> None:
         """Add a frame with these keys of one partition to the list."""

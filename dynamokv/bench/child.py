@@ -137,7 +137,8 @@ class Processes(contextlib.AsyncExitStack):
 
 
 async def _receive(pipe: Connection) -> Any:
-    loop, readable = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    readable = asyncio.Event()
     loop.add_reader(pipe.fileno(), readable.set)
     try:
         await readable.wait()

@@ -90,9 +90,11 @@ class RingBinding:
     """The binding of an asyncio store or bucket of dynamokv. All its writes have this ``ttl``."""
 
     def __init__(self, store: Any, ttl: float | None = None) -> None:
-        self.get, self._read = store.get, store.read
+        self.get = store.get
+        self._read = store.read
         self.put: Any = store.put if ttl is None else partial(store.put, ttl=ttl)
-        self._store, self._ttl = store, ttl
+        self._store = store
+        self._ttl = ttl
 
     async def modify(self, key: str, change: Callable[[Any], bytes]) -> None:
         """Read the value, and put the changed value with the context of that read."""
@@ -127,7 +129,9 @@ class YcsbLoad(Load):
         may_miss: bool = False,
     ) -> None:
         self._may_miss = may_miss
-        self._store, self._records, self._size = store, records, size
+        self._store = store
+        self._records = records
+        self._size = size
         self._inserted: list[str] = []
         self._new_numbers = itertools.count(random.getrandbits(63))  # Other processes insert too.
         self._rank = zipfian(records if workload == "D" else RANKS)
@@ -177,12 +181,14 @@ class YcsbLoad(Load):
         await self._store.post(_conversation(number), {key: _new_value(key, self._size)})
 
     async def _scan(self, _: str) -> None:
-        first, limit = self._popular_number(), random.randint(1, SCAN_RECORDS_MAX)
+        first = self._popular_number()
+        limit = random.randint(1, SCAN_RECORDS_MAX)
         end = min(self._records, first - first % CONVERSATION_RECORDS + CONVERSATION_RECORDS)
         found = await self._store.scan(_conversation(first), _post_key(first), limit)
         for key, value in found:
             _check(key, value)
-        numbers, keys = range(first, end), [key for key, _ in found]
+        numbers = range(first, end)
+        keys = [key for key, _ in found]
         if fault := _scan_fault(numbers, limit, keys):
             if not (self._may_miss and _has_only_gaps(numbers, limit, keys)):
                 raise WrongValue(fault)
@@ -267,5 +273,6 @@ def _scan_fault(numbers: range, limit: int, keys: list[str]) -> str:
 
 def _has_only_gaps(numbers: range, limit: int, keys: list[str]) -> bool:
     """Whether a scan's keys are distinct, in order, and within its range and its limit."""
-    first, last = _post_key(numbers[0]), _post_key(numbers[-1])
+    first = _post_key(numbers[0])
+    last = _post_key(numbers[-1])
     return keys == sorted({it for it in keys if first <= it.partition(INSERTED)[0] <= last})[:limit]

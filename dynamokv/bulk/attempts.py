@@ -54,7 +54,8 @@ def read_at_one_instant(
         required: raise ``NoSnapshot`` in place of the fallback.
     """
     present = RingRows(store, pace)
-    losses, reason = Counter[NodeId](), ""
+    losses = Counter[NodeId]()
+    reason = ""
     for attempt, pause_ms in enumerate(PAUSES_MS):
         if attempt:
             say = _log.info if attempt < QUIET_ATTEMPTS else _log.warning

@@ -54,14 +54,16 @@ class CounterWrites:
     """The counters of one restore or import. ``overwrite``: replace those that the ring has."""
 
     def __init__(self, store: Internals, *, overwrite: bool) -> None:
-        self._store, self._overwrite = store, overwrite
+        self._store = store
+        self._overwrite = overwrite
         self._outcome = "the ring's count is " + ("replaced" if overwrite else "kept")
         self._differing = 0
 
     def choose(self, saved: dict[bytes, Count | None], own: set[bytes]) -> Call[list[bytes]]:
         """The names to write. ``own`` are those that this import has written before."""
         found = yield from self._store.read_records(list(saved), Consistency.QUORUM)
-        wall_ms, chosen = self._store.clock.wall_ms(), []
+        wall_ms = self._store.clock.wall_ms()
+        chosen = []
         for name, count in saved.items():
             held = None if name in own else CounterParts.of(found[name][0]).count(wall_ms)
             if held and count and held.value != count.value:

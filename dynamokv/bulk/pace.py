@@ -75,7 +75,8 @@ class Pacer:
             QuorumError, Overloaded: it failed for ``RETRY_SECONDS``.
         """
         clock = self._store.clock
-        until, pause = clock.monotonic() + RETRY_SECONDS, FIRST_PAUSE_SECONDS
+        until = clock.monotonic() + RETRY_SECONDS
+        pause = FIRST_PAUSE_SECONDS
         while True:
             began = clock.monotonic()
             try:

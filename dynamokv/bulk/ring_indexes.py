@@ -85,10 +85,12 @@ class RingIndexes:
 
     def __init__(self, store: BlockingStore, pace: Pacer) -> None:
         self.lacks_function = ""
-        self._store, self._pace = Internals(store), pace
+        self._store = Internals(store)
+        self._pace = pace
         self._catalogs: dict[Key, IndexCatalog] = {}  # of the buckets whose entries the rows have
         self._wanted: dict[Key, dict[str, StoredIndex]] = {}  # for each atomic bucket of the rows
-        self._refusals, self._first_refusal = 0, ""
+        self._refusals = 0
+        self._first_refusal = ""
 
     def note_catalog(self, name: bytes, record: bytes) -> None:
         """Take the row of a catalog, for ``finish``."""
@@ -119,7 +121,8 @@ class RingIndexes:
         items = self._scope_of(index[0])
 
         def step(space: Workspace) -> bool:
-            found, expires_ms = space[name], saved.expires_ms
+            found = space[name]
+            expires_ms = saved.expires_ms
             if found.content == saved.value and not 0 < found.expires_ms < (expires_ms or inf):
                 return True
             if catalog_in(items, space[catalog_name(items)].content).named(index[1]):
@@ -132,7 +135,8 @@ class RingIndexes:
 
     def refuse(self, name: bytes, error: DynamoKVError) -> Call[None]:
         """Leave out an item whose write has raised this error, unless no index is the cause."""
-        bucket, reason = shown(split_name(name)[0]), str(error)
+        bucket = shown(split_name(name)[0])
+        reason = str(error)
         if not (catalog := (yield from load(self._scope_of(bucket)))).version:
             raise error
         for it in living(catalog):
@@ -166,7 +170,8 @@ class RingIndexes:
 
     def _store_definitions(self, bucket: Key) -> list[StoredIndex]:
         """Store those of the file, unless the bucket has a catalog. Returns its indexes."""
-        scope, known = self._scope_of(bucket), self._wanted[bucket]
+        scope = self._scope_of(bucket)
+        known = self._wanted[bucket]
         wanted = [it for it in known.values() if it.state != "dropping"]
 
         def step(catalog: IndexCatalog) -> IndexCatalog:

@@ -148,7 +148,9 @@ class RingRows:
         while not ahead.over:
             is_busy = type(self._last) is m.Page and self._last.busy
             start, page = self._pace.run(ahead.next_page, rests=is_busy)
-            self._last, self._brought, heads = page, {}, page.records
+            self._last = page
+            self._brought = {}
+            heads = page.records
             if type(page) is m.Page and page.content == Content.RECORDS:
                 pairs = zip(page.keys, page.records, strict=True)
                 self._brought = {key: it for key, it in pairs if key[ROW_PREFIX_BYTES] < _ATOMIC}
@@ -166,7 +168,8 @@ class RingRows:
     def records(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         """The records of some listed rows, by row key and in their order. Those that were deleted
         since may be left out."""
-        brought, read = self._brought, dict[bytes, bytes]()
+        brought = self._brought
+        read = dict[bytes, bytes]()
         missing = [row for row in rows if row[0] not in brought]
         for start in range(0, len(missing), READ_AT_ONCE):
             read |= self._read(missing[start : start + READ_AT_ONCE])
@@ -242,7 +245,8 @@ class RingRows:
 
 def _fingerprints_in(start: bytes, page: m.Scanned | m.Page) -> list[tuple[int, bytes]]:
     """Each partition that a page covers, wholly or in part, with its fingerprint."""
-    first, last = partition_of(start), partition_of(page.following)
+    first = partition_of(start)
+    last = partition_of(page.following)
     covered = range(first, last + (page.following > partition_range(last)[0]))
     told = dict(enumerate(page.fingerprints, first)) if type(page) is m.Page else {}
     return [(partition, told.get(partition, UNKNOWN)) for partition in covered]
@@ -291,7 +295,8 @@ def level_for(name: bytes) -> int:
 
 def described(name: bytes) -> str:
     """A storage name in words, for a message."""
-    kind, bucket = kind_of(name), split_name(name)[0][1:]
+    kind = kind_of(name)
+    bucket = split_name(name)[0][1:]
     text = f"the {'counter' if kind is KeyKind.COUNTER else 'key'} {shown(own_key(name))!r}"
     if kind is KeyKind.ITEM:
         text += f" under the partition key {shown(split_item(name)[0])!r}"

@@ -125,7 +125,8 @@ def check_limits(name: bytes, record: bytes, wall_ms: int) -> None:
     Raises:
         ValueError: no ring would take it.
     """
-    atomic, found = is_atomic_name(name), sets.set_of(record, wall_ms)
+    atomic = is_atomic_name(name)
+    found = sets.set_of(record, wall_ms)
     versions: Sequence[Version] = records.decode(record).versions
     if found is not None and len(record) > limits.VALUE_BYTES_MAX and not atomic:
         if len(record) > IMPORTED_SET_BYTES_MAX:
@@ -280,7 +281,10 @@ class RingWrites:
 
     def _begin(self) -> None:
         """Begin to write the rows that wait."""
-        rows, self._rows, self._bytes, self._singles = self._rows, {}, 0, 0
+        rows = self._rows
+        self._rows = {}
+        self._bytes = 0
+        self._singles = 0
         under_way = self._under_way
         while len(under_way) >= BATCHES_UNDER_WAY or any(
             rows.keys() & it.names for it in under_way
@@ -328,7 +332,8 @@ class RingWrites:
         """Write records as they are at the time ``saved_ms``; those of ``replaced`` even if the
         ring has their keys. The names are added to ``written`` before they are sent, because an
         attempt that fails may have written some, and the next one finds those in the ring."""
-        read, names = partial(self._store.read_records, sealed=True, partly=True), list(saved)
+        read = partial(self._store.read_records, sealed=True, partly=True)
+        names = list(saved)
         while names:
             # The ring's values may be far larger than the saved ones.
             found = yield from read(names, Consistency.QUORUM)
@@ -372,7 +377,8 @@ class RingWrites:
         """Replace the siblings that the ring has ``taken`` with the record that it ``held`` before.
         A write of the application that came in between is kept."""
         found = yield from self._store.read_records([name], Consistency.QUORUM, sealed=True)
-        (record, seal), wall_ms = found[name], self._scope.clock.wall_ms()
+        (record, seal) = found[name]
+        wall_ms = self._scope.clock.wall_ms()
         present = _values_of(record, wall_ms) if record else []
         ours = {sets.content_of(it.value) for it in taken}
         versions = _versions_over(record, held, wall_ms) if _is_there(held, wanted, wall_ms) else []
@@ -416,7 +422,9 @@ class RingWrites:
         delete: bool,
         expires_ms: int,
     ) -> list[m.PutRequest]:
-        names, level, budget_ms = list(values), self._scope.level, self._scope.budget_ms
+        names = list(values)
+        level = self._scope.level
+        budget_ms = self._scope.budget_ms
         sizes = [len(value) for value in values.values()]
         parts = self._store.write_batches(names, sizes, level)
         return [
@@ -455,7 +463,8 @@ class RingWrites:
 
     def _restore_atomic(self, rows: dict[bytes, Version], replaced: set[bytes]) -> list[bytes]:
         """``_write`` for atomic keys, which get versions above those that they had."""
-        write, run = partial(_write_atomic, self._scope, self.indexes, rows), self._pace.run
+        write = partial(_write_atomic, self._scope, self.indexes, rows)
+        run = self._pace.run
         replaced = replaced & {name for name, it in rows.items() if self._may_replace(name, it)}
         written, lag = run(partial(write, replaced))
         self.indexes.note_items(rows)
@@ -540,7 +549,8 @@ def _has_value(record: bytes, wall_ms: int) -> bool:
 
 def _versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
     """The versions to write in place of the ring's record ``held``, oldest first."""
-    found, versions = sets.set_of(saved, wall_ms), list[Version]()
+    found = sets.set_of(saved, wall_ms)
+    versions = list[Version]()
     for version in copied_versions(saved, found, wall_ms):
         if found and is_set(version.value):
             values = sets.siblings_of(found.state.items, records.context_of(held))

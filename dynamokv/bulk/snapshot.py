@@ -82,7 +82,8 @@ class SnapshotLost(Exception):
 
     def __init__(self, reason: str, *, is_final: bool = False) -> None:
         super().__init__(reason)
-        self.reason, self.is_final = reason, is_final
+        self.reason = reason
+        self.is_final = is_final
 
 
 class RingSnapshot:
@@ -97,7 +98,9 @@ class RingSnapshot:
 
     def __init__(self, store: BlockingStore, pace: Pacer, losses: Counter[NodeId]) -> None:
         self.fingerprints: list[bytes] = []
-        self._store, self._pace, self._losses = Internals(store), pace, losses
+        self._store = Internals(store)
+        self._pace = pace
+        self._losses = losses
         self._ring = self._store.topology()
         self._ids: dict[NodeId, bytes] = {}  # under which each member knows the snapshot
         self._failures: dict[NodeId, str] = {}
@@ -165,7 +168,8 @@ class RingSnapshot:
     def registers(self, keys: list[bytes]) -> dict[bytes, list[Register]]:
         """For each of these atomic rows that a source has, the register with the highest ballot,
         followed by those of the sources that differ."""
-        copies, left = defaultdict[bytes, list[bytes]](list), defaultdict[NodeId, list[bytes]](list)
+        copies = defaultdict[bytes, list[bytes]](list)
+        left = defaultdict[NodeId, list[bytes]](list)
         for key in keys:
             sources = sorted(self._sources[partition_of(key)])
             if key in self._agreed:
@@ -240,7 +244,8 @@ class RingSnapshot:
     def _read(self, requests: list[SnapshotRequest]) -> dict[NodeId, SnapshotReply]:
         """The answers to all of these requests, which are for different members."""
         self.keep_alive()
-        found, pauses = dict[NodeId, SnapshotReply](), iter(RETRY_PAUSES)
+        found = dict[NodeId, SnapshotReply]()
+        pauses = iter(RETRY_PAUSES)
         while True:
             replies = self._pace.run(partial(_send_rest, requests, {}), rests=self._is_busy)
             self._failures.clear()
@@ -255,7 +260,8 @@ class RingSnapshot:
             self._pace.wait(pause)
 
     def _request(self, member: NodeId, step: SnapshotStep, budget_ms: int = 0) -> SnapshotRequest:
-        budget_ms, id = budget_ms or self._store.scope.budget_ms, self._ids.get(member, b"")
+        budget_ms = budget_ms or self._store.scope.budget_ms
+        id = self._ids.get(member, b"")
         return SnapshotRequest(
             0, 0, budget_ms, member, self._ring.epoch, int(step), id, 0, [], b"", []
         )

@@ -28,7 +28,8 @@ class WrittenNames:
 
     def intersection(self, names: Iterable[bytes]) -> set[bytes]:
         """Those of these names that were added."""
-        query, execute = "SELECT 1 FROM names WHERE name = ?", self._database.execute
+        query = "SELECT 1 FROM names WHERE name = ?"
+        execute = self._database.execute
         with self._explained():
             return {name for name in names if execute(query, (name,)).fetchone()}
 

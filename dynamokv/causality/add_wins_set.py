@@ -102,7 +102,8 @@ def _without_old_actors(seen: Context, live: Sequence[SetState]) -> Context:
     removal that it merges with a concurrent sibling. So an actor without adds is first retired, and
     is forgotten when the floor has passed that moment, and with it every such sibling.
     """
-    floor, latest = seen[FLOOR], max(seen.values())
+    floor = seen[FLOOR]
+    latest = max(seen.values())
     adding = {add.dot.actor for sibling in live for add in sibling.adds.values() if add.dot}
     kept: dict[Actor, int] = {}
     for actor, time in seen.items():

@@ -120,15 +120,14 @@ def check(
         obstacles.append("not all seeds have joined it: start them, and see their logs")
     elif not changes and (_awaits_share(status) or _has_changing_region(status)):
         obstacles.append("a member is still to get its share of the data")
-    name, is_well = f"ring {status['cluster']!r}", health_with(status, silent) == "well"
+    name = f"ring {status['cluster']!r}"
+    is_well = health_with(status, silent) == "well"
     if not (obstacles or silent or not status["healthy"] or member_faults(status)):
         heading = heading if is_well else f"{name} passes the check: {_count_up(status)}"
         return True, [heading, *details, _what_a_stop_costs(status)]
     if is_well:
-        heading, details = (
-            f"{name} fails the check: {obstacles.pop(0)}",
-            [_count_up(status), *details],
-        )
+        heading = f"{name} fails the check: {obstacles.pop(0)}"
+        details = [_count_up(status), *details]
     return False, [heading, *details, *obstacles, "no host can be spared now"]
 
 

@@ -142,7 +142,8 @@ def _create(client: connection.Store, arguments: argparse.Namespace) -> int:
         sort_by=arguments.sort_by,
         unique=arguments.unique,
     )
-    bucket, latest = _bucket(client, arguments), [IndexReport(0, 0, 0, [])]
+    bucket = _bucket(client, arguments)
+    latest = [IndexReport(0, 0, 0, [])]
     try:
         with _progress(bucket, "items read") as show:
 
@@ -203,7 +204,8 @@ def bucket_with_index(client: connection.Store, arguments: argparse.Namespace) -
 
 def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBucket[Any]:
     """The bucket of the arguments. Warns if a sample of the keys shows ordinary ones in it."""
-    ring, name = Internals(client), fsencode(arguments.bucket)
+    ring = Internals(client)
+    name = fsencode(arguments.bucket)
     with suppress(QuorumError, Overloaded):
         if bucket_scope(ring.scope, name, False).prefix in ring.bucket_prefixes(
             SAMPLE_KEYS, PAGE_MS

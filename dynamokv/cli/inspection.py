@@ -71,7 +71,9 @@ def buckets(arguments: argparse.Namespace) -> int:
 
 
 def _bucket_lines(found: dict[str, Any]) -> list[str]:
-    totals, prefixes, keys = [], list[Sequence[str]](), list[Sequence[str]]()
+    totals = []
+    prefixes = list[Sequence[str]]()
+    keys = list[Sequence[str]]()
 
     def amounts(about: str, it: dict[str, Any]) -> tuple[str, str]:
         return f"{about}{it['keys']:,}", about + size(it["bytes"])

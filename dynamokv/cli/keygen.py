@@ -25,8 +25,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> int:
     """Print one line."""
     if arguments.public is None:
-        name, key = "secret", dynamokv.new_secret()
+        name = "secret"
+        key = dynamokv.new_secret()
     else:
-        name, key = "public_key", dynamokv.public_key(arguments.public)
+        name = "public_key"
+        key = dynamokv.public_key(arguments.public)
     show(arguments, key, {name: key})
     return 0

@@ -167,7 +167,8 @@ def put_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def put(arguments: argparse.Namespace) -> int:
-    word, settings = arguments.value, dict[str, Any]()
+    word = arguments.value
+    settings = dict[str, Any]()
     value: Any
     if arguments.raw:
         value = sys.stdin.buffer.read() if word == STANDARD else fsencode(word)
@@ -309,7 +310,8 @@ def keys(arguments: argparse.Namespace) -> int:
 
 def _print_lines(names: Iterable[str | bytes]) -> int:
     """On a terminal, each name is written so that it can be pasted into the next command."""
-    count, as_text = 0, quoted if sys.stdout.isatty() else printable
+    count = 0
+    as_text = quoted if sys.stdout.isatty() else printable
     for name in names:
         print(as_text(name))
         count += 1

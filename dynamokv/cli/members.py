@@ -76,7 +76,8 @@ def plan(arguments: argparse.Namespace) -> int:
         lines += [*_sizes(moves), _assumptions(moves["assumes"], joining=arguments.joining > 0)]
     lines += moves.get("caveats", ())
     if later := moves.get("regrouping"):
-        count, sets = later["moving"], later["owner_sets"]
+        count = later["moving"]
+        sets = later["owner_sets"]
         lines.append(f"regrouping would move {count} more, and leave {sets} sets of owners")
         lines += _receivers(later)
     show(arguments, "\n".join(lines), moves)
@@ -221,7 +222,8 @@ def drop_region(arguments: argparse.Namespace) -> int:
         if "site" in arguments:
             raise dynamokv.UsageError("drop-region needs the NAME of a region")
         arguments.address, arguments.name = connection.FROM_SETTINGS, arguments.address
-    name, accept_loss = arguments.name, arguments.accept_loss
+    name = arguments.name
+    accept_loss = arguments.accept_loss
     # Another command may give the region up while this one waits.
     rest = "stop its members, move their data directories aside, and keep them"
     if accept_loss:
@@ -304,7 +306,8 @@ def finish_upgrade(arguments: argparse.Namespace) -> int:
 def _lost_members(store: connection.Store) -> dict[str, str]:
     """The addresses, by id, of the members that are down for all of ``WATCH_SECONDS``. Empty as
     soon as no majority is missing."""
-    until, answered = time.monotonic() + WATCH_SECONDS, set[str]()
+    until = time.monotonic() + WATCH_SECONDS
+    answered = set[str]()
     while _may_lack_majority(status := _settled_status(store)):
         members = status["members"].items()
         answered.update(node_id for node_id, it in members if it["state"] == "up")
@@ -379,7 +382,8 @@ def showing_changes(status: Callable[[], Status], stream: TextIO) -> Iterator[No
     if not stream.isatty():
         yield
         return
-    ended, progress = threading.Event(), ChangeProgress()
+    ended = threading.Event()
+    progress = ChangeProgress()
 
     def poll() -> None:
         while not ended.wait(POLL_SECONDS):

@@ -54,7 +54,9 @@ def explain_miss(
 
 def _other_kinds(client: Store, arguments: argparse.Namespace) -> str:
     """Says whether the bucket of the arguments has ordered items, atomic items, and counters."""
-    name, seconds, found = fsencode(arguments.bucket), PAGE_MS / 1000, []
+    name = fsencode(arguments.bucket)
+    seconds = PAGE_MS / 1000
+    found = []
     if name == INDEX_BUCKET or not Internals(client).has_key_kinds():  # entries name values
         return ""
     try:

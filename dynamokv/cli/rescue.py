@@ -133,13 +133,15 @@ def _undecided_in(store: LSMEngine) -> dict[bytes, WriteIntent]:
 
 def _merge(store: LSMEngine, copy: LSMEngine) -> None:
     """Merge the records of a store into the copy by their vector clocks, as a replica would."""
-    batch, size = dict[bytes, bytes](), 0
+    batch = dict[bytes, bytes]()
+    size = 0
     for key, record in _copies_in(store):
         batch[key] = join_records(batch.get(key) or copy.get(key), record)
         size += len(key) + len(batch[key])
         if size >= BATCH_BYTES:
             copy.apply([*batch.items()], sync=False)
-            batch, size = {}, 0
+            batch = {}
+            size = 0
     copy.apply([*batch.items()], sync=True)
 
 

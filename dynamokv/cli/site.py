@@ -91,7 +91,8 @@ def _parse(argv: Sequence[str], cache_of: CacheOf) -> argparse.Namespace:
 
 
 def _stored_key(cache: SiteCache, key: str) -> str:
-    prefix, stored = cache.stored_key(""), cache.stored_key(key)
+    prefix = cache.stored_key("")
+    stored = cache.stored_key(key)
     if prefix and key.startswith(prefix):
         hint = f"dynamokv: the cache adds {prefix} itself: omit it, unless your key has it too"
         print(printable(hint), file=sys.stderr)

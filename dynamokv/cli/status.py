@@ -137,7 +137,8 @@ def _unready_indexes(client: connection.Store) -> Iterator[str]:
 
 
 def _cure(status: Status, node_id: str) -> str:
-    full, n = status["members"][node_id], status["n"]
+    full = status["members"][node_id]
+    n = status["n"]
     region = full.get("region", "")
     count = sum(it.get("region", "") == region for it in status["members"].values())
     return ring_cure(n, min(n, status.get("replicas_max", n)), count, full["zone"], region)
@@ -145,7 +146,8 @@ def _cure(status: Status, node_id: str) -> str:
 
 def _notices(status: Status, metrics: MetricsById) -> list[str]:
     """Members without room, what is under way, and whether an upgrade can be undone."""
-    lines, own = [], address_of(status, status["node_id"])
+    lines = []
+    own = address_of(status, status["node_id"])
     for node_id, figures in metrics.items():
         if (figures.get("storage_used_fraction") or 0) >= 1:
             lines.append(
@@ -156,7 +158,8 @@ def _notices(status: Status, metrics: MetricsById) -> list[str]:
     if status.get("passed_over"):
         lines.append(f"{own} is passed over for writes, because other files have filled its disk")
     for target, kept in status["hints"].items():
-        keys, oldest = kept["keys"], duration(kept["oldest_seconds"])
+        keys = kept["keys"]
+        oldest = duration(kept["oldest_seconds"])
         lines.append(f"{own} keeps {keys:,} hints for {address_of(status, target)}, {oldest} old")
     lines += _changes(status)
     for node_id, why in status.get("away", {}).items():  # earlier releases do not report it
@@ -190,7 +193,8 @@ def _region(name: str, region: StatusOfRegion, n: int) -> tuple[str, ...]:
 
 
 def _changes(status: Status) -> list[str]:
-    members, changes = status["members"], status["changes"].items()
+    members = status["members"]
+    changes = status["changes"].items()
     lines = [change_text(members[node_id]["address"], change) for node_id, change in changes]
     return ["the ring is regrouping", *lines] if status.get("regrouping") else lines
 
@@ -238,7 +242,8 @@ def status_of(client: connection.Store, given: list[str], timeout: float) -> Sta
     Raises:
         JoinTimeout: other members answer, but none of these in time.
     """
-    wanted, deadline = set(connection.addresses_in(given)), time.monotonic() + timeout
+    wanted = set(connection.addresses_in(given))
+    deadline = time.monotonic() + timeout
     status = client.status()
     while True:
         members = status["members"]
@@ -389,7 +394,8 @@ def change_text(name: str, change: StatusOfChange) -> str:
 def pace_text(change: StatusOfChange) -> str:
     """The rate and the time left of a change, as far as they are known. Members of earlier
     releases report neither."""
-    rate, seconds = change.get("rows_per_second"), change.get("seconds_left")
+    rate = change.get("rows_per_second")
+    seconds = change.get("seconds_left")
     parts = [] if rate is None else [f"{rate:,.0f} rows/s"]
     return ", ".join(parts if seconds is None else [*parts, f"{duration(seconds)} to go"])
 
@@ -470,7 +476,8 @@ def _copies(node_id: str, metrics: dict[str, Any]) -> tuple[str, ...]:
 
 def _healing(node_id: str, metrics: dict[str, Any]) -> tuple[str, ...]:
     """Pending hints, the progress of anti-entropy, and the rows that wait for collection."""
-    trees, horizons = metrics["trees"], metrics["horizons"]
+    trees = metrics["trees"]
+    horizons = metrics["horizons"]
     return (
         node_id[:8],
         str(metrics["hinted_keys"]),

@@ -23,7 +23,8 @@ def summary(status: Status, metrics: MetricsById) -> list[str]:
     for figures in metrics.values():
         events.update(figures.get("counters", {}))
     waiting = sum(figures["hinted_keys"] for figures in metrics.values())
-    delivered, dropped = events["hints_delivered"], events["hints_dropped"]
+    delivered = events["hints_delivered"]
+    dropped = events["hints_dropped"]
     refused = events["sibling_cap_refused"]
     hints = f"{waiting:,} waiting, {delivered:,} delivered, {dropped:,} dropped"
     if full := sorted(address_of(status, it) for it in metrics if metrics[it].get("hints_full")):

@@ -103,7 +103,8 @@ class ProgressBar:
         now = time.monotonic()
         if now >= self._next_redraw:
             self._next_redraw = now + REDRAW_SECONDS
-            text, room = printable(text), self._columns() - 1
+            text = printable(text)
+            room = self._columns() - 1
             width = max(BAR_WIDTH_MIN, min(BAR_WIDTH, room - len(f"[] {text}")))
             self._draw(f"[{'#' * int(width * done):.<{width}}] {text}"[:room])
 

@@ -58,13 +58,15 @@ def _lines(arguments: argparse.Namespace) -> Generator[str, None, None]:
                 for value in _values(client, arguments):
                     if value is _ABSENT and not has_begun:
                         explain_miss(client, arguments, "no such key yet")
-                    has_just_failed, has_begun = False, True
+                    has_just_failed = False
+                    has_begun = True
                     yield _line(value, as_json=arguments.json, undecoded=undecoded)
                 return
         except SerializationError:
             if has_just_failed:
                 raise
-            undecoded, has_just_failed = not undecoded, True
+            undecoded = not undecoded
+            has_just_failed = True
 
 
 def _values(client: connection.Store, arguments: argparse.Namespace) -> Iterator[Any]:

@@ -396,7 +396,8 @@ def path(value: Any) -> Path:
     """A path. ``~`` is the home directory."""
     if not isinstance(value, (str, Path)):
         raise ValueError(f"must be a path, not {repr_of(value)}")
-    typed, word = Path(value), unquoted(str(value))
+    typed = Path(value)
+    word = unquoted(str(value))
     if SECRET_PREFIX in word.lower():
         raise ValueError("must be a file path, but the value is a secret: pass it as secret=...")
     if not word:
@@ -435,7 +436,8 @@ def _has_slip(word: str) -> bool:
     A name that exists has no slip. An unclear one, such as ``ring #2`` or ``ring,``, has one only
     if ``ring`` exists."""
     for found in re.finditer(rf"({_REMARK})|(?:#|;|//)\s|^[{QUOTES}]|[{QUOTES},;\\]$", word):
-        before, rest = word[: found.start()], word[found.start() :]
+        before = word[: found.start()]
+        rest = word[found.start() :]
         name = rest[0] + rest[1:].partition("/")[0]
         is_clear = not before or (found[1] is not None and has_remark(rest))
         if not _exists(before + name) and (is_clear or _exists(before.rstrip())):

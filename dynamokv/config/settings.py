@@ -524,7 +524,8 @@ class NodeConfig(CommonConfig):
     to the folder ``removed``."""
 
     def __post_init__(self) -> None:
-        address, seeds = self.address, _listed(self, "seeds")
+        address = self.address
+        seeds = _listed(self, "seeds")
         sources = _parse_fields(self, _NODE_PARSERS)
         if self.shared != "attach":  # otherwise this process never opens the store
             _parse_fields(self, {"engine": optional(imported_engine)}, sources)
@@ -633,7 +634,8 @@ def _parse_fields(
         if is_default(value):
             continue
         if type(value) is Given:
-            sources[option], value = value.source, value.value
+            sources[option] = value.source
+            value = value.value
         object.__setattr__(config, option, _parsed(option, parse, value, sources))
     return sources
 

@@ -72,7 +72,8 @@ def config_file(source: str | Path | None) -> Path | None:
     """The path that was passed, or else the path in ``DYNAMOKV_CONFIG``."""
     name = "config"
     if source is None:
-        name, source = ENV_CONFIG_FILE, stripped(os.environ.get(ENV_CONFIG_FILE, ""))
+        name = ENV_CONFIG_FILE
+        source = stripped(os.environ.get(ENV_CONFIG_FILE, ""))
         if not unquoted(source):
             return None
     try:
@@ -143,7 +144,8 @@ def from_environment(known: Collection[str]) -> dict[str, Given]:
 def check_names(values: Mapping[str, Any], is_new_member: Callable[[], bool]) -> None:
     """Raise ``ConfigError``, or log a warning, for a name from the environment with a remark."""
     for name in ("cluster", "zone", "region"):
-        given, variable = values.get(name), f"{ENV_PREFIX}{name.upper()}"
+        given = values.get(name)
+        variable = f"{ENV_PREFIX}{name.upper()}"
         if type(given) is Given and given.source == variable and has_remark(given.value):
             text = masked(f"{variable}: {name} is {given.value!r}, including its remark")
             if is_new_member():
@@ -224,7 +226,8 @@ def _line_of(name: str, lines: list[str]) -> int:
 def _is_of_platform(variable: str, environment: Mapping[str, str]) -> bool:
     """Whether Kubernetes or Docker has set the variable for a service with the name of this
     library."""
-    name, value = variable.removeprefix(ENV_PREFIX), environment[variable]
+    name = variable.removeprefix(ENV_PREFIX)
+    value = environment[variable]
     if re.fullmatch(_SERVICE, name):
         return True
     if re.fullmatch(r"(\w+_)?PORT", name):

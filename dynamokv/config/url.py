@@ -70,9 +70,11 @@ def load(url: str, settings: Mapping[str, Any]) -> tuple[ClientConfig | NodeConf
     found.update(with_one_timeout(settings))
     kind = NodeConfig if is_member else ClientConfig
     known = {"config", "timeout", *(field.name for field in fields(kind))}
-    role, of_members = "member" if is_member else "client", [it.name for it in fields(NodeConfig)]
+    role = "member" if is_member else "client"
+    of_members = [it.name for it in fields(NodeConfig)]
     refuse_unknown(found, known, f"option of a {role}: ", of_members=of_members)
-    source, timeout = found.pop("config", None), found.pop("timeout", None)
+    source = found.pop("config", None)
+    timeout = found.pop("timeout", None)
     if not is_member:
         return ClientConfig.load(source, **found), timeout_of(timeout)
     member = NodeConfig.load(source, **found)
@@ -86,7 +88,8 @@ def load_member(address: str | None, settings: Mapping[str, Any]) -> tuple[NodeC
     """``load`` for the first argument of ``join``: an address, none, or the URL of a member."""
     if address is None or not is_url(address):
         given = {**settings} if address is None else {**settings, "address": address}
-        source, timeout = given.pop("config", None), given.pop("timeout", None)
+        source = given.pop("config", None)
+        timeout = given.pop("timeout", None)
         return NodeConfig.load(source, **given), timeout
     if not parse(address).is_member:
         raise ConfigError(

@@ -57,7 +57,8 @@ class Monitor:
     def __init__(
         self, store: Any = None, *, consistency: Consistency | str | int | None = None
     ) -> None:
-        self._store, self._level = store, web.parse_level(consistency)
+        self._store = store
+        self._level = web.parse_level(consistency)
         self._ring = RingMetrics()
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:

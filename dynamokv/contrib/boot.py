@@ -59,7 +59,8 @@ def start(store: Any) -> None:
             serve(store)
             return
         timer = MaskedTimer(UNKNOWN_SECONDS, _serve_if_possible, [store])
-        timer.name, timer.daemon = "dynamokv-boot", True
+        timer.name = "dynamokv-boot"
+        timer.daemon = True
         if isinstance(opening, HostPolicy):
             opening.serve_after(timer)
         resources.start_thread(timer)

@@ -191,7 +191,8 @@ class Receiver:
             try:
                 self._listen(first_attempt)
             except Exception as error:  # logged, and the next attempt may succeed
-                last, self._error = self._error, error
+                last = self._error
+                self._error = error
                 is_final = isinstance(error, HandleError)
                 # A store that is closed after use is how every process ends.
                 is_shutdown = isinstance(error, ClosedError) and self._has_subscribed
@@ -210,7 +211,8 @@ class Receiver:
     def _listen(self, first_attempt: Future[None]) -> None:
         with self._store().subscribe(self._channel) as messages:
             was_interrupted = self._error is not None
-            self._has_subscribed, self._error = True, None
+            self._has_subscribed = True
+            self._error = None
             settle(first_attempt, None)
             if was_interrupted:
                 self._report_gap()

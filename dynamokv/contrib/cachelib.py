@@ -113,7 +113,8 @@ class DynamoKVCache(BaseCache):
     @property
     def _bucket(self) -> LargeBucket:
         prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
-        name, last = f"{BUCKET}:{prefix}" if prefix else BUCKET, self._last
+        name = f"{BUCKET}:{prefix}" if prefix else BUCKET
+        last = self._last
         if last is None or last[0] is not self.store or last[1] != name:
             bucket = LargeBucket(self.store.atomic(_fitted(name, _BUCKET_NAME_BYTES_MAX)))
             last = self._last = self.store, name, bucket

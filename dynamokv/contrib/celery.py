@@ -147,7 +147,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
                     raise
                 log.warning("a call of the result backend failed, and is retried: %s", error)
             retries += 1
-            least, most = self.base_sleep_between_retries_ms, self.max_sleep_between_retries_ms
+            least = self.base_sleep_between_retries_ms
+            most = self.max_sleep_between_retries_ms
             self._sleep(get_exponential_backoff_interval(least, retries, most, True) / 1000)
 
     def _sleep(self, amount: float) -> None:
@@ -272,7 +273,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         Raises:
             celery.exceptions.TimeoutError: the task is not ready after ``timeout`` seconds.
         """
-        wait, key = ResultWait(timeout), self.get_key_for_task(task_id)
+        wait = ResultWait(timeout)
+        key = self.get_key_for_task(task_id)
         seen = reported = None
         while True:
             with wait.applied():
@@ -306,7 +308,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         Raises:
             celery.exceptions.TimeoutError: a task is not ready after ``timeout`` seconds.
         """
-        wait, rounds = ResultWait(timeout), 0
+        wait = ResultWait(timeout)
+        rounds = 0
         pending: dict[str, Any] = dict.fromkeys(task_ids)
         for task_id in [it for it in pending if it in self._cache]:
             if (meta := self._cache[task_id])["status"] in READY_STATES:
@@ -343,7 +346,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         for task in tasks_of(result):
             if not task._cache:
                 unready.setdefault(task.id, []).append(task)
-        singles, nested = set(), []
+        singles = set()
+        nested = []
         for member in result.results:
             if isinstance(member, ResultSet):
                 nested.append(NestedGroup(member))

@@ -244,7 +244,8 @@ class Chord:
         if count == size and slots[-1] is None:
             return None  # The part that has this slot goes on, whichever version its worker has.
         self._logged = _first_outcomes(slots)
-        header, parts = self._header(), [*self._logged]
+        header = self._header()
+        parts = [*self._logged]
         if None in slots:
             parts += self._stored(self._unlogged(header, slots))
         # Read after the log: a part adds to the chord before it ends.

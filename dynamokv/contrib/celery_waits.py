@@ -127,7 +127,8 @@ class NestedGroup:
         self.group = group
         self.watched: set[str] = set()
         self._unready = {task.id for task in tasks_of(group) if not task._cache}
-        results, seen = [group], set()
+        results = [group]
+        seen = set()
         while results:
             result = results.pop()
             if result is None or id(result) in seen:
@@ -163,7 +164,8 @@ def timeout_of_caller() -> float | None:
     For the result of a chain or chord, ``get`` reads the states of the earlier tasks before it
     tells the backend its timeout. Only its frame has the timeout by then.
     """
-    code, frame = inspect.unwrap(AsyncResult.get).__code__, inspect.currentframe()
+    code = inspect.unwrap(AsyncResult.get).__code__
+    frame = inspect.currentframe()
     while frame is not None and frame.f_code is not code:
         frame = frame.f_back
     return None if frame is None else frame.f_locals.get("timeout")

@@ -146,7 +146,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         ``DynamoKVError`` if this process has not been able to reach the ring yet."""
         channel = f"{prefix}dynamokv!{secrets.token_hex(16)}"
         self.require_valid_channel_name(channel)
-        own, task = (await self._listening()).open(channel), asyncio.current_task()
+        own = (await self._listening()).open(channel)
+        task = asyncio.current_task()
         own.maker = None if task is None else weakref.ref(task)
         return channel
 
@@ -203,7 +204,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     ) -> None:
         """Apply a change after the messages that have been sent, and before all later ones. Without
         the ring there is no such order, and it is applied at once."""
-        marker, is_sent = local.postpone(channel, change), False
+        marker = local.postpone(channel, change)
+        is_sent = False
         try:
             with ignoring(DynamoKVError):
                 if local.listener.is_subscribed:

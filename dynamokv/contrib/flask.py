@@ -185,7 +185,8 @@ class Sessions(SessionInterface):
         session._failed = False
         if id is None:
             return
-        name, attributes = self.get_cookie_name(app), self._cookie_attributes(app)
+        name = self.get_cookie_name(app)
+        attributes = self._cookie_attributes(app)
         if id:
             expires = self.get_expiration_time(app, session)
             response.set_cookie(name, id, expires=expires, **attributes)
@@ -209,7 +210,8 @@ class Sessions(SessionInterface):
         else:
             id = self._store(app).create(edit.after) if edit.after else ""
         # If a later step of the request fails, Flask saves the session a second time.
-        session._record, session._unchanged = Record(id or "", entries=edit.after), encoded
+        session._record = Record(id or "", entries=edit.after)
+        session._unchanged = encoded
         session._renewed = session._cleared = False
         session._replaced = id is None
         session.id = id or ""

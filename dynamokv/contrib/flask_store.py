@@ -75,7 +75,9 @@ class Edit:
         """
         merged = dict(current)
         for name in (*self.written, *self.removed):
-            read, left, held = self.before.get(name), self.after.get(name), current.get(name)
+            read = self.before.get(name)
+            left = self.after.get(name)
+            held = current.get(name)
             if held == read:
                 merged[name] = left
             elif name == FLASHES and not any(isinstance(one, list) for one in (read, left, held)):
@@ -199,7 +201,8 @@ class SessionStore:
                 "the stored value is not a Flask session that this release can read: upgrade "
                 "dynamokv, or give Sessions a bucket that nothing else writes to"
             )
-        version, left = found.version, found.ttl or 0.0
+        version = found.version
+        left = found.ttl or 0.0
         if "ended" in stored:
             age = self._tombstone_ttl(id) - left
             return Record(id, version, age, {}, Ending(stored["ended"]), stored["successor"])

@@ -354,7 +354,8 @@ class _Periods(NamedTuple):
 
 
 def _hit_sliding(limit: int, expiry: int, amount: int, stored: list[int] | None) -> list[int]:
-    now, length = _now_ms(), expiry * 1000
+    now = _now_ms()
+    length = expiry * 1000
     periods = _Periods.at(now, length, stored)
     weighted = periods.previous * periods.left(now, length) // length + periods.current
     if weighted + amount > limit:
@@ -363,7 +364,8 @@ def _hit_sliding(limit: int, expiry: int, amount: int, stored: list[int] | None)
 
 
 def _sliding_stats(expiry: int, stored: list[int] | None) -> tuple[int, float, int, float]:
-    now, length = _now_ms(), expiry * 1000
+    now = _now_ms()
+    length = expiry * 1000
     periods = _Periods.at(now, length, stored)
     if not (periods.previous or periods.current):
         return 0, 0.0, 0, 0.0

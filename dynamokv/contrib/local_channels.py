@@ -68,13 +68,15 @@ class Channel:
         """The next item of its mailbox."""
         if self._has_lost_its_maker():
             self.maker = None  # it is used without that task, so it is no consumer's
-        self.is_received, is_cancelled = True, True
+        self.is_received = True
+        is_cancelled = True
         try:
             item = await self.mailbox.get()
             is_cancelled = False
             return item
         finally:
-            self.used, self.is_cancelled = monotonic(), is_cancelled
+            self.used = monotonic()
+            self.is_cancelled = is_cancelled
 
     @property
     def is_abandoned(self) -> bool:
@@ -128,7 +130,8 @@ class LocalChannels:
             if name not in self.channels:
                 self.channels[name] = Channel(name, self._capacity(name))
             channel = self.channels[name]
-            channel.used, channel.is_cancelled = monotonic(), False
+            channel.used = monotonic()
+            channel.is_cancelled = False
             return channel
 
     def add(self, group: str, name: str) -> None:
@@ -190,7 +193,8 @@ class LocalChannels:
 
     def _after_gap(self) -> tuple[list[Channel], Any]:
         """Markers may have been lost, and the additions of other processes."""
-        changes, self._changes = self._changes, {}
+        changes = self._changes
+        self._changes = {}
         for _, change in changes.values():
             change()
         channels = list(self.channels.values())
@@ -236,7 +240,8 @@ class LocalChannels:
             self._bytes_at_most = total
             return
         channels.sort(key=lambda it: it.mailbox.size, reverse=True)
-        allowed, losers = channels[0].mailbox.size, set()
+        allowed = channels[0].mailbox.size
+        losers = set()
         while allowed and total > WAITING_BYTES_MAX * KEPT_SHARE:
             allowed //= 2
             for channel in channels:

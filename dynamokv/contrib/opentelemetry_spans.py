@@ -130,14 +130,17 @@ class TracedMethod:
     """Gives each call of one method a span."""
 
     def __init__(self, tracing: Tracing, owner: TracedClass, name: str) -> None:
-        self._tracing, self._owner, self._name = tracing, owner, name
+        self._tracing = tracing
+        self._owner = owner
+        self._name = name
         self._operation = operation = operation_of(owner, name)
         self._is_read = name in owner.reads.split()
         self._is_batch = operation.startswith("batch_") or operation.endswith(("_many", "mget"))
 
     def wrap(self, method: Function) -> Function:
         """The method's replacement. It is a coroutine function if the method is one."""
-        inner, wants_span = self._with_callback(method), self._tracing.wants_span
+        inner = self._with_callback(method)
+        wants_span = self._tracing.wants_span
 
         def blocking(instance: Any, /, *args: Any, **kwargs: Any) -> Any:
             if not wants_span():
@@ -251,7 +254,8 @@ class TracedMethod:
         return CallSpan(span, MISSES.get(self._operation))
 
     def _end(self, call: CallSpan, instance: Any) -> None:
-        call.is_over, span = True, call.span
+        call.is_over = True
+        span = call.span
         if span.is_recording():
             is_local = self._is_read and call.may_be_local
             span.set_attribute("dynamokv.local", is_local)

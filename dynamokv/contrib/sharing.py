@@ -27,7 +27,8 @@ class Adapters:
     """
 
     def __init__(self, call: str, setting: str) -> None:
-        self._call, self._setting = call, setting
+        self._call = call
+        self._setting = setting
         self._known: WeakKeyDictionary[object, tuple[object, object]] = WeakKeyDictionary()
 
     def add(self, adapter: object, store: object, prefix: object) -> None:
@@ -54,7 +55,8 @@ class Adapters:
 
 def is_same_ring(one: Any, other: Any) -> bool:
     """Whether two handles are known to use one ring. It opens neither of them."""
-    ours, theirs = Internals(one).known_topology(), Internals(other).known_topology()
+    ours = Internals(one).known_topology()
+    theirs = Internals(other).known_topology()
     if ours and theirs:
         return ours.cluster_id == theirs.cluster_id
     return not _places(one).isdisjoint(_places(other))

@@ -96,9 +96,11 @@ def _probe(status: Status, query: str, level: int | None) -> Response:
             level = Consistency.parse(name)
     except UsageError as error:
         return _json(400, {"ready": False, "reason": str(error)})
-    ready, reason = status.get("ready", status["healthy"]), status.get("not_ready_because", "")
+    ready = status.get("ready", status["healthy"])
+    reason = status.get("not_ready_because", "")
     if level is not None and "ready_at" in status:  # the earliest releases report no levels
-        ready, reason = level in status["ready_at"], reason or LEVEL_NOT_REACHED
+        ready = level in status["ready_at"]
+        reason = reason or LEVEL_NOT_REACHED
     # The status also has a reason for a host that is ready, but not healthy.
     return readiness(ready, "" if ready else reason)
 

@@ -35,12 +35,14 @@ class Monitor:
     """
 
     def __init__(self, store: Any, *, consistency: Consistency | str | int | None = None) -> None:
-        self._store, self._level = store, web.parse_level(consistency)
+        self._store = store
+        self._level = web.parse_level(consistency)
         self._ring = RingMetrics()
 
     def __call__(self, environ: dict[str, Any], start: Callable[..., object]) -> Iterable[bytes]:
         """Answer one request."""
-        path, mount = environ.get("PATH_INFO"), environ.get("SCRIPT_NAME", "")
+        path = environ.get("PATH_INFO")
+        mount = environ.get("SCRIPT_NAME", "")
         if not path and mount.rpartition("/")[2]:
             found = web.page_without_slash(mount.encode("latin-1"))
         else:

@@ -115,12 +115,14 @@ def entries_of(
             place = {"bucket": plain(bucket, types)} if bucket else {}
             value = [*map(definitions.exported, definitions.living(catalog))]
             return [place | {"value": value, "indexes": True}] if value else []
-    wall_ms, place = scope.clock.wall_ms(), _place_of(name, types)
+    wall_ms = scope.clock.wall_ms()
+    place = _place_of(name, types)
     if kind_of(name) is KeyKind.COUNTER:
         if (count := counters.count_in(name, record, wall_ms)) is None:
             return []
         return [place | {"value": count.value} | _expiry(count.expires_ms) | {"counter": True}]
-    merged, found = sets.set_of(record, wall_ms), list[dict[str, Any]]()
+    merged = sets.set_of(record, wall_ms)
+    found = list[dict[str, Any]]()
     for version in copied_versions(record, merged, wall_ms):
         if merged and stored_sets.is_set(version.value):
             value = sets.exported(merged.state, scope.serializer, types)
@@ -171,7 +173,8 @@ def _fields_of(
 
 def _place_of(name: bytes, types: frozenset[type]) -> dict[str, Any]:
     """The fields for the bucket and the key."""
-    prefix, key = split_name(name)[0], plain(shown(own_key(name)), types)
+    prefix = split_name(name)[0]
+    key = plain(shown(own_key(name)), types)
     bucket = {"bucket": plain(shown(prefix[1:]), types)} if prefix[1:] else {}
     if kind_of(name) is not KeyKind.ITEM:
         return bucket | {"key": key}
@@ -207,7 +210,9 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     if type(found) is dict and _flag(found, "indexes"):
         return _catalog_row(scope, found, defaults)
     _check_fields(found)
-    is_set, is_counter, evict = _flag(found, "set"), _flag(found, "counter"), _flag(found, "evict")
+    is_set = _flag(found, "set")
+    is_counter = _flag(found, "counter")
+    evict = _flag(found, "evict")
     is_ordinary = not (is_set or is_counter or "partition_key" in found)
     # Nothing but an ordinary key can be made atomic by the default.
     is_made_atomic = "atomic" not in found and is_ordinary and defaults.get("atomic", False)
@@ -223,7 +228,8 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
             f"a {kind} must have a 'bucket': add that field, or give the import a bucket"
         )
     scope = bucket_scope(scope, bucket, atomic)
-    name, value = _name_in(scope, found), found["value"]
+    name = _name_in(scope, found)
+    value = found["value"]
     if _flag(found, "deleted"):
         if value is not None or "sibling" not in found:
             raise ValueError("the field 'deleted' is only for a sibling whose value is null")
@@ -312,7 +318,8 @@ def _check_fields(found: Any) -> None:
 
 def check_parts(value: Any) -> None:
     """Refuse a value of too many parts before it is converted, which would copy it."""
-    level, parts = [value], 0
+    level = [value]
+    parts = 0
     while level := [it for it in level if type(it) in (list, dict)]:
         parts += sum(map(len, level))
         if parts > PARTS_MAX:

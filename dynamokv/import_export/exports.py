@@ -99,7 +99,8 @@ def export_to(
     if format not in FORMATS:
         raise UsageError(f"format must be {' or '.join(FORMATS)}, not {format!r}")
     encode, types = (_json_line, JSON_TYPES) if format == "jsonl" else (cbor2.dumps, CBOR_TYPES)
-    pace, prefixes = Pacer(store, share), _prefixes(Internals(store).scope, bucket)
+    pace = Pacer(store, share)
+    prefixes = _prefixes(Internals(store).scope, bucket)
 
     def write(name: bytes, record: bytes, scope: Scope) -> bool:
         if entries := entries_of(scope, name, record, types):
@@ -142,7 +143,10 @@ class _Export:
         write: Callable[[bytes, bytes, Scope], bool],
         progress: Report,
     ) -> None:
-        self._store, self._prefixes, self._write, self._progress = store, prefixes, write, progress
+        self._store = store
+        self._prefixes = prefixes
+        self._write = write
+        self._progress = progress
         self._lists_catalogs = any(map(CATALOGS.startswith, prefixes))
         self._lists_parts = any(map(_PARTS.startswith, prefixes))
         chosen = [] if self._lists_catalogs else prefixes

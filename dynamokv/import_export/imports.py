@@ -262,10 +262,16 @@ class _ImportSource:
         if delimiter is not None and not re.fullmatch(r'[^\w "\\\r\n]', str(delimiter)):
             raise UsageError(f"--delimiter must be one character, such as '|', not {delimiter!r}")
         self.head = b""
-        self._file, self.format, self._schema = file, format, schema
-        self._delimiter, self._backslashes, self._table = delimiter, backslashes, table
-        self._items, self._is_console = dynamodb_reader.ItemReader(table), False
-        self._unread, self._stack = file, ExitStack()
+        self._file = file
+        self.format = format
+        self._schema = schema
+        self._delimiter = delimiter
+        self._backslashes = backslashes
+        self._table = table
+        self._items = dynamodb_reader.ItemReader(table)
+        self._is_console = False
+        self._unread = file
+        self._stack = ExitStack()
         self._rewind: Callable[[], object] = lambda: None
 
     def rows(self, scope: Scope, bucket: Key, atomic: bool) -> Iterator[tuple[bytes, bytes]]:
@@ -275,7 +281,8 @@ class _ImportSource:
         is_folder = isinstance(self._file, Path) and os.path.isdir(self._file)  # noqa: PTH112
         with self._stack:
             found = self._read_folder() if is_folder else self._read_file()
-            schema, defaults = self._schema, {"bucket": bucket, "atomic": atomic}
+            schema = self._schema
+            defaults = {"bucket": bucket, "atomic": atomic}
             offer_indexes(self._items.indexes, bucket, atomic)
             if schema.keys or self.format == "dynamodb":
                 yield from tables.table_rows(scope, found, defaults, schema)
@@ -326,7 +333,8 @@ class _ImportSource:
 
     def _recognise(self, text: Text) -> None:
         """Change the format if the file is DynamoDB's JSON, or the CSV of its console."""
-        keys, is_dynamodb = self._schema.keys, self.format == "dynamodb"
+        keys = self._schema.keys
+        is_dynamodb = self.format == "dynamodb"
         with suppress(ValueError):  # damage is reported when the reader reaches its line
             if text.skip_space() in ("[", "{"):
                 if not is_dynamodb and has_typed_items(json_reader.first_value(text), keys):
@@ -338,7 +346,8 @@ class _ImportSource:
             elif (is_dynamodb and _CSV_HEADER.match(text.peek_line())) or (
                 keys and _CONSOLE_HEADER.match(text.peek_line())
             ):
-                self.format, self._is_console = "csv", is_dynamodb
+                self.format = "csv"
+                self._is_console = is_dynamodb
                 if not is_dynamodb:
                     _log.warning("the file is not JSON, and is read with --format csv")
 

@@ -37,7 +37,8 @@ def rows_of(
 ) -> Iterator[tuple[bytes, bytes]]:
     """The storage name and the record of each key. Raises ``InvalidEntry``."""
     group: _SiblingGroup | None = None
-    wall_ms, has_warned = scope.clock.wall_ms(), False
+    wall_ms = scope.clock.wall_ms()
+    has_warned = False
     for where, entry in entries:
         try:
             name, record = row_of(scope, entry, defaults)
@@ -56,7 +57,8 @@ def rows_of(
                 group.add(name, record, number, count)
                 if number < count:
                     continue
-                record, group = group.record(), None
+                record = group.record()
+                group = None
         except FAULTS as error:
             # The error begins with the first entry that is not imported.
             start = f"{group.where} to " if group and group.where != where else ""
@@ -87,7 +89,9 @@ class _SiblingGroup:
                 "ordinary key, or keep one of its entries, without the field 'sibling'"
             )
         self.where = where
-        self._name, self._count, self._bytes = name, count, 0
+        self._name = name
+        self._count = count
+        self._bytes = 0
         self._versions: list[Version] = []
 
     def add(self, name: bytes, record: bytes, number: int, count: int) -> None:

@@ -94,7 +94,8 @@ def table_rows(
     scope: Scope, rows: Entries, defaults: dict[str, Any], schema: TableSchema
 ) -> Iterator[tuple[bytes, bytes]]:
     """The storage name and the record of each row. Raises ``InvalidEntry``."""
-    seen, has_warned = WrittenNames(), False
+    seen = WrittenNames()
+    has_warned = False
     for where, row in rows:
         try:
             entry = _entry(row, schema)
@@ -254,7 +255,8 @@ def with_expiry(entries: Entries, field: str) -> Entries:
 
 def check_expiry_column(rows: Entries, column: str) -> None:
     """Read up to the first row with this column. Raises ``UsageError`` if all rows lack it."""
-    names, is_envelope = dict[str, None](), False
+    names = dict[str, None]()
+    is_envelope = False
     for _, row in rows:
         if type(row) is dict:
             if column in row:

@@ -126,7 +126,8 @@ class Exchange:
         settles: bool = True,
         narrows: bool = False,
     ) -> None:
-        self._settles, self._narrows = settles, narrows
+        self._settles = settles
+        self._narrows = narrows
         self._tree = tree
         self._partition = partition
         self._version = version
@@ -177,7 +178,9 @@ class Exchange:
         """Add rows to the page, from the requested key on. ``following`` is the first key after
         them, or ``EDGE`` at the end. Rows beyond the page are requested again later."""
         assert isinstance(self.next, Read)
-        seed, salted, digest_of = self._tree.seed, self._tree.seed ^ self.salt, self._digest_of
+        seed = self._tree.seed
+        salted = self._tree.seed ^ self.salt
+        digest_of = self._digest_of
         listed = table_of(self._leaves)
         page = self._page
         for key, record in rows:
@@ -248,7 +251,8 @@ class Exchange:
         return self._next_step()
 
     def _take(self, question: CompareKeys, answer: Compared) -> Next:
-        end, page = answer.end, self._between(question.start, question.end)
+        end = answer.end
+        page = self._between(question.start, question.end)
         if end != question.end and not (end > question.start and is_before(end, question.end)):
             raise ValueError("the peer's answer covers a key range other than the requested one")
         if any(index >= len(page) for index in answer.missing):
@@ -261,7 +265,8 @@ class Exchange:
     def _next_step(self) -> Next:
         if self._ranges:
             return self._compare(*self._ranges.pop())
-        self._page, self._start = [], self._end
+        self._page = []
+        self._start = self._end
         return Read(self._end) if self._end != EDGE else Done()
 
 
@@ -312,8 +317,12 @@ class Listing:
     def on_rows(self, rows: Rows, following: bytes) -> Compared | None:
         """Compare rows from ``start`` on. ``following`` is the first key after them, or ``EDGE`` at
         the end. Returns the answer when it is complete."""
-        question, digest_of, seed = self._question, self._digest_of, self._seed
-        salted, listed, end = seed ^ question.salt, self._listed, question.end
+        question = self._question
+        digest_of = self._digest_of
+        seed = self._seed
+        salted = seed ^ question.salt
+        listed = self._listed
+        end = question.end
         for key, record in rows:
             if not is_before(key, end):
                 return self._answer(end)
@@ -353,12 +362,16 @@ class RangeListing:
         if len(question.sums) != len(question.cuts) + 1:
             raise ValueError("malformed CompareRanges request: it needs one sum for each range")
         self.start = question.start
-        self._question, self._seed, self._digest_of = question, seed, digest_of
+        self._question = question
+        self._seed = seed
+        self._digest_of = digest_of
         self._listed = table_of(question.leaves)
         self._ranges = RangeSums(question.prefix, question.cuts, seed ^ question.salt)
 
     def on_rows(self, rows: Rows, following: bytes) -> DifferingRanges | None:
-        question, listed, seed = self._question, self._listed, self._seed
+        question = self._question
+        listed = self._listed
+        seed = self._seed
         for key, record in rows:
             if listed[xxh3_64_intdigest(key, seed) % LEAVES] and is_before(key, question.end):
                 self._ranges.add(key, self._digest_of(record))

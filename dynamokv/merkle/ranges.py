@@ -28,7 +28,8 @@ class RangeSums:
 
     def __init__(self, prefix: bytes, cuts: Sequence[bytes], seed: int) -> None:
         self.sums = [0] * (len(cuts) + 1)
-        self._boundaries, self._seed = [prefix + cut for cut in cuts], seed
+        self._boundaries = [prefix + cut for cut in cuts]
+        self._seed = seed
 
     def add(self, key: bytes, digest: int) -> None:
         at = bisect_right(self._boundaries, key)

@@ -208,7 +208,8 @@ def _sum_of(leaves: bytes) -> int:
 def _added(ours: bytearray, theirs: bytearray) -> bytes:
     """The leaves of two branches, added in pairs. One addition takes every second leaf, so each
     carry falls into a gap."""
-    one, other = int.from_bytes(ours), int.from_bytes(theirs)
+    one = int.from_bytes(ours)
+    other = int.from_bytes(theirs)
     total = sum(((one & mask) + (other & mask)) & mask for mask in _EVERY_SECOND_LEAF)
     return total.to_bytes(BRANCH_BYTES)
 

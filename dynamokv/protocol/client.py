@@ -131,7 +131,8 @@ class Attempt:
         """Return the operation with which the core goes on, as if it had asked the first owner."""
         sent = self.id, origin, self.request, self.owners, self.owners[0]
         down = [owner for owner in self.owners[1:] if owner not in state.peers.up]
-        epoch, version = self.epoch, self.message.version
+        epoch = self.epoch
+        version = self.message.version
         return ForwardOp.take_over(
             *sent, epoch=epoch, version=version, began=self.began, hedge_at=self.turn, down=down
         )
@@ -164,7 +165,8 @@ class ClientNode:
         self._asked_epoch = 0  # the newest epoch asked for since the last upkeep
         self.topologies_heard = 0
         self._adopted: list[Any] = []  # the present topology, as it came in its message
-        self._pings, self._last_attempt_id = Pings(state), 0
+        self._pings = Pings(state)
+        self._last_attempt_id = 0
         self._former = FormerMembers(state)  # disconnects members that have left the topology
         # Since when the ring may be gone. Any topology of this ring ends the suspicion.
         self._suspects_since = inf
@@ -289,7 +291,8 @@ class ClientNode:
     def take_over(self, ticket: int, attempt: Attempt) -> None:
         """Continue a request whose first attempt was late or has failed. The runtime calls this.
         The request is already sent, so admission control cannot refuse it."""
-        owner, size = attempt.owners[0], message_bytes(attempt.request)
+        owner = attempt.owners[0]
+        size = message_bytes(attempt.request)
         self.pending.track(attempt.full(self.state, Origin(e.LOCAL, ticket)), attempt.began, size)
         self.state.load.credit.take(owner, attempt.id, (size, attempt.began, attempt.deadline))
 
@@ -356,14 +359,17 @@ class ClientNode:
 
     def _forget_moves(self) -> list[Effect]:
         """A member that is no longer at the seed may be back at its address in the topology."""
-        peers, ring = self.state.peers, self.state.ring
+        peers = self.state.peers
+        ring = self.state.ring
         gone = self._moved.difference(peers.up, peers.connecting)
         self._moved -= gone
         return [e.Connect(it, ring.address_of(it)) for it in ring.member_ids if it in gone]
 
     def _on_topology(self, peer: bytes, fields: list[Any]) -> list[Effect]:
         """A member has sent a topology, encoded as ``fields``. Adopt it if it is newer."""
-        state, known, epoch = self.state, self.state.ring.topology, self.state.ring.epoch
+        state = self.state
+        known = self.state.ring.topology
+        epoch = self.state.ring.epoch
         self.topologies_heard += 1
         if fields == self._adopted:
             # Each member that a starting client asks sends the topology, and to decode it takes
@@ -393,7 +399,8 @@ class ClientNode:
         self._suspects_since = min(self._suspects_since, self.state.clock.monotonic())
 
     def _trust_ring(self) -> None:
-        self._suspects_since, self._has_met_other_ring = inf, False
+        self._suspects_since = inf
+        self._has_met_other_ring = False
         self._broken.clear()
 
     def _follow(self, other: RingRecord, fields: list[Any]) -> list[Effect]:
@@ -402,7 +409,8 @@ class ClientNode:
         The old ring has to be gone: none of its members is up, and either the new ring has all
         their addresses, or they have been silent for a while.
         """
-        state, taken = self.state, set(addresses_of(other).values())
+        state = self.state
+        taken = set(addresses_of(other).values())
         is_displaced = taken.issuperset(addresses_of(state.ring.topology).values())
         has_waited = state.clock.monotonic() >= self._suspects_since + FOLLOW_SECONDS
         if state.peers.up or not (is_displaced or has_waited):
@@ -417,7 +425,8 @@ class ClientNode:
     def _adopt(self, topology: RingRecord, fields: list[Any]) -> list[Effect]:
         """Use this topology, and connect to its new addresses. ``fields`` is its encoded form."""
         state = self.state
-        old, new = addresses_of(state.ring.topology), addresses_of(topology)
+        old = addresses_of(state.ring.topology)
+        new = addresses_of(topology)
         state.set_topology(topology)
         self._snapshot = state.snapshot()
         self._adopted = fields
@@ -445,7 +454,8 @@ class ClientNode:
 
     def _on_features(self, peer: NodeId, message: m.Features | m.TopologyReply) -> list[Effect]:
         """A member is up once it has named its release, unless the ring refuses that."""
-        state, ping = self.state, self._pings.on_answer(peer)
+        state = self.state
+        ping = self._pings.on_answer(peer)
         if not state.features.receive(peer, message):
             return ping
         if why_too_old(state.ring.topology, state.features.levels[peer]):
@@ -472,7 +482,9 @@ class ClientNode:
 
     def _follow_level(self) -> list[Effect]:
         """A new topology may demand another minimum release: admit and exclude members by it."""
-        features, record, effects = self.state.features, self.state.ring.topology, list[Effect]()
+        features = self.state.features
+        record = self.state.ring.topology
+        effects = list[Effect]()
         for member in sorted(features.refused):
             if not why_too_old(record, features.last_levels[member]):
                 del features.refused[member]
@@ -483,7 +495,8 @@ class ClientNode:
         return effects
 
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
-        peers, peer = self.state.peers, NodeId(event.peer)
+        peers = self.state.peers
+        peer = NodeId(event.peer)
         if peer in peers.up:
             peers.changed_at[peer] = self.state.clock.monotonic()
         self.state.features.on_peer_down(peer)
@@ -507,7 +520,8 @@ class ClientNode:
     def _on_seed_resolved(self, event: e.SeedResolved) -> list[Effect]:
         """A seed stands for other addresses than before."""
         self.state.seeds[event.seed] = event.addresses
-        before, self._seeds = self._seeds, seeds.addresses(self.state)
+        before = self._seeds
+        self._seeds = seeds.addresses(self.state)
         effects: list[Effect] = [e.Disconnect(link) for link in before if link not in self._seeds]
         return effects + [
             e.Connect(link, address) for link, address in self._seeds.items() if link not in before
@@ -531,8 +545,11 @@ class ClientNode:
 
     def _upkeep(self, now: float) -> list[Effect]:
         """The periodic work: drop what has expired, and ask for the topology if it may be stale."""
-        state, peers, members = self.state, self.state.peers, self.state.ring.member_ids
-        effects, self._asked_epoch = self._former.tick(now), 0
+        state = self.state
+        peers = self.state.peers
+        members = self.state.ring.member_ids
+        effects = self._former.tick(now)
+        self._asked_epoch = 0
         up = [member for member in members if member in peers.up]
         peers.connecting = {peer: end for peer, end in peers.connecting.items() if end > now}
         effects += self._forget_moves() + self._pings.time(state.features.repeat(members))

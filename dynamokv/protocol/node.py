@@ -121,7 +121,9 @@ class MemberNode:
         stored_topology: RingRecord | None,
         votes: AcceptorState | None = None,
     ) -> None:
-        self.state, self.forwards, self._next_upkeep = state, False, 0.0
+        self.state = state
+        self.forwards = False
+        self._next_upkeep = 0.0
         self.pending = pending = PendingRequests(state)
         self.retransmission = Retransmission(pending)
         self.atomic = AtomicCoordinator(pending, RegisterUpdater(state))
@@ -130,10 +132,12 @@ class MemberNode:
         self.reach = reach = Reachability(state)
         self.disk_watch = DiskWatch(reach, pending.on_withdrawn)
         self.collector = collector = TombstoneCollector(state, pending)
-        high_water, greet = HighWaterTable(state.reader), collector.gossip.greet
+        high_water = HighWaterTable(state.reader)
+        greet = collector.gossip.greet
         self.life = life = Lifecycle(state, stored_topology, votes, high_water, reach, greet)
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)
-        self.health_log, self.fault_reports = HealthLog(life), FaultReports(life)
+        self.health_log = HealthLog(life)
+        self.fault_reports = FaultReports(life)
         self.ring_level = RingLevel(state, life.changes, self._on_peer_down, self._on_peer_up)
         self.fences = Fences(life)
         self.builder = TreeBuilder(state)
@@ -175,7 +179,8 @@ class MemberNode:
         state.topology_listeners.append(pending.on_topology_changed)
         state.topology_listeners.extend(part.on_topology_changed for part in self.mechanisms)
         self.router = router = RequestRouter(self, self._message_handlers())
-        self.request, self.receive = router.request, router.receive
+        self.request = router.request
+        self.receive = router.receive
         self._handlers = self._event_handlers()
         self.request_drain = RequestDrain(
             state, pending, shutdown.refuse, self.read_leases.close, *router.tables
@@ -212,7 +217,8 @@ class MemberNode:
         )
 
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
-        state, parts = self.state, self.mechanisms
+        state = self.state
+        parts = self.mechanisms
         cancels = [self.pending.forget, *(part.forget for part in parts)]
         return {
             **{kind: handler for part in parts for kind, handler in part.events.items()},
@@ -229,7 +235,9 @@ class MemberNode:
         }
 
     def _message_handlers(self) -> dict[type[Any], MessageHandler]:
-        life, parts, serve = self.life, self.mechanisms, self.gate.serve
+        life = self.life
+        parts = self.mechanisms
+        serve = self.gate.serve
         vote = self.gate.vote(lambda _, *received: life.ballots.on_request(*received))
         return {
             **{kind: handler for part in parts for kind, handler in part.handlers.items()},
@@ -257,7 +265,8 @@ class MemberNode:
     def start(self) -> list[Effect]:
         """The first effects: make this run's identity durable, then reconnect to the ring or join
         one."""
-        state, stored = self.state, self.life.stored_topology
+        state = self.state
+        stored = self.life.stored_topology
         partitions = stored.partitions if stored is not None else limits.PARTITIONS_MAX
         state.horizons.load(forgot=state.health.store_forgot, partitions=partitions)
         # New versions have to be later than all tombstones that were collected.
@@ -277,7 +286,8 @@ class MemberNode:
         router = self.router
         if type(event) is e.Written:
             # The own disk's write counts like the acknowledgement of any other replica.
-            me, stored = self.state.node_id, m.Replicated(event.id)
+            me = self.state.node_id
+            stored = m.Replicated(event.id)
             if router.uses_fast_path and (done := self.fast_path.on_stored(me, stored)) is not None:
                 return done
             return router.after_request(self.pending.reply(event.id, me, stored))
@@ -294,7 +304,8 @@ class MemberNode:
     def review(self, effects: list[Effect]) -> list[Effect]:
         """Finish an event that may have changed anything: add to its effects what follows from the
         member's new state."""
-        state, life = self.state, self.life
+        state = self.state
+        life = self.life
         # From here on, no read may raise ``WouldBlock``, which would repeat the whole step.
         state.reader.working_set.may_retry = False  # these effects must not be lost
         # Watermarks of tombstone collection that no longer hold leave the disk before other writes.
@@ -326,7 +337,8 @@ class MemberNode:
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
-        state, deadlines = self.state, self.state.deadlines
+        state = self.state
+        deadlines = self.state.deadlines
         if state.health.closing:
             return inf
         # ``background`` caches the earliest time of the mechanisms. Each review resets it.
@@ -351,7 +363,8 @@ class MemberNode:
         if now < self._next_upkeep:
             return effects
         # The periodic work: once a second, and more often until the member serves.
-        ready, deadlines = self.ready, self.state.deadlines
+        ready = self.ready
+        deadlines = self.state.deadlines
         self._next_upkeep = deadlines.next_upkeep(now) if ready else now + limits.SEEK_SECONDS
         if not self.state.health.refusal:
             effects += self._pings.time(self.state.features.repeat(self.state.ring.member_ids))
@@ -398,7 +411,8 @@ class MemberNode:
             self.state.dots.take_new_actor()
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
-        me, cause = self.state.node_id, m.NO_ROOM if event.no_room else m.NO_CAUSE
+        me = self.state.node_id
+        cause = m.NO_ROOM if event.no_room else m.NO_CAUSE
         if event.no_room:
             reason = with_cure(reason, self.state.ring.topology, me)
         return effects + self.pending.fail(event.id, me, reason, untouched=False, cause=cause)
@@ -457,7 +471,8 @@ class MemberNode:
         return self.stale_disk.on_mark(peer, message) if waits is None else waits
 
     def _on_peer_up(self, event: e.PeerUp) -> list[Effect]:
-        state, peer = self.state, NodeId(event.peer)
+        state = self.state
+        peer = NodeId(event.peer)
         if not state.ring.is_member(peer):
             return self.life.on_link_up(peer)
         # Addresses are reused: the executor drops the link if another process answers.

@@ -89,8 +89,10 @@ class NodeState(ProcessState):
         super().__init__(settings, clock, rng, node_id)
         if self.named_level < Feature.SLOPPY_LEVELS:
             self.features.strict.add(node_id)  # as its peers do, to which it names an earlier level
-        ring, counters = self.ring, self.counters
-        self.reader, self.hybrid = reader, hybrid
+        ring = self.ring
+        counters = self.counters
+        self.reader = reader
+        self.hybrid = hybrid
         self.has_owned = self.is_arriving = self.is_new = False
         self.read_budget = ReadBudget(
             clock, self.load.background_rate, self.deadlines, reader.working_set
@@ -167,7 +169,8 @@ class NodeState(ProcessState):
         it which is up. One with a full disk comes last, because it cannot store its ballots."""
         voters = self.ring.topology.voters if self.ring.topology is not None else ()
         up = [voter for voter in voters if voter in self.peers.up]
-        full, slow = self.peers.full, self.peers.slow
+        full = self.peers.full
+        slow = self.peers.slow
         return min(up, key=lambda voter: (voter in full, voter in slow), default=None)
 
     def member_ids_up(self) -> set[NodeId]:

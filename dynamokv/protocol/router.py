@@ -158,7 +158,9 @@ class RequestRouter:
     """
 
     def __init__(self, node: MemberParts, handlers: dict[type[Any], MessageHandler]) -> None:
-        self._node, self._state, self._pending = node, node.state, node.pending
+        self._node = node
+        self._state = node.state
+        self._pending = node.pending
         self._requests: dict[type[Any], Callable[[Origin, Any], list[Effect]]] = {
             m.GetRequest: self._begin_get,
             m.ListRange: self._begin_range,
@@ -200,8 +202,10 @@ class RequestRouter:
         self._guarded = confirmations.guarded(node.state, self._unguarded)
         self.tables = self.messages, self._unguarded, self._guarded
         # The fast path's handlers of requests, and the types of read that a lease can serve.
-        self._fast_requests, self._leased = node.fast_path.requests, node.read_leases.local.requests
-        self._make_room, self._read_leased = node.eviction.see, node.read_leases.local.read
+        self._fast_requests = node.fast_path.requests
+        self._leased = node.read_leases.local.requests
+        self._make_room = node.eviction.see
+        self._read_leased = node.read_leases.local.read
         self.is_steady = self.uses_fast_path = False
 
     # --- the choice of a path ---------------------------------------------------------------------
@@ -209,7 +213,9 @@ class RequestRouter:
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """Route a request of this process. Its reply will carry the ticket."""
-        node, state, kind = self._node, self._state, type(message)
+        node = self._node
+        state = self._state
+        kind = type(message)
         origin = tuple.__new__(Origin, (LOCAL, ticket))  # saves a call in a local hit of the store
         if state.features.strict and is_sloppy(message):
             # ``strict`` has the members that run a release without sloppy quorums.
@@ -239,7 +245,9 @@ class RequestRouter:
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """Route a message from another member or a client."""
-        node, state, kind = self._node, self._state, type(message)
+        node = self._node
+        state = self._state
+        kind = type(message)
         no_time = kind in _WRITES and state.health.why_no_time
         if no_time and (why := no_time()) and is_write(message):
             return _refuse_write(Origin(peer, message.id), message, why)
@@ -303,7 +311,8 @@ class RequestRouter:
 
     def coordinate(self, origin: Origin, request: Any) -> list[Effect]:
         """Start the operation that serves a request. ``origin`` says who gets the reply."""
-        state, kind = self._state, type(request)
+        state = self._state
+        kind = type(request)
         # ``refusal`` is the reason, if any, why this member has no place in a ring.
         if state.health.refusal or state.health.closing:
             return self._refuse(origin, request)
@@ -330,7 +339,8 @@ class RequestRouter:
         return [Send(peer, m.Refused(request.id, m.RefusedReason.NOT_READY, "not ready yet"))]
 
     def _begin_get(self, origin: Origin, request: m.GetRequest) -> list[Effect]:
-        state, now = self._state, self._state.clock.monotonic()
+        state = self._state
+        now = self._state.clock.monotonic()
         if state.round_trips.distances and origin.peer == LOCAL and is_nearer(state, request):
             # A quorum is far away, and a nearby owner may have a leased copy.
             return self._pending.forward(origin, request)
@@ -344,7 +354,8 @@ class RequestRouter:
         return self._pending.start(kind(state.new_id(), origin, request, now), now)
 
     def _begin_range(self, origin: Origin, request: m.ListRange) -> list[Effect]:
-        state, now = self._state, self._state.clock.monotonic()
+        state = self._state
+        now = self._state.clock.monotonic()
         if state.health.stalled:
             return self._pending.forward(origin, request)
         if self._node.read_leases.local.may_list_alone(request) and (
@@ -365,13 +376,16 @@ class RequestRouter:
             kind = SloppyPut
         # If this disk may be an old copy, new versions need a new id in version vectors.
         self._node.stale_disk.distrust_actor()
-        state, now = self._state, self._state.clock.monotonic()
-        put, is_busy = kind(state.new_id(), origin, request, now), state.load.large_records.is_busy
+        state = self._state
+        now = self._state.clock.monotonic()
+        put = kind(state.new_id(), origin, request, now)
+        is_busy = state.load.large_records.is_busy
         return start_in_turn(self._pending, put) if is_busy else self._pending.start(put, now)
 
     def stand_in(self, origin: Origin, request: m.GetRequest | m.PutRequest) -> list[Effect]:
         """Coordinate a request at a sloppy level that this member has forwarded in vain."""
-        state, now = self._state, self._state.clock.monotonic()
+        state = self._state
+        now = self._state.clock.monotonic()
         if state.health.refusal or state.health.closing:
             return self._refuse(origin, request)
         if type(request) is m.GetRequest:
@@ -380,7 +394,8 @@ class RequestRouter:
         return self._pending.start(SloppyPut(state.new_id(), origin, request, now), now)
 
     def _begin_touch(self, origin: Origin, request: m.Touch) -> list[Effect]:
-        state, now = self._state, self._state.clock.monotonic()
+        state = self._state
+        now = self._state.clock.monotonic()
         if not state.ring.owns(request.name) or state.health.stalled:
             # Only an owner knows who holds read leases.
             return self._pending.forward(origin, request)
@@ -393,7 +408,9 @@ class RequestRouter:
 
     def _refuse(self, origin: Origin, request: Any) -> list[Effect]:
         """Deal with a request while this member is closing, or has no place in a ring."""
-        state, life, is_own = self._state, self._node.life, origin.peer == LOCAL
+        state = self._state
+        life = self._node.life
+        is_own = origin.peer == LOCAL
         if is_own and life.phase is Phase.LEFT and self._node.forwards:
             # The application goes on as a client of the ring that its member has left.
             return [e.Forward(origin.id, request)]
@@ -430,7 +447,8 @@ class RequestRouter:
         It is served as if that other member had sent it. ``passed_on`` lets the time that it has
         waited in the queue count for that member too, so that an expired write is refused.
         """
-        node, state = self._node, self._state
+        node = self._node
+        state = self._state
         if state.peers.unheard and node.stale_disk.holds_back(peer, message):
             return node.review([])
         if type(message) in RELAYS:

@@ -115,7 +115,8 @@ class _Call:
         self, ticket: int, request: Any, began: float, began_ms: int, deadline: float
     ) -> None:
         self.ticket = ticket
-        self.began, self.began_ms = began, began_ms
+        self.began = began
+        self.began_ms = began_ms
         self.lookup: LostPutLookup | None = None
         self.regroup: m.Failed | None = None
         self.request = request
@@ -221,7 +222,8 @@ class WorkerNode:
             return [e.Reply(ticket, failed)]
         if type(message) in FEED_REQUESTS:
             return self._feeds.begin(ticket, message)
-        is_lost, now = type(message) is LostRequest, self.state.clock.monotonic()
+        is_lost = type(message) is LostRequest
+        now = self.state.clock.monotonic()
         request, began, at_ms = message if is_lost else (message, now, self.state.clock.wall_ms())
         deadline = now + request.budget_ms / 1000
         self.state.requests.last_id = id = self.state.requests.last_id + 1
@@ -342,7 +344,8 @@ class WorkerNode:
         if step is Next.FINISH:
             rest = _unwritten(call)
             call.written |= {rest[at]: context for at, context in lookup.found.items()}
-            call.lost, call.lookup = False, None
+            call.lost = False
+            call.lookup = None
             if not _unwritten(call):
                 done = answer._replace(contexts=[], hinted=[])
                 return self._reply(answer.id, call, _with_written(done, call.written))
@@ -357,7 +360,9 @@ class WorkerNode:
 
     def _on_topology(self, message: m.TopologyReply) -> list[Effect]:
         """Adopt the member's topology. It ends the handshake, so waiting requests are sent."""
-        state, known, topology = self.state, self.state.ring.topology, decode(message.topology)
+        state = self.state
+        known = self.state.ring.topology
+        topology = decode(message.topology)
         is_new = known is not None and topology.cluster_id != known.cluster_id
         # After a split brain, a new member may be on the side whose topology has a lower epoch.
         if self._topology_from != self.member and topology.epoch <= state.ring.epoch:
@@ -453,7 +458,8 @@ def _unwritten_part(call: _Call) -> m.PutRequest:
 
 def _with_written(done: m.PutDone, written: dict[int, bytes]) -> m.PutDone:
     """The reply of a write some of whose names were found to be written already."""
-    contexts, errors = [*done.contexts], [*done.errors]
+    contexts = [*done.contexts]
+    errors = [*done.errors]
     for at in sorted(written):
         contexts.insert(at, written[at])
         if errors:

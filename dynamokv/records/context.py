@@ -82,7 +82,9 @@ def open_token(token: bytes, row_key: bytes, context_key: bytes) -> Context:
     Raises:
         ValueError: the token is damaged, forged, or belongs to another key or ring.
     """
-    kind, seal, body = token[:1], token[1:_HEAD_BYTES], token[_HEAD_BYTES:]
+    kind = token[:1]
+    seal = token[1:_HEAD_BYTES]
+    body = token[_HEAD_BYTES:]
     if kind not in (READ_TOKEN, WRITE_TOKEN):
         raise ValueError(
             "invalid context: pass the unchanged .context that read() or put() returned"

@@ -231,18 +231,22 @@ def with_raised_share(held: bytes, actor: Actor, time: int, amount: bytes, wall_
     """The record after the usual increment, without decoding it: the actor's last write is an open
     share, whose expiry all shares and bases have. Empty in any other case."""
     at, heads = records.version_heads(held)
-    start, last, expiries = 0, 0, set()
+    start = 0
+    last = 0
+    expiries = set()
     for writer, written, _, expires_ms, length in heads:
         tag = held[at : at + 2]
         if tag != RESET:
             expiries.add(expires_ms)
         if writer == actor and tag == SHARE and length == _SHARE.size:
-            start, last = at, written
+            start = at
+            last = written
         at += length
     if not start or len(expiries) > 1 or 0 < expiries.pop() <= wall_ms:
         return b""
     _, _, rest_ms, total = _SHARE.unpack_from(held, start)
-    head, end = records.with_later_dot(held, actor, last, time), start + _SHARE.size
+    head = records.with_later_dot(held, actor, last, time)
+    end = start + _SHARE.size
     if not head or time >= last + (rest_ms << COUNTER_BITS):
         return b""
     total = encode_amount(int.from_bytes(total) + int.from_bytes(amount))

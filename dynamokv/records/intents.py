@@ -107,7 +107,8 @@ def is_hold_without_growth(key: bytes, record: bytes) -> bool:
 def _is_valid(it: WriteIntent) -> bool:
     if type(it.others) is not list or type(it.is_committed) is not bool:
         return False
-    names, contents = [it.primary, *it.others], (it.old, b"" if it.new is None else it.new)
+    names = [it.primary, *it.others]
+    contents = (it.old, b"" if it.new is None else it.new)
     times = it.patience_ms, it.new_expires_ms, it.old_expires_ms, it.began_ms
     numbers = *times, it.new_version, it.catalog_version
     return (

@@ -111,7 +111,8 @@ SAME = b"="
 def encode(state: KeyState) -> bytes:
     versions, context = state
     parts = [_HEAD.pack(RECORD_VERSION, 0, len(versions), len(context))]
-    pack_entry, pack_version = _ENTRY.pack, _VERSION.pack
+    pack_entry = _ENTRY.pack
+    pack_version = _VERSION.pack
     parts += [pack_entry(actor, time) for actor, time in sorted(context.items())]
     parts += [
         pack_version(actor, time, TOMBSTONE if tombstone else 0, expires_ms, len(value))
@@ -126,7 +127,8 @@ def encode_over(
 ) -> bytes:
     """The record of a write that replaces all of ``held``. Equals the result of
     ``causality.vector_clock.update``, without decoding the record."""
-    flags, length = TOMBSTONE if tombstone else 0, len(value)
+    flags = TOMBSTONE if tombstone else 0
+    length = len(value)
     if not held or (held[4:6] == _ONE and held[_ACTOR] == actor):
         fields = (RECORD_VERSION, 0, 1, 1, actor, time, actor, time, flags, expires_ms, length)
         return _PLAIN.pack(*fields) + value
@@ -134,7 +136,9 @@ def encode_over(
         # The entries of the siblings may be below the floor, and go with them.
         new = Version(Dot(actor, time), value, tombstone, expires_ms)
         return encode(update(KeyState((), context_of(held)), None, new))
-    context, dot, at = held[_CONTEXTS[held[5]]], _ENTRY.pack(actor, time), 0
+    context = held[_CONTEXTS[held[5]]]
+    dot = _ENTRY.pack(actor, time)
+    at = 0
     while b"" < (entry := context[at : at + _ENTRY_BYTES]) < actor:
         at += _ENTRY_BYTES
     entries = max(entry, dot) if entry.startswith(actor) else dot + entry
@@ -161,7 +165,8 @@ def decode(record: bytes) -> KeyState:
 
 def _state_of(record: bytes, context: Context) -> KeyState:
     """``decode`` for a valid record whose context is known."""
-    (end, heads), versions = version_heads(record), []
+    (end, heads) = version_heads(record)
+    versions = []
     for actor, time, flags, expires_ms, length in heads:
         value = record[end : (end := end + length)]
         versions.append(Version(Dot(actor, time), value, flags == TOMBSTONE, expires_ms))
@@ -235,7 +240,8 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     if not held or held[4]:
         return 0
     # The context has to be the known one, with the dot in the place of its actor's entry.
-    known, (before, found, after) = held[_CONTEXTS[held[5]]], context.partition(dot)
+    known = held[_CONTEXTS[held[5]]]
+    (before, found, after) = context.partition(dot)
     old = known[len(before) : len(known) - len(after)]
     if not found or len(before) % _ENTRY_BYTES or known != before + old + after:
         return 0
@@ -263,7 +269,8 @@ def _time_beside(record: bytes, held: bytes, own: Actor) -> int:
 def with_later_dot(record: bytes, actor: Actor, time: int, later: int) -> bytes:
     """The head of a record after an actor has replaced its version of this time with one of the
     same length and expiry. Empty unless the record has that version as the actor's last write."""
-    head, dot = head_of(record), _ENTRY.pack(actor, time)
+    head = head_of(record)
+    dot = _ENTRY.pack(actor, time)
     # The dot of a last write is also its actor's entry in the context.
     return head.replace(dot, _ENTRY.pack(actor, later)) if head.count(dot) > 1 else b""
 
@@ -574,7 +581,8 @@ def join_checked(held: bytes | None, ours: Context, incoming: bytes, theirs: Con
         return incoming
     if held == incoming:
         return held
-    ahead, behind = dominates(ours, theirs), dominates(theirs, ours)
+    ahead = dominates(ours, theirs)
+    behind = dominates(theirs, ours)
     if ahead != behind and not _may_differ_in_expiry(held, incoming):
         return held if ahead else incoming
     joined = encode(join(_state_of(held, ours), _state_of(incoming, theirs)))

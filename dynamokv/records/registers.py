@@ -88,7 +88,8 @@ class Register(NamedTuple):
     ) -> tuple[int, bytes]:
         """``crowded_ms`` and ``applied`` with one more request, and without those of versions
         before ``oldest``. These are ``most`` at most."""
-        applied, crowded_ms = self.applied, self.crowded_ms
+        applied = self.applied
+        crowded_ms = self.crowded_ms
         for first, made, _ in _APPLIED.iter_unpack(applied):
             if made >= oldest and len(applied) < most * _APPLIED_BYTES:
                 break

@@ -62,7 +62,8 @@ def admit(
     extra_share: float = EXTRA_SHARE,
 ) -> Moves:
     """The planned moves that begin now. They are booked in the ledger."""
-    pace, admitted = _ExtraCopies(record, presence, extra_share), Moves()
+    pace = _ExtraCopies(record, presence, extra_share)
+    admitted = Moves()
     staying = {it.node_id for it in record.members if it.state is MemberState.UP}
     for partition in sorted(planned, key=lambda it: len(staying.intersection(record.owners[it]))):
         following = planned[partition]
@@ -77,10 +78,12 @@ class _ExtraCopies:
 
     def __init__(self, record: RingRecord, presence: Presence, share: float) -> None:
         self._partitions_max = ceil(record.partitions * share)
-        self._record, self._working = record, presence.up - presence.full
+        self._record = record
+        self._working = presence.up - presence.full
         lost = {it.node_id for it in record.members if it.state is MemberState.LOST}
         self._ending = lost | presence.exiting
-        self._partitions, self._takers = set[int](), set[NodeId]()
+        self._partitions = set[int]()
+        self._takers = set[NodeId]()
         for partition, move in enumerate(record.moves):
             if move is not None:
                 self.count(partition, move.next_owners)
@@ -100,7 +103,8 @@ class _ExtraCopies:
 
     def _extra_takers(self, partition: int, following: Owners) -> set[NodeId]:
         """The new owners of this move, if all of their copies are extra."""
-        record, owners = self._record, self._record.owners[partition]
+        record = self._record
+        owners = self._record.owners[partition]
         if record.n == record.safe_n or self._ending.intersection(owners):
             return set()
         takers = set(following).difference(owners)

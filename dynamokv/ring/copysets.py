@@ -79,7 +79,8 @@ def gather_resized(table: OwnerTable, held: Sequence[Sequence[int]]) -> None:
     Args:
         held: partition -> the members that hold it before any move.
     """
-    present, planned = [tuple(sorted(holders)) for holders in held], table.copysets()
+    present = [tuple(sorted(holders)) for holders in held]
+    planned = table.copysets()
     target = _assigned(present, _sizes(table, present))
     is_cheap = _copied(present, target) <= _copied(present, planned) + len(table.shares)
     if is_cheap and len(set(target)) < len(set(planned)):
@@ -240,7 +241,8 @@ def _assigned(present: Sequence[Copyset], sizes: Counter[Copyset]) -> list[Copys
         overlapping = [it for member in owners for it in sets_of[member]]
         for it in dict.fromkeys(overlapping):
             fitting[overlapping.count(it)].setdefault(partition, []).append(it)
-    room, chosen = Counter(sizes), dict[int, Copyset]()
+    room = Counter(sizes)
+    chosen = dict[int, Copyset]()
     for kept in sorted(fitting, reverse=True):
         for partition, sets in fitting[kept].items():
             if partition not in chosen and room[best := max(sets, key=room.__getitem__)]:

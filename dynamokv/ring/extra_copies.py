@@ -57,7 +57,8 @@ def caveats(record: RingRecord) -> list[str]:
 
 
 def _caveat(region: Region) -> str:
-    takers, placed = takers_of(region), placed_n(region)
+    takers = takers_of(region)
+    placed = placed_n(region)
     safe = _safe_count(takers, placed)
     if safe < placed:
         return (

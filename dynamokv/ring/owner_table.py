@@ -84,7 +84,8 @@ class OwnerTable:
     def repair(self) -> None:
         """Give each partition the right number of owners, in the right zones."""
         needed = [(zone, low) for zone, low in enumerate(self._low) if low]
-        teams, is_right = self._teams(), cache(self._is_right)
+        teams = self._teams()
+        is_right = cache(self._is_right)
         for partition, mine in enumerate(self.held):
             if is_right(tuple(mine)):
                 continue
@@ -148,7 +149,8 @@ class OwnerTable:
         by_remainder = sorted(loads, key=lambda member: -(self.shares[member] % COPY))
         for limits in (self._low, self._high):
             for member in by_remainder:
-                zone, is_below = self.zones[member], loads[member] * COPY < self.shares[member]
+                zone = self.zones[member]
+                is_below = loads[member] * COPY < self.shares[member]
                 if left and is_below and in_zone[zone] < limits[zone] * len(self.held):
                     loads[member] += 1
                     in_zone[zone] += 1
@@ -226,7 +228,8 @@ class OwnerTable:
     def _given(self, giver: int, taker: int) -> int | None:
         """Take the first partition that a member can give to another one off its list; None if
         there is none."""
-        source, target = self.zones[giver], self.zones[taker]
+        source = self.zones[giver]
+        target = self.zones[taker]
         same = source == target
         fixed = self._low[source] == self._high[source] or self._low[target] == self._high[target]
         if giver in self._own_all or (fixed and not same):  # Saves a search that would find none.

@@ -273,7 +273,8 @@ def _with_coordinators(
     while changed:
         changed = False
         for nodes in following.values():
-            first, lowest = nodes[0], min(nodes, key=excess.__getitem__)
+            first = nodes[0]
+            lowest = min(nodes, key=excess.__getitem__)
             if excess[first] - excess[lowest] > COPY:
                 excess[first] -= COPY
                 excess[lowest] += COPY

@@ -18,7 +18,8 @@ from dynamokv.types import NodeId
 
 def fallback_order(members: Iterable[NodeId], owners: tuple[NodeId, ...]) -> list[NodeId]:
     """Those members that take no writes of a key with these owners, the first stand-in first."""
-    replicas, seed = replicas_of(owners), xxh3_64_intdigest(b"".join(sorted(owners)))
+    replicas = replicas_of(owners)
+    seed = xxh3_64_intdigest(b"".join(sorted(owners)))
     others = [member for member in members if member not in replicas]
     return sorted(others, key=lambda member: xxh3_64_intdigest(member, seed))
 

@@ -139,8 +139,10 @@ def fair_shares(
     above = bisect_left(bends, total, key=lambda level: sum(filled(level)))
     if above == 0:
         return filled(bends[0])
-    left, right = bends[above - 1], bends[above]
-    left_sum, right_sum = sum(filled(left)), sum(filled(right))
+    left = bends[above - 1]
+    right = bends[above]
+    left_sum = sum(filled(left))
+    right_sum = sum(filled(right))
     return filled(left + (right - left) * (total - left_sum) / (right_sum - left_sum))
 
 

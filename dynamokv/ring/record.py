@@ -438,7 +438,8 @@ class RingRecord:
             raise ValueError("fences must be of distinct buckets, and in ascending order")
 
     def _check_regions(self) -> None:
-        names, regions = set(self.region_of.values()), self.regions
+        names = set(self.region_of.values())
+        regions = self.regions
         check_type("regions", regions, tuple)
         for name in check_row("regions", regions, 0, limits.REPLICAS_MAX // self.n):
             check_text("region", name, at_least=0)
@@ -536,7 +537,8 @@ class RingRecord:
 
     def owners_of(self, partition: int) -> tuple[NodeId, ...]:
         """The owners that requests ask, in ascending order; ``JointOwners`` in a joint move."""
-        owners, move = self.owners[partition], self.moves[partition]
+        owners = self.owners[partition]
+        move = self.moves[partition]
         if move is None or move.phase is MovePhase.COPYING:
             return tuple(sorted(owners))
         return JointOwners(owners, move.next_owners)
@@ -679,7 +681,9 @@ class RingRecord:
 
     def settled(self, partitions: Iterable[int]) -> RingRecord:
         """Joint partitions have moved: the next owners are the owners."""
-        owners, moves, versions = list(self.owners), list(self.moves), list(self.versions)
+        owners = list(self.owners)
+        moves = list(self.moves)
+        versions = list(self.versions)
         for partition in partitions:
             owners[partition] = self._move(partition, MovePhase.JOINT).next_owners
             moves[partition] = None
@@ -694,7 +698,8 @@ class RingRecord:
     def aborted(self, partitions: Iterable[int]) -> RingRecord:
         """Partitions stay with their owners. The version changes only if the next owners
         counted."""
-        moves, versions = list(self.moves), list(self.versions)
+        moves = list(self.moves)
+        versions = list(self.versions)
         for partition in partitions:
             if self._move(partition, *MovePhase).phase is MovePhase.JOINT:
                 versions[partition] = self.epoch + 1
@@ -703,7 +708,8 @@ class RingRecord:
 
     def cleared(self, selections: Iterable[Selection], absent: Collection[bytes]) -> RingRecord:
         """These keys get new marks, and all partitions a new version. Not for ``batched``."""
-        epoch, marks = self.epoch + 1, {mark.selection: mark for mark in self.clears}
+        epoch = self.epoch + 1
+        marks = {mark.selection: mark for mark in self.clears}
         ids = sorted(member.node_id for member in self.members)
         for selection in sorted(selections):
             earlier = marks[selection].absent if selection in marks else ()
@@ -728,9 +734,12 @@ class RingRecord:
     def batched(self, *steps: Step) -> RingRecord:
         """Several steps in one record, in this order. Each gets the result of the one before it:
         ``record.batched(lambda r: r.with_voters(up), lambda r: r.marked(node_id, LOST))``."""
-        epoch, after, changed = self.epoch + 1, self, set[int]()
+        epoch = self.epoch + 1
+        after = self
+        changed = set[int]()
         for step in steps:
-            before, after = after, step(after)
+            before = after
+            after = step(after)
             if after.epoch != before.epoch + 1:
                 raise ValueError(
                     "each step in a batch of topology changes must raise the epoch by exactly one"
@@ -827,7 +836,8 @@ def _check_members(members: object) -> None:
 
 
 def _check_partition(record: RingRecord, partition: int, ids: frozenset[NodeId]) -> None:
-    owners, move = record.owners[partition], record.moves[partition]
+    owners = record.owners[partition]
+    move = record.moves[partition]
     _check_owners(record, partition, owners, ids)
     if move is None:
         return
@@ -845,7 +855,8 @@ def _check_partition(record: RingRecord, partition: int, ids: frozenset[NodeId])
 def _check_owners(
     record: RingRecord, partition: int, owners: object, ids: frozenset[NodeId]
 ) -> None:
-    n, regions = record.owners_max, max(1, len(record.regions))
+    n = record.owners_max
+    regions = max(1, len(record.regions))
     if type(owners) is not tuple or not 1 <= len(owners) <= n * regions:
         raise ValueError(
             f"partition {partition} must have 1 to {n * regions} owners, not {shown(owners)}"
@@ -863,7 +874,8 @@ def _check_owners(
 def _in_phase(
     record: RingRecord, partitions: Iterable[int], before: MovePhase, after: MovePhase
 ) -> RingRecord:
-    moves, versions = list(record.moves), list(record.versions)
+    moves = list(record.moves)
+    versions = list(record.versions)
     # Partitions of one move share an object.
     changed: dict[int, PartitionMove] = {}
     for partition in partitions:

@@ -82,7 +82,8 @@ def in_each_region(
         before = owners if move is None else move.next_owners
         parts = record.by_region(before)
         chosen = [planned.get(partition, parts.get(name, ())) for name, planned in plans.items()]
-        following, is_joint = sum(chosen, ()), move is not None and move.phase is MovePhase.JOINT
+        following = sum(chosen, ())
+        is_joint = move is not None and move.phase is MovePhase.JOINT
         if following and set(following) != set(before) and not is_joint:
             found[partition] = owners if set(following) == set(owners) else following
     return found

@@ -79,8 +79,10 @@ class Replanning:
     """One run of ``replan`` for one region, whose part of the record is ``record``."""
 
     def __init__(self, record: Region, presence: Presence) -> None:
-        self.record, self.presence = record, presence
-        self.available, self.heirs = presence.available(record), presence.heirs(record)
+        self.record = record
+        self.presence = presence
+        self.available = presence.available(record)
+        self.heirs = presence.heirs(record)
         self.present = presence.up | presence.awaited
         self.residents = residents_of(record)
         self.departing = {m.node_id for m in record.members if m.state is not MemberState.UP}
@@ -90,7 +92,8 @@ class Replanning:
         self.hurried = self.exiting & presence.urgent
 
     def moves(self) -> Stepwise[Moves]:
-        record, found = self.record, dict[int, Owners]()
+        record = self.record
+        found = dict[int, Owners]()
         planned = self._most_pressing((yield from self._usual()) | (yield from self._detours()))
         yield
         for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
@@ -107,7 +110,8 @@ class Replanning:
 
     def _usual(self) -> Stepwise[Moves]:
         """The planner's moves, as far as their new owners are available."""
-        record, working = self.record, self.presence.up - self.presence.full
+        record = self.record
+        working = self.presence.up - self.presence.full
         planned = yield from plan_region(
             record, working, dict.fromkeys(self.exiting, PlannedState.LOST)
         )
@@ -119,7 +123,8 @@ class Replanning:
 
     def _detours(self) -> Stepwise[Moves]:
         """Moves around the members that cannot take partitions, for those that cannot wait."""
-        record, takers = self.record, self.available - self.presence.crowded
+        record = self.record
+        takers = self.available - self.presence.crowded
         avoided = {m.node_id for m in record.members} - takers - self.departing
         if not avoided or not any(map(self._needs_move, set(record.owners))):
             return {}
@@ -146,7 +151,8 @@ class Replanning:
 
     def _gains(self, owners: Owners, following: Owners) -> bool:
         """Whether these are more copies, and no extra one makes a zone indispensable."""
-        members, is_extra = self.record.members, len(following) > self.safe_n
+        members = self.record.members
+        is_extra = len(following) > self.safe_n
         is_riskier = is_extra and fatal_zone(members, following) and not fatal_zone(members, owners)
         return len(following) > len(owners) and not is_riskier
 
@@ -200,7 +206,8 @@ class Replanning:
 
     def _is_stuck(self, partition: int) -> bool:
         """Whether its copying move waits for a member that is absent, full, or about to stop."""
-        move, owners = self.record.moves[partition], self.record.owners[partition]
+        move = self.record.moves[partition]
+        owners = self.record.owners[partition]
         if move is None or move.phase is MovePhase.JOINT or not self._needs_move(owners):
             return False
         missing = set(move.next_owners) - set(owners) - self.available - self.presence.awaited

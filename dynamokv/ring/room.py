@@ -85,7 +85,8 @@ def lacking(after: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> dict[NodeI
 
 def rooms_after(after: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> dict[NodeId, MemberRoom]:
     """What the members would report once the moves of this record have ended."""
-    average, found = partition_bytes(rooms), {}
+    average = partition_bytes(rooms)
+    found = {}
     for node_id, partitions in _partitions_of(_final_owners(after), rooms).items():
         room = rooms[node_id]
         gained = sum(_size(room, it, average) for it in partitions - room.held)
@@ -110,7 +111,8 @@ class RoomLedger:
     booked."""
 
     def __init__(self, record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> None:
-        self._rooms, self._average = rooms, partition_bytes(rooms)
+        self._rooms = rooms
+        self._average = partition_bytes(rooms)
         pairs = zip(record.owners, _final_owners(record), strict=True)
         coming = _partitions_of([now + then for now, then in pairs], rooms)
         # By member: the partitions whose room is taken, and the bytes that are left.
@@ -162,10 +164,12 @@ def halted_at(
 ) -> set[NodeId]:
     """The members at which these moves would come to a halt, if each step begins all that fit and
     the next one has the room that it frees. Empty if all moves get through."""
-    average, left = partition_bytes(rooms), dict(moves)
+    average = partition_bytes(rooms)
+    left = dict(moves)
     free = {node_id: room.free for node_id, room in rooms.items()}
     while left:
-        freed, before = list[NodeId](), len(left)
+        freed = list[NodeId]()
+        before = len(left)
         for partition, following in list(left.items()):
             owners = record.owners[partition]
             takers = [it for it in following if it in free and it not in owners]

@@ -30,7 +30,8 @@ class GroupService:
     def __init__(
         self, record: RingRecord, members: Set[NodeId], up: Container[NodeId] | None = None
     ) -> None:
-        self._record, self._members = record, members
+        self._record = record
+        self._members = members
         self._up = members if up is None else up
 
     def serves(self, level: int, region: str = "", quantifier: Quantifier = all) -> bool:
@@ -88,7 +89,8 @@ class GroupService:
     @cached_property
     def _partitions(self) -> dict[tuple[Owners, ...], list[int]]:
         """The partitions by the owners and next owners that count. Many have the same ones."""
-        record, found = self._record, dict[tuple[Owners, ...], list[int]]()
+        record = self._record
+        found = dict[tuple[Owners, ...], list[int]]()
         for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
             following = (move.next_owners,) if move and move.phase is MovePhase.JOINT else ()
             found.setdefault((owners, *following), []).append(partition)

@@ -51,7 +51,8 @@ class Latencies:
     """
 
     def __init__(self) -> None:
-        self.reads, self.writes = Window(), Window()
+        self.reads = Window()
+        self.writes = Window()
         self.unanswered: OrderedDict[tuple[bytes, int], tuple[Window, float, float]] = OrderedDict()
 
     def add(self, request: Any, seconds: float) -> None:

@@ -100,7 +100,8 @@ def decoded(text: str, prefix: str) -> bytes:
     if not re.fullmatch(r"[a-z0-7]+", word, re.ASCII | re.IGNORECASE):
         raise ValueError("has a character that keygen never prints")
     data = b32decode(word, casefold=True, map01="L")
-    key, checksum = data[:KEY_BYTES], data[KEY_BYTES:]
+    key = data[:KEY_BYTES]
+    checksum = data[KEY_BYTES:]
     if checksum != _checksum(key, prefix):
         raise ValueError("has a typing error: copy it again")
     return key

@@ -198,7 +198,8 @@ class RealReadFile:
 
     def close(self) -> None:
         """Close the descriptor. A second call does nothing."""
-        descriptor, self._descriptor = self._descriptor, -1
+        descriptor = self._descriptor
+        self._descriptor = -1
         if descriptor >= 0:
             os.close(descriptor)
 
@@ -403,7 +404,8 @@ class DirectoryLock:
         """Release the lock. A forked child only closes its copy, so it cannot release the lock of
         its parent. The parent unlocks explicitly, which covers all inherited copies. A second call
         does nothing."""
-        descriptor, self._descriptor = self._descriptor, -1
+        descriptor = self._descriptor
+        self._descriptor = -1
         _held.pop(self, None)
         if descriptor >= 0:
             if not self._origin.is_inherited:

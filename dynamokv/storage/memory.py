@@ -129,8 +129,10 @@ class BoundedMemoryEngine(MemoryEngine):
         self.limit_bytes = bytes_max
         self.bound = bound or Bound.of("memory", "memory_bytes_max", bytes_max)
         self._on_full: Callable[[Bound | None], None] = lambda _: None
-        self._is_essential, self._shrinks_again = is_essential, shrinks_again
-        self._is_full, self._is_evictable = False, is_evictable
+        self._is_essential = is_essential
+        self._shrinks_again = shrinks_again
+        self._is_full = False
+        self._is_evictable = is_evictable
         self._sampled_bytes, self._lasting_share = 0, 1.0  # as of the last sample
 
     @property

@@ -75,7 +75,8 @@ def allocatable(directory: Path, wanted_bytes: int) -> int | None:
         descriptor = os.open(directory, os.O_TMPFILE | os.O_WRONLY, 0o600)
     except OSError:
         return None
-    found, step = 0, wanted_bytes // STEPS + 1
+    found = 0
+    step = wanted_bytes // STEPS + 1
     try:
         while found < wanted_bytes:
             os.posix_fallocate(descriptor, found, step)
@@ -104,8 +105,12 @@ class Quota:
         self, directory: Path, files_bytes: Callable[[], int], free_bytes: Callable[[], int]
     ) -> None:
         self.bytes = inf
-        self._directory, self._files_bytes, self._free_bytes = directory, files_bytes, free_bytes
-        self._due_at, self._due_bytes, self._refusals = -inf, inf, 0
+        self._directory = directory
+        self._files_bytes = files_bytes
+        self._free_bytes = free_bytes
+        self._due_at = -inf
+        self._due_bytes = inf
+        self._refusals = 0
         if not are_quotas_off(directory):
             self._due_bytes = FIRST_PROBE_BYTES  # the store may be full when it opens
 
@@ -124,7 +129,8 @@ class Quota:
             refusals: the number of all writes that have failed with ``EDQUOT``.
             is_full: the store refuses new data because of the quota.
         """
-        was_refused, self._refusals = refusals > self._refusals, refusals
+        was_refused = refusals > self._refusals
+        self._refusals = refusals
         if now >= self._due_at:
             self._due_bytes = min(self._due_bytes, 0 if is_full else size_bytes + FIRST_PROBE_BYTES)
         if not was_refused and size_bytes < self._due_bytes:
@@ -133,13 +139,15 @@ class Quota:
         if self.bytes == inf and not refusals and are_quotas_off(self._directory):
             ahead_bytes = min(ahead_bytes, SMALL_PROBE_BYTES)
         wanted = int(min(ahead_bytes, headroom_bytes, self._free_bytes() / 2))
-        found, files_bytes = allocatable(self._directory, wanted), self._files_bytes()
+        found = allocatable(self._directory, wanted)
+        files_bytes = self._files_bytes()
         self._due_at = now + PROBE_SECONDS
         # The second test is for a volume that has filled up during the probe.
         if found is not None and found < wanted <= self._free_bytes():
             self.bytes = files_bytes + found
         elif was_refused:
-            self.bytes, self._due_at = files_bytes, now + REFUSAL_SECONDS
+            self.bytes = files_bytes
+            self._due_at = now + REFUSAL_SECONDS
         elif found is None or files_bytes + found > self.bytes:
             self.bytes = inf
         growth_bytes = max(2 * wanted / STEPS, FIRST_PROBE_BYTES)

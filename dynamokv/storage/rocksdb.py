@@ -271,7 +271,8 @@ class RocksDBEngine:
             StorageError: the sync failed. The files are closed nevertheless.
         """
         with self._scans_lock:
-            failure, self._failure = self._failure, CLOSED
+            failure = self._failure
+            self._failure = CLOSED
             for pieces in self._scans:
                 pieces.close()
         if failure == CLOSED:
@@ -291,7 +292,8 @@ class RocksDBEngine:
     def _write(self, batch: Sequence[Row]) -> None:
         """Write a batch, and retry while RocksDB stalls writes. RocksDB would wait with the GIL
         held, so ``no_slowdown`` makes it fail instead, and the wait happens here."""
-        waited, pause = 0.0, PAUSE_SECONDS_MIN
+        waited = 0.0
+        pause = PAUSE_SECONDS_MIN
         while True:
             try:
                 write(self._db, batch)
@@ -301,7 +303,8 @@ class RocksDBEngine:
                     raise
             self._stalls += 1
             time.sleep(pause)
-            waited, pause = waited + pause, min(2 * pause, PAUSE_SECONDS_MAX)
+            waited = waited + pause
+            pause = min(2 * pause, PAUSE_SECONDS_MAX)
 
     def _sync(self) -> None:
         self._db.flush_wal(True)
@@ -457,7 +460,8 @@ def tuned(cache_bytes: int, memtable_bytes: int, bloom_bits: int, further: Tune 
 def write(store: rocksdict.Rdict, rows: Sequence[Row]) -> None:
     """Write one ``WriteBatch``. It fails instead of waiting during a write stall (``stalled``)."""
     batch = rocksdict.WriteBatch(raw_mode=True)
-    put, delete = batch.put, batch.delete
+    put = batch.put
+    delete = batch.delete
     for key, value in rows:
         if value is None:
             delete(key)

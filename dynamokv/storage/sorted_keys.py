@@ -37,7 +37,8 @@ class SortedKeys:
         leaf = leaves[at := bisect_right(separators, key)]
         insort(leaf, key)
         if len(leaf) >= 2 * LEAF_KEYS:
-            separators, leaves = separators.copy(), leaves.copy()
+            separators = separators.copy()
+            leaves = leaves.copy()
             separators.insert(at, leaf[LEAF_KEYS])
             leaves[at : at + 1] = leaf[:LEAF_KEYS], leaf[LEAF_KEYS:]
             self._root = separators, leaves
@@ -50,7 +51,8 @@ class SortedKeys:
         if place < len(leaf) and leaf[place] == key:
             del leaf[place]
         if not leaf and separators:
-            separators, leaves = separators.copy(), leaves.copy()
+            separators = separators.copy()
+            leaves = leaves.copy()
             del separators[max(at - 1, 0)], leaves[at]
             self._root = separators, leaves
 

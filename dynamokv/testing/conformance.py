@@ -167,7 +167,9 @@ class EngineConformance:
         assert all_rows(store) == rows
 
     def test_random_batches_give_what_a_dict_gives(self, tmp_path: Path) -> None:
-        store, rng, expected = self.open(tmp_path), random.Random(1), dict[bytes, bytes]()
+        store = self.open(tmp_path)
+        rng = random.Random(1)
+        expected = dict[bytes, bytes]()
         for _ in range(500):
             batch = _random_batch(rng)
             store.apply(batch, sync=rng.random() < 0.1)
@@ -214,7 +216,8 @@ class EngineConformance:
         # More rows than an engine reads ahead.
         rows = [(b"%04d" % n, bytes(100)) for n in range(3000)]
         store.apply(rows, sync=False)
-        unread, begun = store.scan(b"", END), store.scan(b"", END)
+        unread = store.scan(b"", END)
+        begun = store.scan(b"", END)
         assert next(begun) == rows[0]
         changes: list[Row] = [(b"0001", b"new"), (b"2998", None), (b"2999", b"new"), (b"3", b"")]
         store.apply(changes, sync=True)
@@ -243,7 +246,8 @@ class EngineConformance:
         assert all_rows(store) == {b"a": b"1", b"b": b"2"}
 
     def test_a_walk_has_each_lasting_row_once_between_writes(self, tmp_path: Path) -> None:
-        store, rng = self.open(tmp_path), random.Random(4)
+        store = self.open(tmp_path)
+        rng = random.Random(4)
         lasting = [b"%03d" % n for n in range(600)]
         store.apply([(key, b"lasting") for key in lasting], sync=False)
         for reverse in (False, True):
@@ -257,7 +261,9 @@ class EngineConformance:
             assert sorted(key for key, value in rows if value) == lasting
 
     def test_a_head_is_the_value_or_exactly_its_first_bytes(self, tmp_path: Path) -> None:
-        store, rng, size = self.open(tmp_path), random.Random(5), limits.ROW_HEAD_BYTES
+        store = self.open(tmp_path)
+        rng = random.Random(5)
+        size = limits.ROW_HEAD_BYTES
         if not has_own(store, "head", "get"):
             _skip("the engine lacks the optional method head")
         values = [None, *map(rng.randbytes, (0, size - 1, size, size + 1, 5000, 70_000))]
@@ -287,7 +293,9 @@ class EngineConformance:
                 elsewhere(call)
 
     def test_reads_during_writes_neither_fail_nor_go_back(self, tmp_path: Path) -> None:
-        store, is_done, rounds = self.open(tmp_path), threading.Event(), [0, 0]
+        store = self.open(tmp_path)
+        is_done = threading.Event()
+        rounds = [0, 0]
 
         def read(reader: int) -> None:
             newest: dict[bytes, int] = {}
@@ -322,7 +330,9 @@ class EngineConformance:
     # --- durability -------------------------------------------------------------------------------
 
     def test_rows_are_there_after_each_reopening(self, tmp_path: Path) -> None:
-        store, rng, expected = self._open_durable(tmp_path), random.Random(2), dict[bytes, bytes]()
+        store = self._open_durable(tmp_path)
+        rng = random.Random(2)
+        expected = dict[bytes, bytes]()
         for batches in (40, 0, 1, 40, 5, 40):
             for _ in range(batches):
                 batch = _random_batch(rng)
@@ -408,7 +418,8 @@ class EngineConformance:
         drop = _optional(store, "drop")
         keys = [b"a", b"b", b"b\x00", b"ba", b"c", b"c\x00"]
         store.apply([(key, b"1") for key in keys], sync=False)
-        unread, begun = store.scan(b"", END), store.scan(b"", END)
+        unread = store.scan(b"", END)
+        begun = store.scan(b"", END)
         assert next(begun) == (b"a", b"1")
         assert store.get(b"b\x00") == b"1"
         drop(b"b", b"c")
@@ -442,7 +453,8 @@ class EngineConformance:
         store.apply(list(rows.items()), sync=False)
         checkpoint(tmp_path / "copy")
         store.apply([(b"1", b"later"), (b"2", None)], sync=True)
-        empty, copy = self.open(tmp_path / "empty"), self.open(tmp_path / "copy")
+        empty = self.open(tmp_path / "empty")
+        copy = self.open(tmp_path / "copy")
         assert (empty.forgot, copy.forgot) == (False, False)
         assert (all_rows(empty), all_rows(copy)) == ({}, rows)
         copy.apply([(b"3", b"elsewhere")], sync=True)
@@ -480,7 +492,8 @@ class QuarantineConformance:
 
     def _refused_and_gone(self, store: StorageEngine) -> tuple[list[bytes], list[bytes]]:
         """The keys whose reads fail, and those without a value. The others have the later one."""
-        refused, gone = [], []
+        refused = []
+        gone = []
         for key in self.KEYS:
             try:
                 value = store.get(key)
@@ -550,7 +563,8 @@ def check_walks(store: StorageEngine, start: bytes, end: bytes, expected: Sequen
 
 def _check_heads(store: StorageEngine, rows: dict[bytes, bytes | None]) -> None:
     """Check the three ways to read heads, for all of these rows but the first and the last."""
-    heads, (_, *keys, end) = cast("ReadsHeads", store), sorted(rows)
+    heads = cast("ReadsHeads", store)
+    (_, *keys, end) = sorted(rows)
     reads: dict[str, Sequence[Row]] = {
         "head": [(key, heads.head(key)) for key in keys],
         "scan_heads": list(heads.scan_heads(keys[0], end)),

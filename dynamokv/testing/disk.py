@@ -184,7 +184,8 @@ class SimulatedDisk:
         capacity, and no faults."""
         image = survivor(self.image, loss, self.sector_bytes)
         disk = SimulatedDisk(sector_bytes=self.sector_bytes, image=image, tracing=self.tracing)
-        disk.capacity_bytes, disk.full_error = self.capacity_bytes, self.full_error
+        disk.capacity_bytes = self.capacity_bytes
+        disk.full_error = self.full_error
         return disk
 
     def survivors(self, limit: int) -> Iterator[tuple[Loss, SimulatedDisk]]:
@@ -277,7 +278,8 @@ class _TrackedCall:
         return fault
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        disk, fault = self._disk, self._fault
+        disk = self._disk
+        fault = self._fault
         try:
             if fault is not None and disk.crashed:
                 raise Crash(self._call)

@@ -107,7 +107,8 @@ class _SimulatedMember(Participant, MemberRole):
 
     def _status(self) -> tuple[Status, list[int]]:
         process = self.session.running()
-        core, committer = process.core, process.committer
+        core = process.core
+        committer = process.committer
         assert isinstance(core, MemberNode)
         assert committer is not None
         return status.status_of(

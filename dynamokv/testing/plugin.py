@@ -161,7 +161,8 @@ def dynamokv_node(dynamokv_ring: RingFactory) -> SimulatedNode:
 
 def _seeds(config: pytest.Config, marker: pytest.Mark | None) -> list[int]:
     """The seeds of a test: from the command line, else from its marker, else seed 0."""
-    single, count = config.getoption(SEED_OPTION), config.getoption(SEEDS_OPTION)
+    single = config.getoption(SEED_OPTION)
+    count = config.getoption(SEEDS_OPTION)
     if marker is not None and not single and not count:
         count = marker.args[0] if len(marker.args) == 1 and not marker.kwargs else None
         if not isinstance(count, int) or isinstance(count, bool) or count < 1:

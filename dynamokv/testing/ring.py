@@ -438,7 +438,8 @@ class Ring(Closing):
 
     def _place(self, address: str, config: NodeConfig | ClientConfig) -> None:
         """Put a process where its settings say. Without any, it is beside the first member."""
-        network, named = self.cluster.network, place_of(config)
+        network = self.cluster.network
+        named = place_of(config)
         place = Place(named.region or self._home.region, named.zone) if named.site else self._home
         places.require_round_trips(network, [*network.places.values(), place])
         network.place(address, region=place.region, zone=place.zone)

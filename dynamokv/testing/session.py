@@ -150,7 +150,8 @@ class SimulatedScheduler(Scheduler):
 
     def call_later(self, seconds: float, action: Action) -> SimulatedTimer:
         """Run an action in the process after a delay on its own clock."""
-        clock, timer = self._process.clock, SimulatedTimer(action)
+        clock = self._process.clock
+        timer = SimulatedTimer(action)
         due_ns = clock.due_ns(clock.monotonic() + seconds)
         self._process.later(due_ns - self._run.cluster.now_ns, timer.fire)
         return timer
@@ -423,7 +424,8 @@ class RequestsInFlight:
         found = [replies.get(ticket) for ticket in self._tickets]
         missing = None in found
         self.forget()
-        run, name = self._session.run, self._session.name
+        run = self._session.run
+        name = self._session.name
         for message, reply in zip(self._messages, found, strict=True):
             run.note(name, f"{_shown(message)}: {_outcome(reply)}")
         for first in self._messages[:1]:  # together they are one call
@@ -459,7 +461,8 @@ def _shown(message: Any) -> str:
 
 def _key(name: bytes) -> str:
     length = name[0] % 128  # Atomic keys have the highest bit.
-    bucket, key = name[1 : 1 + length], name[1 + length :]
+    bucket = name[1 : 1 + length]
+    key = name[1 + length :]
     text = (bucket + b"/" + key if bucket else key).decode(errors="replace")
     return repr(text if len(text) <= 40 else text[:37] + "...")
 
@@ -524,7 +527,8 @@ class SimulatedCaller:
             raise
 
     def _wait(self, wait: management.TicketWait) -> Generator[None, None, m.Message | None]:
-        process, cluster = self._process, self._run.cluster
+        process = self._process
+        cluster = self._run.cluster
         end_ns = cluster.now_ns + math.ceil(wait.seconds * SECOND)
         while wait.ticket not in process.replies and cluster.now_ns < end_ns:
             if not process.alive:

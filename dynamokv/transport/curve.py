@@ -142,7 +142,8 @@ class CheckedRouter(Router):
     def handle(self, message: Any) -> None:
         """Pass a frame on, if the key of its sender is admitted now."""
         (source, *received), key = message
-        transport, frame = self.transport, parts.join(received) if received[1:] else received[0]
+        transport = self.transport
+        frame = parts.join(received) if received[1:] else received[0]
         if frame is None:
             transport.frames_rejected += 1
             return

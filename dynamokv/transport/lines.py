@@ -217,9 +217,11 @@ class LineReader:
         on_frame: Callable[[bytes], bool],
         on_lost: Callable[[], None],
     ) -> None:
-        self._loop, self._watches = transport.loop, transport.watches
+        self._loop = transport.loop
+        self._watches = transport.watches
         self._line = line
-        self._on_frame, self._on_lost = on_frame, on_lost
+        self._on_frame = on_frame
+        self._on_lost = on_lost
         self._descriptors = line.descriptors
         self._timer = self._loop.call_later(seconds, self._give_up)
         self._watches.add(self)

@@ -136,7 +136,8 @@ class Router(Watched):
 
     def handle(self, routed: list[bytes]) -> None:
         route, *received = routed
-        transport, frame = self.transport, parts.join(received) if received[1:] else received[0]
+        transport = self.transport
+        frame = parts.join(received) if received[1:] else received[0]
         if frame is None:
             transport.frames_rejected += 1
         elif transport.listener is not None:
@@ -177,7 +178,8 @@ class Connection(Watched):
             log.error("cannot connect to %r: %s", link.address, error.strerror)
 
     def handle(self, received: list[bytes]) -> None:
-        transport, frame = self.link.transport, parts.join(received)
+        transport = self.link.transport
+        frame = parts.join(received)
         if frame is None:
             transport.frames_rejected += 1
         elif transport.listener is not None:
@@ -195,7 +197,8 @@ class Connection(Watched):
             return
         now = self.link.transport.loop.time()
         if change is LinkChange.ACCEPTED:
-            self.failed, self.accepted_at = False, now
+            self.failed = False
+            self.accepted_at = now
             return
         self.failed = change is not LinkChange.UP
         if self.failed and now - self.accepted_at >= STALLED_SECONDS:
@@ -257,7 +260,8 @@ class Link:
         self._move_due = self._look_up_due = inf
         self._is_name = False
         if address.startswith(LOCAL):
-            self._host, self._port = address.removeprefix(LOCAL), 0
+            self._host = address.removeprefix(LOCAL)
+            self._port = 0
             local_sockets.add(self._host)
             self._adopt((self._host,))
             return
@@ -275,10 +279,13 @@ class Link:
 
     def on_connection(self, up: bool) -> None:
         """The connection was made or lost, or an attempt failed."""
-        was_up, self.working = self.working is not None, self.connection if up else None
+        was_up = self.working is not None
+        self.working = self.connection if up else None
         if up:
             self.reached = self.leads_to
-            self._tried, self._move_due, self._all_failed = 0, inf, False
+            self._tried = 0
+            self._move_due = inf
+            self._all_failed = False
             self._doors_tried = self._refusals = 0
             if self.postponed == self._number:
                 self.postponed = ""
@@ -333,7 +340,8 @@ class Link:
     def retry(self) -> None:
         """Reconnect now instead of at the next attempt: the peer has sent a frame, so it is
         running."""
-        connection, now = self.connection, self.transport.loop.time()
+        connection = self.connection
+        now = self.transport.loop.time()
         if connection is not None and connection.failed and now - connection.born > RETRY_SECONDS:
             self._connect(self._number)
             self._look_up()
@@ -341,7 +349,8 @@ class Link:
     def start_over(self) -> None:
         """If the link has failed, forget that, and connect again."""
         if self.connection is not None and self.has_failed:
-            self._all_failed, self._tried = False, 0
+            self._all_failed = False
+            self._tried = 0
             self._connect(self._number)
 
     def tick(self, now: float) -> None:
@@ -376,10 +385,12 @@ class Link:
                 raise
             self.postponed = number
             return
-        was_up, self.working = self.working is not None, None
+        was_up = self.working is not None
+        self.working = None
         if self.connection is not None:
             self.connection.close(0)
-        several, now = len(self._numbers) > 1, self.transport.loop.time()
+        several = len(self._numbers) > 1
+        now = self.transport.loop.time()
         self._number = number
         self._missing = 0
         self._tried += 1
@@ -429,7 +440,8 @@ class Link:
         if not numbers:
             return
         if set(numbers) != set(self._numbers):
-            self._numbers, self._tried = numbers, 0
+            self._numbers = numbers
+            self._tried = 0
         if self._number in numbers:
             self._missing = 0
             return

@@ -60,7 +60,8 @@ class LinkMonitor(Watched):
 
     def handle(self, message: list[bytes]) -> None:
         event, value = _EVENT.unpack(message[0])
-        is_first, self._is_new = self._is_new, False
+        is_first = self._is_new
+        self._is_new = False
         if event == zmq.EVENT_CONNECT_RETRIED and not is_first:
             # The failure has been reported, unless no socket could be opened, as without IPv6.
             return
@@ -116,7 +117,8 @@ class ConnectionMonitor(Watched):
             self._reported = True
         else:
             self.on_ended(descriptor)
-            reported, self._reported = self._reported, False
+            reported = self._reported
+            self._reported = False
             if descriptor in self._waiting:
                 self._waiting.remove(descriptor)
                 self.failed += 1

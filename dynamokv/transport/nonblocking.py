@@ -98,7 +98,8 @@ def receive(socket: zmq.Socket[bytes]) -> list[bytes]:
 def receive_with_user(socket: zmq.Socket[bytes]) -> tuple[list[bytes], str]:
     """``receive``, and the user id that the ZAP handler gave to the sender; empty for none."""
     if not KEEPS_GIL:
-        frames, user = socket.recv_multipart(NOBLOCK, copy=False), ""
+        frames = socket.recv_multipart(NOBLOCK, copy=False)
+        user = ""
         with suppress(zmq.ZMQError):
             user = str(frames[-1].get("User-Id"))
         return [frame.bytes for frame in frames], user

@@ -22,7 +22,10 @@ SocketAddress: TypeAlias = tuple[str, int]
 LISTENING: Final = ("0.0.0.0", 0)
 """The remote address of a socket that listens."""
 
-_AF_NETLINK, _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST = 16, 4, 20, 1
+_AF_NETLINK = 16
+_NETLINK_SOCK_DIAG = 4
+_SOCK_DIAG_BY_FAMILY = 20
+_NLM_F_REQUEST = 1
 _ANY: Final = 0xFFFFFFFF
 """As the states and as the cookie of a request."""
 

@@ -51,8 +51,10 @@ class UserGate(Watched):
         super().__init__(loop, asked)
 
     def watch(self, monitor: ConnectionMonitor, address: SocketAddress) -> None:
-        self._monitor, self._address = monitor, address
-        monitor.on_accepted, monitor.on_ended = self._unadmitted.add, self._on_ended
+        self._monitor = monitor
+        self._address = address
+        monitor.on_accepted = self._unadmitted.add
+        monitor.on_ended = self._on_ended
 
     def handle(self, question: list[bytes]) -> None:
         if question[4] == LOCAL_DOMAIN:

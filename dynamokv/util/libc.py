@@ -74,7 +74,8 @@ def open_nowait(path: bytes, flags: int) -> int:
     """``os.open`` with ``RESOLVE_CACHED``: it fails unless the kernel has the path in memory."""
     if not HAS_RESOLVE_CACHED:
         raise OSError(errno.ENOSYS, "RESOLVE_CACHED needs Linux 5.12")
-    syscall, long = _require("syscall"), ctypes.c_long
+    syscall = _require("syscall")
+    long = ctypes.c_long
     how = struct.pack("QQQ", flags, 0, _RESOLVE_CACHED)
     return _call(syscall, long(_SYS_OPENAT2), long(_AT_FDCWD), path, how, long(len(how)))
 

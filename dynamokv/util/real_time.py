@@ -40,7 +40,8 @@ class _ThreadTimerHandle(asyncio.TimerHandle):
                 loop.call_soon_threadsafe(lambda: self.cancelled() or callback())
 
         self._thread = MaskedTimer(min(when - loop.time(), TIMEOUT_MAX), post)
-        self._thread.name, self._thread.daemon = "dynamokv-timer", True
+        self._thread.name = "dynamokv-timer"
+        self._thread.daemon = True
         self._thread.start()
 
     def cancel(self) -> None:
@@ -65,7 +66,8 @@ def call_at(
 
 async def sleep(seconds: float) -> None:
     """``asyncio.sleep``, which also ends on a loop whose clock is frozen."""
-    loop, over = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    over = asyncio.Event()
     timer = call_at(loop, loop.time() + seconds, over.set)
     try:
         await over.wait()

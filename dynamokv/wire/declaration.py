@@ -165,7 +165,8 @@ def _split(hint: Any) -> tuple[Any, Bounds, list[Any]]:
 
 def fields_of(cls: type[Any]) -> list[WireField]:
     """The fields of a message. Annotations are slow to evaluate, so the import never asks."""
-    fields, last_list = [], ""
+    fields = []
+    last_list = ""
     for name, hint in get_type_hints(cls, include_extras=True).items():
         kind, own, notes = _split(hint)
         if get_origin(kind) is not list:

@@ -33,7 +33,10 @@ LARGE_BYTES: Final = 1 << 14
 """From this size on, copies are most of the cost of a record."""
 
 # First bytes of CBOR items. ``true`` follows ``false``.
-_U64, _BYTES, _LIST_OF_ONE, _FALSE = b"\x1b", b"\x5a", b"\x81", 0xF4
+_U64 = b"\x1b"
+_BYTES = b"\x5a"
+_LIST_OF_ONE = b"\x81"
+_FALSE = 0xF4
 
 KEY_BYTES: Final = 3
 """The length of the prefix by which a message is looked up in ``READERS``."""
@@ -48,7 +51,8 @@ class _Source:
     and an underscore."""
 
     def __init__(self, cls: type[Any]) -> None:
-        self.cls, self.tag = cls, TAG_OF[cls]
+        self.cls = cls
+        self.tag = TAG_OF[cls]
         self.fields = fields_of(cls)[: -1 if cls in PACK else None]
         self.variables = "".join(f"{it.name}_, " for it in self.fields)
         self.lines: list[str] = []
@@ -117,7 +121,8 @@ def _completed(cls: type[Any], count: int, item: list[Any]) -> list[Any]:
 def _make_check(cls: type[Any]) -> _Function:
     """``check(item)`` returns the message for a list of its tag and its fields."""
     source = _Source(cls)
-    add, count = source.lines.append, len(source.fields)
+    add = source.lines.append
+    count = len(source.fields)
 
     def require(condition: str, field: str, what: str, indent: str = "") -> None:
         text = f"malformed message: the field {cls.__name__}.{field} must have {what}"
@@ -176,15 +181,19 @@ def _runs(source: _Source) -> list[list[_Slot]]:
     for field in source.fields:
         length = field.limits.most
         if field.type is int:
-            head, format = _U64, "Q"
+            head = _U64
+            format = "Q"
         elif field.type is bool:
-            head, format = b"", "B"
+            head = b""
+            format = "B"
         elif field.type is not bytes or (field.of_list and field.of_list.least > 1):
             return []
         elif length == field.limits.least:
-            head, format = _BYTES + length.to_bytes(4), f"{length}s"
+            head = _BYTES + length.to_bytes(4)
+            format = f"{length}s"
         else:
-            head, format = _BYTES, "I"
+            head = _BYTES
+            format = "I"
         constant += _LIST_OF_ONE + head if field.of_list else head
         runs[-1] += [(f"{len(constant)}s", constant)] * bool(constant) + [(format, field)]
         constant = b""
@@ -207,7 +216,8 @@ def _make_reader(cls: type[Any]) -> _Function:
     """``read(frame, at, messages)`` appends the message that begins at this position, and returns
     where it ends. That may be behind a truncated frame. Returns None for any other form."""
     source = _Source(cls)
-    add, runs = source.lines.append, _runs(source)
+    add = source.lines.append
+    runs = _runs(source)
     if not runs:
         return read_nothing
     for run in runs:
@@ -222,7 +232,8 @@ def _make_reader(cls: type[Any]) -> _Function:
         add(f"if [{', '.join(heads)}] != {source.name([*heads.values()])}: return")
         if run[-1][0] == "I":
             add(f"{targets[-1]} = frame[end : (at := end + {targets[-1]})]")
-    conditions, values = _unreserved(source), ""
+    conditions = _unreserved(source)
+    values = ""
     for name, kind, limits, of_list, _, _ in source.fields:
         value = f"{name}_"
         if kind is bool:
@@ -258,7 +269,8 @@ def _write_large(*item: Any) -> list[bytes]:
 
 def _write_fixed(source: _Source, runs: list[list[_Slot]]) -> None:
     """Add the lines that return the fixed form, if the message has it."""
-    cls, parts = source.cls, ""
+    cls = source.cls
+    parts = ""
     conditions = [f"len({it.name}_) == 1" for it in source.fields if it.of_list]
     conditions += _unreserved(source)
     if cls in PACK:

@@ -75,7 +75,8 @@ def _unpack_fetch(fields: list[Any]) -> Any:
 
 
 def _pack_cause(message: Failed | Refused | m.JoinAnswer) -> tuple[Any, ...]:
-    detail, lines = message.detail, getattr(message, "failed", ())
+    detail = message.detail
+    lines = getattr(message, "failed", ())
     for cause in message.cause:
         detail = _DETAILS.get(cause, detail)
         if (phrase := _PHRASES.get(cause, "")) not in detail:

@@ -52,7 +52,8 @@ def chunks(messages: Iterable[Message]) -> Iterator[list[Message]]:
         full = size + message_size > limits.FRAME_BYTES_TARGET
         if chunk and (full or len(chunk) == limits.MESSAGES_PER_FRAME_MAX - 1):
             yield chunk
-            chunk, size = [], 0
+            chunk = []
+            size = 0
         chunk.append(message)
         size += message_size
     if chunk:

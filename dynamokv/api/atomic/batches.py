@@ -50,7 +50,9 @@ def batch_get(
     """Read many keys: from the table of copies, and the others from the ring."""
     scope.budget_of(timeout)
     result: BatchResult[Any] = BatchResult()
-    names, missed, step_bytes = batches.names_of(scope, keys, result), [], 0
+    names = batches.names_of(scope, keys, result)
+    missed = []
+    step_bytes = 0
     for key, name in names.items():
         if (step_bytes := step_bytes + batches.LOOKUP_BYTES) > batches.STEP_BYTES:
             step_bytes = 0
@@ -80,8 +82,11 @@ def _read(
     result: BatchResult[Any],
 ) -> Call[None]:
     """Read keys from the ring into the result. The sizes of a part's values size the next part."""
-    now, budget = scope.clock.monotonic, scope.budget_of(timeout) / 1000
-    deadline, at_once, sizes = now() + budget, limits.CALLS_AT_ONCE, list[int]()
+    now = scope.clock.monotonic
+    budget = scope.budget_of(timeout) / 1000
+    deadline = now() + budget
+    at_once = limits.CALLS_AT_ONCE
+    sizes = list[int]()
 
     def get(key: Key, seconds: float) -> Call[Any]:
         done = yield from atomic_calls.ask(
@@ -193,7 +198,8 @@ def _batch(
         left = None if timeout is None else deadline - scope.clock.monotonic()
         if left is not None and left <= 0:
             break
-        calls, is_indexed = [], bool(scope.indexes) or prefix in scope.catalogs
+        calls = []
+        is_indexed = bool(scope.indexes) or prefix in scope.catalogs
         for at, (key, content) in enumerate(part.items()):
             seconds = left or budget * (1 + at // limits.CALLS_AT_ONCE)
             calls.append(
@@ -228,7 +234,8 @@ def _parts(
         size += len(content)
         if len(part) == most or size >= limits.CALLS_AT_ONCE_BYTES:
             yield part
-            part, size = {}, 0
+            part = {}
+            size = 0
     yield part
 
 

@@ -82,7 +82,8 @@ class Persistence:
     """
 
     def __init__(self, scope: Scope, unfinished: str, seconds: float | None) -> None:
-        self._now, self._unfinished = scope.clock.monotonic, unfinished
+        self._now = scope.clock.monotonic
+        self._unfinished = unfinished
         self._seconds = inf if seconds is None else seconds
         self._until = self._now() + self._seconds
         budget_ms = min(scope.budget_ms, max(self._seconds * 1000, REQUEST_MS_MIN))
@@ -90,7 +91,8 @@ class Persistence:
 
     def __call__(self, start: Callable[[], Call[T]]) -> Call[T]:
         """Repeat a call until it succeeds. Raises ``IndexNotReady`` if there is no time left."""
-        pause, warn_at = PAUSE_SECONDS_MIN, self._now() + WARNING_SECONDS
+        pause = PAUSE_SECONDS_MIN
+        warn_at = self._now() + WARNING_SECONDS
         while True:
             try:
                 return (yield from self._within_rate(start()))

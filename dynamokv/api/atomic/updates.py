@@ -132,7 +132,9 @@ class Attempts:
                 else:
                     number = next_number()
                     done = yield from self._ask(Action.READ)
-                    version, found, streak = done.version, done.content, 0
+                    version = done.version
+                    found = done.content
+                    streak = 0
                     turn.pass_on(number, version, found, 0.0, streak)
                 content, result = change(found)
                 if content is None:

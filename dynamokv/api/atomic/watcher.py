@@ -33,7 +33,8 @@ class AtomicWatcher(Watcher):
         return StateMark(int(entry.exists), entry.version)
 
     def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:
-        scope, report = self._scope, self._latest
+        scope = self._scope
+        report = self._latest
         if self._read is not None and self._read[0] is report:
             state = self._read[1]
             if not state.expires_ms or scope.clock.wall_ms() < state.expires_ms:

@@ -117,7 +117,8 @@ def batch_read(
         own_default = unshared(default, scope.serializer)
         return calls.entry_in(scope, names[key], reply, at, own_default, started)[0]
 
-    level, started = scope.level_of(consistency), scope.clock.monotonic()
+    level = scope.level_of(consistency)
+    started = scope.clock.monotonic()
     result: BatchResult[Entry] = BatchResult()
     names = names_of(scope, keys, result)
     yield from _read(session, scope, names, [*names], level, timeout, entry, result, sealed=True)
@@ -144,14 +145,17 @@ def _read(
         if is_long:
             yield NEXT_ROUND_SECONDS  # a member that needs no other answers without any wait
         groups = session.group([names[key] for key in wanted], [0] * len(wanted))
-        at_once, is_large = len(groups), False
+        at_once = len(groups)
+        is_large = False
         while groups and (left_ms := _left_ms(scope, deadline)):
-            asked, groups = groups[:at_once], groups[at_once:]
+            asked = groups[:at_once]
+            groups = groups[at_once:]
             requests = [
                 m.GetRequest(0, 0, left_ms, level, sealed, [names[wanted[at]] for at in group])
                 for group in asked
             ]
-            answered, refused = [*zip(asked, (yield requests), strict=True)], 0
+            answered = [*zip(asked, (yield requests), strict=True)]
+            refused = 0
             is_large = is_large or any(_is_cut(*it) for it in answered)
             for group, reply in answered:
                 if is_large and _is_shed(reply):
@@ -189,7 +193,8 @@ def _collect_copies(
         level in calls.RING_DEPENDENT_LEVELS and session.reads_locally_at(level)
     ):
         return list(names)
-    missed, step_bytes = [], 0
+    missed = []
+    step_bytes = 0
     for key, name in names.items():
         if (step_bytes := step_bytes + LOOKUP_BYTES) > STEP_BYTES:
             step_bytes = 0
@@ -316,7 +321,8 @@ def _encoded(
         size += len(value)
         if len(part) >= limits.BATCH_ITEMS_MAX or size >= limits.BATCH_BYTES_MAX:
             yield part
-            part, size = {}, 0
+            part = {}
+            size = 0
     yield part
 
 
@@ -347,8 +353,10 @@ def _batch_write(
         replies: list[tuple[list[int], m.Message]] = []
         is_split = False
         while groups and (left_ms := _left_ms(scope, deadline)):
-            at_once, was_split = SPLIT_AT_ONCE if is_split else len(groups), is_split
-            asked, groups = groups[:at_once], groups[at_once:]
+            at_once = SPLIT_AT_ONCE if is_split else len(groups)
+            was_split = is_split
+            asked = groups[:at_once]
+            groups = groups[at_once:]
             options = options._replace(budget_ms=left_ms)
             requests = [
                 _request(options, [keys[at] for at in group], names, values, contexts)
@@ -374,7 +382,8 @@ def _batch_write(
                     assert type(reply) is m.Failed
                     result.errors[keys[at]] = error_of(reply)
                 elif reply.errors and reply.errors[position]:
-                    code, context = reply.errors[position], contexts[keys[at]]
+                    code = reply.errors[position]
+                    context = contexts[keys[at]]
                     result.errors[keys[at]] = put_error(code, written[at], context)
                 else:
                     result[keys[at]] = receipt_of(reply, position, duration)

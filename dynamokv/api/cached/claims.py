@@ -104,7 +104,8 @@ class ResultClaim:
 
     def _persist(self, write: Callable[[], Call[None]]) -> Call[None]:
         """Repeat a write until it is answered, or the claim must have expired."""
-        now, seconds = self._scope.clock.monotonic, self._ttl_ms / 1000
+        now = self._scope.clock.monotonic
+        seconds = self._ttl_ms / 1000
         until = now() + seconds
         while True:
             with contextlib.suppress(DynamoKVError):

@@ -133,7 +133,8 @@ class CacheDecorator:
             raise UsageError(f"key must be a function of the call's arguments, not {repr_of(key)}")
         if name is not None and not (isinstance(name, str) and name):
             raise UsageError(f"name must be text that is not empty, not {repr_of(name)}")
-        self._store, self._session = store, store._session
+        self._store = store
+        self._session = store._session
         scope = store._scope.atomic(BUCKET, ttl, None).evicting(evict)
         self._scope = scope._replace(serializer=store._scope.serializer)  # with the bucket's type
         self._key = key

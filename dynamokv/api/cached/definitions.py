@@ -134,7 +134,8 @@ class Definition:
         return ascii(sorted(forms.items())) if forms else ""
 
     def _follow(self, earlier: Definition) -> None:
-        old, new = earlier.inner, self.inner
+        old = earlier.inner
+        new = self.inner
         is_rerun = _is_rerun(old, new)
         comparison = _Comparison(is_lenient=is_rerun)
         comparison.assume_alike(old, new)
@@ -238,7 +239,8 @@ def _is_rerun(old: FunctionType, new: FunctionType) -> bool:
 def _are_of_one_module(old: FunctionType, new: FunctionType) -> bool:
     if old.__globals__ is new.__globals__:
         return True
-    one, other = old.__globals__.get("__file__"), new.__globals__.get("__file__")
+    one = old.__globals__.get("__file__")
+    other = new.__globals__.get("__file__")
     return bool(one and other and os.path.realpath(one) == os.path.realpath(other))
 
 
@@ -294,7 +296,8 @@ class _Comparison:
         self._assumed[id(old), id(new)] = old, new  # which keeps their ids in use
 
     def are_alike(self, old: Any, new: Any) -> bool:
-        old, new = unmemoized(old), unmemoized(new)
+        old = unmemoized(old)
+        new = unmemoized(new)
         if old is new or (id(old), id(new)) in self._assumed:
             return True
         self.assume_alike(old, new)  # they may contain themselves
@@ -302,7 +305,8 @@ class _Comparison:
             return False
         if type(old) is type(new) is FunctionType and not self.have_alike_globals(old, new):
             return False
-        ours, theirs = parts(old), parts(new)
+        ours = parts(old)
+        theirs = parts(new)
         if ours is not None and theirs is not None:
             return len(ours) == len(theirs) and all(map(self.are_alike, ours, theirs))
         try:

@@ -67,7 +67,8 @@ def qualified(named: Any) -> str:
     module = named.__module__
     if module in ("__main__", "__mp_main__"):
         main = sys.modules.get(module)
-        spec, file = getattr(main, "__spec__", None), getattr(main, "__file__", "__main__")
+        spec = getattr(main, "__spec__", None)
+        file = getattr(main, "__file__", "__main__")
         module = spec.name if spec else Path(file).stem
     return f"{module}.{named.__qualname__}"
 
@@ -233,7 +234,8 @@ class _Writer:
         """All values of a pydantic model, and which fields were set, for ``exclude_unset``."""
         fields = getattr(type(model), "model_fields", None)
         if fields is None:  # pydantic 1
-            fields, were_set = type(model).__fields__, model.__fields_set__
+            fields = type(model).__fields__
+            were_set = model.__fields_set__
         else:
             were_set = model.model_fields_set
         extra = getattr(model, "model_extra", None) or {}

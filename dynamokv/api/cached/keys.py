@@ -62,9 +62,13 @@ class Keys:
         self._definition: Definition | None = None
         if name is None:
             self._definition = definition = Definition(function, namespace)
-            self.name, self._classes, code = definition.name, definition.classes, definition.code
+            self.name = definition.name
+            self._classes = definition.classes
+            code = definition.code
         else:
-            self.name, self._classes, code = name, Classes(), ""
+            self.name = name
+            self._classes = Classes()
+            code = ""
         self.prefix = f"{self.name[:NAME_SHOWN_MAX]}:"
         self._identity = ascii((namespace, self.name)) + code
         self._key = key

@@ -76,7 +76,9 @@ class Lookup:
         claim_ttl_ms: int,
         wait_seconds_max: float,
     ) -> None:
-        self._run, self._session, self._scope = store._run, store._session, scope
+        self._run = store._run
+        self._session = store._session
+        self._scope = scope
         self._breaker = breaker
         self._key = key
         self._claim_ttl_ms = claim_ttl_ms
@@ -145,7 +147,8 @@ class Lookup:
 
     def _wait(self, seen: int) -> Call[None]:
         """If the watch fails, the next attempt comes after a pause, and finds out why."""
-        scheduler, seconds = self._session.scheduler(), self._seconds_left()
+        scheduler = self._session.scheduler()
+        seconds = self._seconds_left()
         begin = partial(await_change, scheduler, self._scope, self._key, seen, seconds)
         if (yield Until(scheduler, begin)):
             self._pause = 0.0
@@ -229,7 +232,8 @@ class Lookup:
         return storing if self._breaker.admits(self._session) else None
 
     def _store_large(self, claim: ResultClaim, data: bytes) -> Call[None]:
-        large, ttl = LargeEntries(self._session, self._scope), self._scope.ttl_ms / 1000
+        large = LargeEntries(self._session, self._scope)
+        ttl = self._scope.ttl_ms / 1000
         return large.write(self._key, data, ttl, claim.fulfil, heads.UNDECODABLE)
 
     @contextlib.contextmanager

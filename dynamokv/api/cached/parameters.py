@@ -37,7 +37,8 @@ class Parameters:
     """
 
     def __init__(self, function: Callable[..., object]) -> None:
-        shown, own = _shown_signature(function), _own_signature(unmemoized(function))
+        shown = _shown_signature(function)
+        own = _own_signature(unmemoized(function))
         self.are_guessed = own is None or _layout(own) != _layout(shown)
         self.signature = shown if own is None or self.are_guessed else own
         self._positional = self._of_kind(Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
@@ -55,7 +56,8 @@ class Parameters:
         if not self.are_guessed:
             return ""
         passed = dict(zip(self._positional, args, strict=False))
-        count, named = len(passed), kwargs.keys() & self._keywords
+        count = len(passed)
+        named = kwargs.keys() & self._keywords
         passed |= {name: kwargs[name] for name in named}
         is_shortest = named.isdisjoint(self._positional[count : count + 1]) and not any(
             _is_default(self.signature.parameters[name], value) for name, value in passed.items()

@@ -68,7 +68,8 @@ class InboxChannel:
         elif record != SUBSCRIBED:
             self._inbox.put(self, record)
         elif not self.stands or self.error:
-            self.stands, self.error = True, None
+            self.stands = True
+            self.error = None
             self._inbox.on_standing(self)
 
     def on_silence(self, seconds: float, why: str) -> None:
@@ -78,7 +79,9 @@ class InboxChannel:
 
     def on_error(self, error: DynamoKVError) -> None:
         """``keys.Listener``."""
-        self.is_listening, self.error, self._subscription = False, error, None
+        self.is_listening = False
+        self.error = error
+        self._subscription = None
         if self.stands:
             self._inbox.note_gap(self)
         self._inbox.fail(self, error)
@@ -253,7 +256,8 @@ class Inbox:
         expire = partial(self._expire, future)
         timer = None if seconds is None else self.scheduler.call_later(seconds, expire)
         self._getters[future] = timer
-        lapsed, self._lapsed = self._lapsed, []
+        lapsed = self._lapsed
+        self._lapsed = []
         self._listen(lapsed)
         if self._queue:
             self._wake(future, True)

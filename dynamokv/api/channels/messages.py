@@ -71,7 +71,8 @@ class BaseSubscription(BaseFeed, Generic[V]):
     def _running(self) -> Inbox:
         """The inbox in the present process."""
         self._check_open()
-        scheduler, inbox = self._store._session.scheduler(), self._follower
+        scheduler = self._store._session.scheduler()
+        inbox = self._follower
         if inbox is None or inbox.scheduler is not scheduler:
             inherited = inbox.channels if inbox else {}
             self._follow(inbox := Inbox(scheduler, self._store._scope, inherited))
@@ -79,7 +80,8 @@ class BaseSubscription(BaseFeed, Generic[V]):
 
     def _deadline(self, timeout: Duration | None) -> Callable[[], float | None]:
         """What returns the seconds that are left of a timeout."""
-        seconds, now = seconds_to_wait(timeout), self._store._scope.clock.monotonic
+        seconds = seconds_to_wait(timeout)
+        now = self._store._scope.clock.monotonic
         began = now()
         return lambda: None if seconds is None else max(0.0, began + seconds - now())
 
@@ -115,7 +117,8 @@ class Subscription(BaseSubscription[V], BlockingFeed[Message[V]]):
     def add(self, *channels: Key) -> None:
         """Subscribe to more channels. Returns when their subscriptions stand. The errors are those
         of ``get``; after one, none of the new channels is subscribed to."""
-        named, inbox = self._named(channels), self._running()
+        named = self._named(channels)
+        inbox = self._running()
         run(self._store._session, self._add(inbox, named))
 
     @overload
@@ -140,7 +143,8 @@ class Subscription(BaseSubscription[V], BlockingFeed[Message[V]]):
             SerializationError: the next message cannot be decoded. It is skipped.
             HandleError: the subscription or its store is closed.
         """
-        left, inbox = self._deadline(timeout), self._running()
+        left = self._deadline(timeout)
+        inbox = self._running()
         return run(self._store._session, self._next(inbox, left))
 
 

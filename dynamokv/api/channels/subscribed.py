@@ -59,7 +59,8 @@ class _Channel(SharedName):
         self._last[publisher] = max(number, last or 0)
         if len(self._last) > PUBLISHERS_MAX:
             self._last.popitem(last=False)
-        went_elsewhere, previous = previous >= wire.ELSEWHERE, previous % wire.ELSEWHERE
+        went_elsewhere = previous >= wire.ELSEWHERE
+        previous = previous % wire.ELSEWHERE
         if last is None:
             if went_elsewhere and self._has_begun_before(
                 (number - previous) / wire.NUMBERS_PER_SECOND

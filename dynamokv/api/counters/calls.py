@@ -87,7 +87,8 @@ def add(session: Access, options: Writing, key: Key, delta: int, sign: int) -> C
         raise errors.UsageError(
             f"delta must be an int of 64 bits, not {given}: count in whole units, such as cents"
         )
-    name, amount = options.scope.name(key), counters.encode_amount(sign * delta)
+    name = options.scope.name(key)
+    amount = counters.encode_amount(sign * delta)
     if session.turnstile or not has_key_kinds(session):
         gate = require_key_kinds(session, options.scope._replace(budget_ms=options.budget_ms))
         yield InTurn(session, gate, lane=options.scope.kind)
@@ -96,7 +97,8 @@ def add(session: Access, options: Writing, key: Key, delta: int, sign: int) -> C
 
 def reset(session: Access, options: Writing, key: Key, *, delete: bool) -> Call[None]:
     """Delete a counter, or set it to 0 with its present expiry."""
-    scope, name = options.scope, options.scope.name(key)
+    scope = options.scope
+    name = options.scope.name(key)
     yield from require_key_kinds(session, scope._replace(budget_ms=options.budget_ms))
     options, parts, token = yield from _read(options, name)
     count = None if delete else parts.count(scope.clock.wall_ms())
@@ -119,7 +121,8 @@ def _read(options: Writing, name: bytes) -> Call[tuple[Writing, CounterParts, by
         raise error_of(reply)
     if not reply.has_owner:
         raise errors.Unavailable(1, 0, (), NO_OWNER)
-    left_ms, record = options.budget_ms - round((monotonic() - began) * 1000), reply.records[0]
+    left_ms = options.budget_ms - round((monotonic() - began) * 1000)
+    record = reply.records[0]
     options = options._replace(budget_ms=max(1, left_ms))
     return options, CounterParts.of(record), token_of(record, reply.seals[0])
 
@@ -168,7 +171,8 @@ def page(session: Access, scope: Scope, listed: listing.Pages) -> Call[list[tupl
 
 def estimated_count(session: Access, scope: Scope) -> Call[int]:
     """The number of counters, estimated from those in the first partitions."""
-    listed, count = pages(scope, b""), 0
+    listed = pages(scope, b"")
+    count = 0
     while not listed.over:
         count += len((yield from page(session, scope, listed)))
         whole = partition_of(listed.start)
@@ -179,7 +183,8 @@ def estimated_count(session: Access, scope: Scope) -> Call[int]:
 
 def clear(session: Access, scope: Scope, prefix: Key) -> Call[int]:
     """Delete the counters whose keys begin with the prefix. Returns their number."""
-    listed, count = pages(scope, prefix, with_hidden=True), 0
+    listed = pages(scope, prefix, with_hidden=True)
+    count = 0
     options = calls.writing(scope, None, None, None, None)
     while not listed.over:
         names = [*map(scope.name, (yield from listed.keys(session)))]

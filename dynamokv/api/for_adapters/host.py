@@ -123,7 +123,8 @@ class HostNode(Node):
     def _client(self) -> Client:
         client = Client.__new__(Client)
         client.config = client_of(self.config)
-        client._scope, client._session = self._scope, self._session
+        client._scope = self._scope
+        client._session = self._session
         return client
 
     def _running(self) -> Runtime:
@@ -159,7 +160,9 @@ class HostPolicy(SharingPolicy):
     def __init__(self, config: NodeConfig, timeout: float, last_resort: bool) -> None:
         self._serves_from = math.inf  # when it becomes a server, if ``serve_after`` has said so
         self._timer: Timer | None = None
-        self._config, self._timeout, self._last_resort = config, timeout, last_resort
+        self._config = config
+        self._timeout = timeout
+        self._last_resort = last_resort
         self._brief = min(GUEST_SECONDS, timeout / 2)
         self._fallback = Fallback.SEEDS if config.seeds else Fallback.NONE
         if config.shared is True and _is_alone(config):
@@ -220,7 +223,8 @@ class HostPolicy(SharingPolicy):
     # --- the connections of a guest ---------------------------------------------------------------
 
     async def _open_as_guest(self, hooks: Hooks) -> Runtime:
-        config, must_attach = self._config, self._fallback is Fallback.NONE
+        config = self._config
+        must_attach = self._fallback is Fallback.NONE
         try:
             if must_attach or _directory(config).is_taken():
                 return await open_shared(replace(config, shared="attach"), self._brief, hooks)

@@ -48,9 +48,11 @@ class Internals:
     """
 
     def __init__(self, handle: BaseStore) -> None:
-        self._handle, self._session = handle, handle._session
+        self._handle = handle
+        self._session = handle._session
         handle._scope.catalogs.follow(self._session)
-        self.scope, self.clock = handle._scope, handle._scope.clock
+        self.scope = handle._scope
+        self.clock = handle._scope.clock
         self.connection_id = id(self._session)
 
     # --- for any handle; these never wait ---------------------------------------------------------

@@ -91,7 +91,8 @@ class IndexBuild(IndexCheck):
 
     def run(self) -> Call[IndexReport]:
         """Return once the index is ready, by the work of this caller or of another."""
-        pause, has_led = PAUSE_SECONDS_MIN, False
+        pause = PAUSE_SECONDS_MIN
+        has_led = False
         while (yield from self._is_building()):
             self._done = found = yield from self._persist(self._shared.read)
             self._tally = found.tally()
@@ -171,7 +172,8 @@ class IndexBuild(IndexCheck):
 
     def _fill(self) -> Call[bool]:
         """Make the pass over the items. False if this builder has given way."""
-        tally, saved = self._tally, self._done.position
+        tally = self._tally
+        saved = self._done.position
         self._list_from(saved or partition_range(0)[0])
         while not self._pages.over:
             heads, states, following = yield from self._take_items()
@@ -181,7 +183,8 @@ class IndexBuild(IndexCheck):
             self._done = self._done._replace(adding=[*compress(names, fits)])
             if not (yield from self._goes_on(saved)):
                 return False
-            saved, self.last_entries = self._done.position, names
+            saved = self._done.position
+            self.last_entries = names
             yield from self._add(wanted, states, heads)
             tally.duplicates = dict(islice(tally.duplicates.items(), DUPLICATES_MAX))
             if not tally.duplicates:
@@ -216,12 +219,16 @@ class IndexBuild(IndexCheck):
 
     def _take_items(self) -> Call[tuple[dict[bytes, bytes], dict[bytes, KeyCopy], bytes]]:
         """The rows of one step with their heads, the states of its items, and its end."""
-        heads, states, size = dict[bytes, bytes](), dict[bytes, KeyCopy](), 0
+        heads = dict[bytes, bytes]()
+        states = dict[bytes, KeyCopy]()
+        size = 0
         while True:
             page = yield from self._persist(self._next_page)
-            wall_ms, unknown = self._items.clock.wall_ms(), {}
+            wall_ms = self._items.clock.wall_ms()
+            unknown = {}
             for row, record in zip(page.keys, page.records, strict=True):
-                item, value = row[ROW_PREFIX_BYTES:], records.only_value(record)
+                item = row[ROW_PREFIX_BYTES:]
+                value = records.only_value(record)
                 heads[row], held = records.without_values(record), value and latest(record)
                 if held and held.content[:2] != INTENT and not 0 < held.expires_ms <= wall_ms:
                     states[item] = KeyCopy(held.version, held.content, held.expires_ms)
@@ -260,10 +267,12 @@ class IndexBuild(IndexCheck):
         states: dict[bytes, KeyCopy],
         heads: dict[bytes, bytes],
     ) -> Call[None]:
-        added, doubtful = dict[bytes, list[bytes]](), dict[bytes, None]()
+        added = dict[bytes, list[bytes]]()
+        doubtful = dict[bytes, None]()
 
         def add(entry: bytes, item: bytes) -> Call[None]:
-            state, scope = states[item], self._by_name
+            state = states[item]
+            scope = self._by_name
             _, content, expires_ms, _ = self._entries.pointer_to(item, state)
             left_ms = min(expires_ms - scope.clock.wall_ms(), limits.DURATION_MS_MAX)
             ttl_ms = expires_ms and max(1, left_ms)
@@ -286,7 +295,10 @@ class IndexBuild(IndexCheck):
 
     def _changed(self, heads: dict[bytes, bytes]) -> Call[list[bytes]]:
         """The items whose rows no longer have these heads."""
-        start, last, items, now = min(heads), max(heads), self._items, dict[bytes, bytes]()
+        start = min(heads)
+        last = max(heads)
+        items = self._items
+        now = dict[bytes, bytes]()
         while start <= last:
             page = yield m.Scan(
                 0, 0, items.budget_ms, False, start, partition_of(last) + 1, items.prefix
@@ -299,7 +311,8 @@ class IndexBuild(IndexCheck):
 
     def violation(self) -> errors.UniqueViolation:
         """The error for the duplicates that it has met."""
-        found, name = [*self._tally.duplicates.items()][:DUPLICATES_MAX], self._entries.index.name
+        found = [*self._tally.duplicates.items()][:DUPLICATES_MAX]
+        name = self._entries.index.name
         error = errors.UniqueViolation(name, *whole_key(found[0][1]))
         error.duplicates = [keys_of(item) for item, _ in found]
         pairs = [" and ".join(map(describe_key, it)) for it in found[:DUPLICATES_SHOWN]]

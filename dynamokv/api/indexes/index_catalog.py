@@ -134,7 +134,8 @@ class IndexCatalog(NamedTuple):
     def with_dropping(self, name: str) -> IndexCatalog:
         """With the index of this name as dropping. An unknown name counts as dropped, if the bucket
         has ever had an index: release 0.8.0 forgot the names, but not all their entries."""
-        found, version = self.named(name), self.version + 1
+        found = self.named(name)
+        version = self.version + 1
         if found and found.state != "dropping":
             return self._with(StoredIndex(*found[:5], "dropping", found.created), version)
         if found or not (name and self.version):
@@ -214,7 +215,8 @@ def change(
 ) -> Call[IndexCatalog]:
     """Replace a bucket's catalog by ``step(catalog)``, and return that. An attempt is lost only to
     the step of another caller, and each index has just four."""
-    catalogs, key = catalogs_of(scope), catalog_key(scope)
+    catalogs = catalogs_of(scope)
+    key = catalog_key(scope)
     while True:
         found = yield from calls.ask(catalogs, key, timeout, Action.READ)
         after = before = catalog_in(scope, found.content)

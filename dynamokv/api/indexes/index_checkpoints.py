@@ -60,9 +60,11 @@ class SharedCheckpoint:
     """
 
     def __init__(self, items: Scope, name: str) -> None:
-        prefix, self._key = atomic_name(BUILD_BUCKET, b""), place_of_entries(items, name)[1]
+        prefix = atomic_name(BUILD_BUCKET, b"")
+        self._key = place_of_entries(items, name)[1]
         self._scope = catalogs_of(items)._replace(prefix=prefix, ttl_ms=KEPT_MS)
-        self._version, self._unchanged_since = 0, 0.0
+        self._version = 0
+        self._unchanged_since = 0.0
         self.tag: list[object] = []
 
     def read(self) -> Call[BuildCheckpoint]:

@@ -149,7 +149,9 @@ class IndexCheck:
     def __init__(
         self, session: Access, index: FoundIndex, repair: bool, progress: Progress
     ) -> None:
-        self._session, self._repair, self._progress = session, repair, progress
+        self._session = session
+        self._repair = repair
+        self._progress = progress
         self._entries, self._stored = index
         self._tally = IndexTally()
         self._claims: dict[bytes, bytes] = {}  # the unique entries that a repair would write
@@ -201,7 +203,8 @@ class IndexCheck:
                 space.writes |= found.changes
             return found
 
-        scope, tally = self._entries.scope, self._tally
+        scope = self._entries.scope
+        tally = self._tally
         if (found := (yield from run_step(scope, scope.budget_ms, step))) is None:
             return
         if found.fault == "duplicate":
@@ -212,13 +215,16 @@ class IndexCheck:
             tally.counts[found.fault] += 1
 
     def _check_catalog(self, space: Workspace) -> None:
-        items, name, before = self._entries.items, self._entries.index.name, self._stored
+        items = self._entries.items
+        name = self._entries.index.name
+        before = self._stored
         now = catalog_in(items, space[catalog_name(items)].content).named(name)
         if (now and now.created) != (before and before.created):
             raise changed_meanwhile(name)
 
     def _of_entry(self, entry: bytes, space: Workspace) -> _Finding | None:
-        entries, found = self._entries, space[entry]
+        entries = self._entries
+        found = space[entry]
         is_expiring = 0 < found.expires_ms <= entries.scope.clock.wall_ms() + 2 * MARGIN_MS
         if not found.content or is_expiring:
             return None
@@ -230,7 +236,10 @@ class IndexCheck:
         return _Finding("stale", {entry: NO_ENTRY}) if is_stale else None
 
     def _of_item(self, item: bytes, space: Workspace) -> _Finding | None:
-        entries, state, changes, rival = self._entries, space[item], {}, b""
+        entries = self._entries
+        state = space[item]
+        changes = {}
+        rival = b""
         try:
             wanted = self._wanted(item, state.content)
         except errors.UsageError as error:
@@ -251,7 +260,8 @@ class IndexCheck:
     def _wanted(self, item: bytes, content: bytes) -> list[bytes]:
         """The entries that an item should have. Counts an item without any, and warns if this
         bucket object reads it with the missing fields. Raises ``UsageError`` if it is odd."""
-        entries, items = self._entries, self._entries.items
+        entries = self._entries
+        items = self._entries.items
         wanted = sorted(entries.entries_of(item, content))
         if content and not wanted:
             self._tally.lacking += 1

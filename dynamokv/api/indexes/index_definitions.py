@@ -78,7 +78,11 @@ class Index(Generic[V]):
         if type(unique) is not bool:
             raise UsageError(f"unique must be True or False, not {repr_of(unique):.60}")
         order: Any = () if sort_by is None else sort_by
-        self.name, self.key, self.field, self.each, self.unique = name, key, field, each, unique
+        self.name = name
+        self.key = key
+        self.field = field
+        self.each = each
+        self.unique = unique
         self.sort_by: tuple[str, ...] = (*order,) if isinstance(order, (list, tuple)) else (order,)
         if key is not None and self.sort_by:
             raise UsageError(
@@ -119,7 +123,8 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
                     )
                 return []
         fields += [found]
-    first, second = fields[0], (*fields[1:],)
+    first = fields[0]
+    second = (*fields[1:],)
     if index.each is None:
         if type(first) is list:
             raise TypeError(f"{index.field!r} is a list, whose elements only each= can index")

@@ -61,7 +61,9 @@ class IndexEntries:
     """
 
     def __init__(self, index: Index, items: Scope) -> None:
-        self.index, self.items, self.is_unique = index, whole_bucket(items), index.unique
+        self.index = index
+        self.items = whole_bucket(items)
+        self.is_unique = index.unique
         self.scope, self.stem = place_of_entries(items, index.name)
         self._values = self.scope if index.key is None else self.items  # fields are plain CBOR
 
@@ -73,7 +75,8 @@ class IndexEntries:
         """The entries of an item with this content. Raises ``UsageError`` if it is odd."""
         if not content:
             return set()
-        key, entries = b"" if self.is_unique else split_name(item)[1], set()
+        key = b"" if self.is_unique else split_name(item)[1]
+        entries = set()
         tie = key[:_TIE_BYTES].hex() + (xxh3_128_hexdigest(key) if len(key) > _TIE_BYTES else "")
         try:
             for partition_key, order in keys_in(self.index, calls.decode(self._values, content)):
@@ -98,7 +101,8 @@ class IndexEntries:
         if self.index.key is None:
             cure = f"correct the value, or set the field to None to leave it out of {self.index}"
             if isinstance(error, errors.SerializationError):
-                cause, cure = "it has another serializer", _FIELDS_NEED_CBOR
+                cause = "it has another serializer"
+                cure = _FIELDS_NEED_CBOR
         return errors.UsageError(
             f"the index {self.index.name!r} fails for {describe_key(item)} ({cause}): {cure}"
         )
@@ -129,7 +133,9 @@ class IndexEntries:
     ) -> dict[bytes, KeyCopy]:
         """The new states of the entries that change with an item. Unless the index ``is_complete``,
         those that should stay are looked at too. Raises ``UniqueViolation`` or ``UsageError``."""
-        before, is_unique, changes = space[item], self.is_unique, {}
+        before = space[item]
+        is_unique = self.is_unique
+        changes = {}
         new = old = self.present_entries(item, before.content)
         if after.version != before.version:  # more than the expiry changes
             new = self.entries_of(item, after.content)
@@ -198,7 +204,8 @@ def index_in(catalog: IndexCatalog, scope: Scope, name: str) -> FoundIndex:
     """``index_named`` by this catalog. A declared index with the name of a stored one is that
     index: it only supplies the function, if one is needed."""
     declared = {it.name: it for it in scope.indexes}
-    index, stored = declared.get(name), catalog.named(name)
+    index = declared.get(name)
+    stored = catalog.named(name)
     if stored is not None and stored.is_dropped:
         index = None
     elif stored is not None:

@@ -118,10 +118,12 @@ class _IndexChange:
         check_whole_bucket(scope)
         check_progress(progress)
         self._subject = f"the index {name!r} of the bucket {scope.bucket!r}"
-        seconds, scope = seconds_to_wait(timeout), whole_bucket(scope)
+        seconds = seconds_to_wait(timeout)
+        scope = whole_bucket(scope)
         self._persist = Persistence(scope, f"{self._subject} {unfinished}", seconds)
         self._session, self._scope, self._name = session, self._persist.scope, name
-        self._deleted, self._at_once = 0, DELETES_AT_ONCE
+        self._deleted = 0
+        self._at_once = DELETES_AT_ONCE
 
     def begin(self, index: Index[Any] | StoredIndex) -> Call[StoredIndex]:
         """Return once every write keeps this index."""
@@ -257,7 +259,8 @@ class _IndexChange:
                 raise
 
         while entries and (count := (yield from self._persist(attempt))):
-            entries, self._at_once = entries[count:], min(self._at_once + 1, DELETES_AT_ONCE)
+            entries = entries[count:]
+            self._at_once = min(self._at_once + 1, DELETES_AT_ONCE)
             self._deleted += count
             if progress is not None:
                 progress(self._deleted)

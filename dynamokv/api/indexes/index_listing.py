@@ -13,7 +13,8 @@ from dynamokv.api.plumbing.sessions.access import Access
 
 def stored_indexes(session: Access, scope: Scope) -> Call[list[dict[str, Any]]]:
     """The ``bucket`` and the fields of each ``StoredIndex``, sorted by bucket and name."""
-    pages, found = Pages(index_catalog.catalogs_of(scope)), []
+    pages = Pages(index_catalog.catalogs_of(scope))
+    found = []
     keys: list[Any] = []
     while not pages.over:
         keys += yield from pages.keys(session)

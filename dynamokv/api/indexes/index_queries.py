@@ -71,7 +71,10 @@ class IndexMatch(Generic[V]):
     __slots__ = ("cursor", "key", "partition_key", "value")
 
     def __init__(self, partition_key: str | None, key: str, value: V, cursor: str) -> None:
-        self.partition_key, self.key, self.value, self.cursor = partition_key, key, value, cursor
+        self.partition_key = partition_key
+        self.key = key
+        self.value = value
+        self.cursor = cursor
 
     def __repr__(self) -> str:
         under = "" if self.partition_key is None else f"partition_key={self.partition_key!r}, "
@@ -95,7 +98,8 @@ class QueryPages(AtomicRangePages):
         timeout: Duration | None,
     ) -> None:
         index_named(bucket, index).close()  # checks these arguments
-        self._bucket, self._index = bucket._replace(budget_ms=bucket.budget_of(timeout)), index
+        self._bucket = bucket._replace(budget_ms=bucket.budget_of(timeout))
+        self._index = index
         self._catalog = IndexCatalog()  # the last one that was read
         self._has_begun = False
         encoded = _encoded_bounds(equals, bounds)
@@ -105,7 +109,8 @@ class QueryPages(AtomicRangePages):
             stem = stem[:-1]  # without the end of the part, so that longer ones match
         start, stop, through = map(encoded.get, ("start", "stop", "through"))
         place, index_stem = place_of_entries(bucket, index)
-        scope, cursor = place.ordered(index_stem + sort_key(partition_key)), _entry_key(after)
+        scope = place.ordered(index_stem + sort_key(partition_key))
+        cursor = _entry_key(after)
         super().__init__(scope, stem, start, stop, cursor, limit, reverse, None, timeout, through)
         self._hints = QueryHints(bucket, index, sort_key(partition_key), encoded)
         self._is_unchecked = True
@@ -127,7 +132,8 @@ class QueryPages(AtomicRangePages):
             if not self._is_usable():
                 yield from self._look_up()
         while True:
-            before, rest = self._stored, (self._start, self._stop, self.over)
+            before = self._stored
+            rest = (self._start, self._stop, self.over)
             entries = index_in(self._catalog, self._bucket, self._index).entries
             warn_if_mistyped(entries.index, self._bucket)
             page = yield from self._page(session, entries)
@@ -153,8 +159,10 @@ class QueryPages(AtomicRangePages):
 
     def _look_up(self) -> Call[None]:
         """Read the catalog, and wait for a build. Raises ``IndexNotReady``."""
-        bucket, now = self._bucket, self._bucket.clock.monotonic
-        deadline, name = now() + bucket.budget_ms / 1000, self._index
+        bucket = self._bucket
+        now = self._bucket.clock.monotonic
+        deadline = now() + bucket.budget_ms / 1000
+        name = self._index
         begun = self._stored if self._has_begun else None
         while True:
             self._catalog = yield from load(bucket)
@@ -181,7 +189,9 @@ class QueryPages(AtomicRangePages):
 
     def _page(self, session: Access, entries: IndexEntries) -> Call[dict[bytes, tuple[bytes, Any]]]:
         """The storage name and the value of each match, by the key of its entry."""
-        scope, start, stop = self._scope, self._start, self._stop
+        scope = self._scope
+        start = self._start
+        stop = self._stop
         keys = yield from self._listed(session)
         if not self.over:  # the page ends where the rest begins
             start, stop = (self._stop, stop) if self._reverse else (start, self._start)
@@ -205,7 +215,8 @@ class QueryPages(AtomicRangePages):
         self, session: Access, entries: IndexEntries, keys: list[Key]
     ) -> Call[dict[bytes, bytes]]:
         """The items of these entries, both by their storage names."""
-        name, items = self._scope.name, {}
+        name = self._scope.name
+        items = {}
         for entry in map(name, keys):
             if whole := _WHOLE_KEY.search(entry):
                 items[entry] = entries.items.prefix + bytes.fromhex(whole[1].decode())
@@ -220,7 +231,8 @@ class QueryPages(AtomicRangePages):
         """The value of an item, and its entries; none if the query leaves it out."""
         try:
             if content:
-                value, self._has_decoded = calls.decode(entries.items, content), True
+                value = calls.decode(entries.items, content)
+                self._has_decoded = True
                 return value, entries.entries_of(item, content)
         except UsageError as error:
             if isinstance(error, SerializationError):

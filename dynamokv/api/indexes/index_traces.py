@@ -18,7 +18,8 @@ from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of, prefix_range
 
 def declared_index(session: Access, items: Scope) -> Call[bytes | None]:
     """``sort_key(bucket, index)`` of the first such index that a listing of the entries meets."""
-    catalog, scope = (yield from load(items)), place_of_entries(items, "")[0]
+    catalog = yield from load(items)
+    scope = place_of_entries(items, "")[0]
     stored = {place_of_entries(items, it.name)[1].encode() for it in catalog.indexes}
     pages = Pages(scope, catalog_key(items), of_items=True)
     while not pages.over:

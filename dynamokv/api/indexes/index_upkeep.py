@@ -102,7 +102,9 @@ class KnownCatalog:
     """
 
     def __init__(self, catalog: IndexCatalog, scope: Scope, version: int = 0) -> None:
-        self.catalog, self.due, self.version = catalog, inf, version
+        self.catalog = catalog
+        self.due = inf
+        self.version = version
         self.by_fields = {
             it.name: IndexEntries(index, scope)
             for it in catalog.indexes
@@ -126,7 +128,8 @@ class IndexUpkeep:
     _loaded = IndexCatalog()
 
     def __init__(self, scope: Scope) -> None:
-        self._scope, self._prefix = scope, scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES]
+        self._scope = scope
+        self._prefix = scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES]
         self.recall()
 
     def recall(self) -> None:
@@ -151,7 +154,8 @@ class IndexUpkeep:
             catalog = catalog_in(scope, space[catalog_name(scope)].content)
             self.recall()
             self.note(catalog)
-        changes, version = {item: after}, self.known.version
+        changes = {item: after}
+        version = self.known.version
         if kept := self._kept():
             if after.content.startswith(_UNFIT) and after.version != space[item].version:
                 raise _unfit(item, after.content)
@@ -160,12 +164,15 @@ class IndexUpkeep:
                     warn_if_mistyped(entries.index, self._scope)
                 changes |= entries.changes(space, item, after, is_complete=is_complete)
         space.writes |= changes
-        versions, bucket = space.catalog_versions, self._prefix[1:]
+        versions = space.catalog_versions
+        bucket = self._prefix[1:]
         versions[bucket] = min(version, versions.get(bucket, version))
 
     def _kept(self) -> list[tuple[IndexEntries, bool]]:
         """The indexes to keep, and whether each is complete. Raises for a missing function."""
-        known, scope, kept = self.known, self._scope, []
+        known = self.known
+        scope = self._scope
+        kept = []
         declared = {**scope.indexes.entries} if scope.indexes else {}
         for stored in known.catalog.indexes:
             own = declared.pop(stored.name, None)
@@ -246,9 +253,11 @@ _UNFIT: Final = (*HEAD_KINDS, evictable.VALUE)
 
 def _unfit(item: bytes, content: bytes) -> errors.UsageError:
     """The ring would evict the item without its entries, or no index could read it."""
-    kind, cure = "may be evicted", "open the bucket without evict=True"
+    kind = "may be evicted"
+    cure = "open the bucket without evict=True"
     if content.startswith(HEAD_KINDS):
-        kind, cure = "is stored in parts", "keep values over 1 MiB in another bucket"
+        kind = "is stored in parts"
+        cure = "keep values over 1 MiB in another bucket"
     return errors.UsageError(
         f"a bucket with indexes takes no value that {kind}, so {describe_key(item)} was not "
         f"written: {cure}, or drop its indexes"

@@ -51,13 +51,20 @@ class IndexedWrite:
     ) -> None:
         if not scope.prefix:  # its keys are storage names
             scope = scope._replace(prefix=name[: name[0] - TO_PREFIX_BYTES])
-        self._scope, self._pending, self._timeout, self.until = scope, pending, timeout, until
-        self._now, self._has_turn, self.has_run = scope.clock.monotonic, False, False
+        self._scope = scope
+        self._pending = pending
+        self._timeout = timeout
+        self.until = until
+        self._now = scope.clock.monotonic
+        self._has_turn = False
+        self.has_run = False
         self._upkeep = IndexUpkeep(scope)
 
     def run(self, request: AtomicRequest, was_refused: bool) -> Call[AtomicDone | None]:
         """The answer; None if the request has to be sent as a plain one."""
-        upkeep, self._pending.is_indexed, self.has_run = self._upkeep, True, True
+        upkeep = self._upkeep
+        self._pending.is_indexed = True
+        self.has_run = True
         if not self._has_turn:
             yield from self._wait_for_turn(request.names[0])
         if was_refused:
@@ -82,7 +89,8 @@ class IndexedWrite:
         return None
 
     def _wait_for_turn(self, name: bytes) -> Call[None]:
-        scope, self._has_turn = self._scope, True
+        scope = self._scope
+        self._has_turn = True
         if len(scope.pending.latest) > limits.TRANSACTIONS_AT_ONCE:
             yield IN_GROUPS
             if self._timeout is None:
@@ -101,7 +109,8 @@ class IndexedWrite:
             self._upkeep.recall()
 
     def _commit(self, request: AtomicRequest) -> Call[AtomicDone]:
-        scope, item = self._scope, request.names[0]
+        scope = self._scope
+        item = request.names[0]
         has_id = request.action != Action.TOUCH and date_of(request.token) is None
         if has_id and scope.indexes:
             yield from require_stored_indexes(scope.catalogs.session(), scope)
@@ -121,7 +130,8 @@ class IndexedWrite:
                 if item in space.writes:  # a refusal commits too, to check its reads
                     space.decisive = item, request.token
                 return outcome
-            space.reads, space.writes = {}, {}
+            space.reads = {}
+            space.writes = {}
             return (first, space), None
 
         # A catalog is known only after a fence has refused a write, which needs that level.
@@ -139,7 +149,8 @@ class IndexedWrite:
 
     def _first_answer(self, request: AtomicRequest) -> Call[AtomicDone | None]:
         """What an earlier write with the same ``request`` id was told, if there was one."""
-        keys, item = HeldKeys(ask, self._scope, self.until), request.names[0]
+        keys = HeldKeys(ask, self._scope, self.until)
+        item = request.names[0]
         options = b"", Release.UNDO.value, 0, False, request.token
         try:
             found = yield from keys.send(item, Action.RELEASE, *options)

@@ -48,8 +48,10 @@ class QueryHints:
     def __init__(
         self, bucket: Scope, index: str, partition_key: str, bounds: dict[str, str]
     ) -> None:
-        self._bucket, self._index = bucket, index
-        self._partition_key, self._bounds = partition_key, bounds
+        self._bucket = bucket
+        self._index = index
+        self._partition_key = partition_key
+        self._bounds = bounds
         types = [(name, *_types(bound)) for name, bound in bounds.items()]
         self._shape = (index, *_types(partition_key), *types)
 
@@ -112,7 +114,8 @@ class QueryHints:
 
 def _cure(argument: str, bound: str, order: str) -> str:
     """What to do if a bound does not fit the sort key of an entry; otherwise empty."""
-    given, found = _types(bound), _types(order)
+    given = _types(bound)
+    found = _types(order)
     if not found:
         return "leave the bound out, or give the index a sort key"
     if _is_encoded_twice(bound) and not _is_encoded_twice(order):

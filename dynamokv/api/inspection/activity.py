@@ -34,8 +34,10 @@ class RingActivity:
 
     def __init__(self, store: BaseStore, limit: int) -> None:
         state = store._session.running().state
-        self._inquiry, self._now = Inquiry(state), state.clock.monotonic
-        self._id, self._limit = os.urandom(8), limit
+        self._inquiry = Inquiry(state)
+        self._now = state.clock.monotonic
+        self._id = os.urandom(8)
+        self._limit = limit
         self._counts = defaultdict[str, KeyCounts](KeyCounts)
         self._widths = WidthSearch(self._inquiry, state, limit)
         self._since = 0.0
@@ -56,10 +58,14 @@ class RingActivity:
             yield from self._spend(ROUND_SECONDS)
             yield from self._poll()
         yield from self._spend(left)
-        since, self._since = self._since, (yield from self._collect())
-        counts, self._counts = self._counts, defaultdict(KeyCounts)
-        unanswered, self._unanswered = self._unanswered, {}
-        known, self._described = self._described, {}
+        since = self._since
+        self._since = yield from self._collect()
+        counts = self._counts
+        self._counts = defaultdict(KeyCounts)
+        unanswered = self._unanswered
+        self._unanswered = {}
+        known = self._described
+        self._described = {}
         for call, blame in self._slow.items():
             self._described[call] = known.get(call) or (yield from self._describe(call, *blame))
         return self._rates(counts, self._since - since) | {
@@ -93,7 +99,9 @@ class RingActivity:
         self._slow = {call: self._slow[call] for call in latest}
 
     def _rates(self, counts: dict[str, KeyCounts], seconds: float) -> dict[str, Any]:
-        local, asked, writes = counts["local"], counts["reads"], counts["writes"]
+        local = counts["local"]
+        asked = counts["reads"]
+        writes = counts["writes"]
         reads = local.total + asked.total
 
         def row(name: bytes, count: int, total: int) -> dict[str, Any]:
@@ -126,7 +134,8 @@ class RingActivity:
         self, call: SlowCall, cause: str, members: list[bytes]
     ) -> Call[tuple[str, list[bytes]]]:
         """The cause at the end of a chain of members that have waited for each other."""
-        inquiry, asked = self._inquiry, set[bytes]()
+        inquiry = self._inquiry
+        asked = set[bytes]()
         span_ms = call.since_ms, call.since_ms + call.duration_ms
         while cause in ("peer", "ring") and not asked.issuperset(members):
             if cause == "peer":

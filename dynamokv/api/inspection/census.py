@@ -57,9 +57,11 @@ class _BucketTally:
     def __init__(self, limit: int) -> None:
         self._limit = limit
         self._widest = WidestKeys(limit)
-        self._rows, self._bytes = Counter[int](), Counter[int]()
+        self._rows = Counter[int]()
+        self._bytes = Counter[int]()
         self._largest: list[tuple[int, bytes]] = []
-        self._prefix_keys, self._prefix_bytes = Counter[bytes](), Counter[bytes]()
+        self._prefix_keys = Counter[bytes]()
+        self._prefix_bytes = Counter[bytes]()
 
     def add(self, name: bytes, size: int, kind: int) -> None:
         self._rows[kind] += 1
@@ -116,7 +118,8 @@ class _BucketTally:
 
     def _heavy_prefixes(self, total: int) -> list[bytes]:
         least = total * PREFIX_SHARE_MIN
-        sizes, own = self._prefix_bytes, Counter[bytes]()
+        sizes = self._prefix_bytes
+        own = Counter[bytes]()
         heavy = [it for it in sizes if sizes[it] >= least and self._prefix_keys[it] > 1]
         for prefix in sorted(heavy, key=len, reverse=True):
             rest = sizes[prefix] - sum(size for it, size in own.items() if it.startswith(prefix))
@@ -132,7 +135,8 @@ def census(
     """The buckets, largest first. The sample ends with the partition in which it reaches
     ``sample_rows``. ``on_progress`` gets the share that is done, and the rows so far."""
     state = store._session.running().state
-    inquiry, partitions = Inquiry(state, patience=RATE_LIMIT_SECONDS), len(state.ring.owners)
+    inquiry = Inquiry(state, patience=RATE_LIMIT_SECONDS)
+    partitions = len(state.ring.owners)
     tallies = defaultdict[tuple[bytes, bool, KeyKind], _BucketTally](lambda: _BucketTally(limit))
     # Any question finds the absent members, with one wait for all of them.
     answers = yield from inquiry.ask_all(InspectTopic.KEY, row_keys.name_of(b"", b"-"))
@@ -149,10 +153,13 @@ def census(
         if (found := (yield from _rows_of(inquiry, topic, partition, owners, state.clock))) is None:
             continue
         for name, size, holds in found:
-            bucket, kind = row_keys.split_name(name)[0], kind_of(name)
+            bucket = row_keys.split_name(name)[0]
+            kind = kind_of(name)
             tallies[bucket, row_keys.is_atomic_name(name), kind].add(name, size, holds)
             items += kind is KeyKind.ITEM
-        rows, read, read_for_items = rows + len(found), read + is_sampled, read_for_items + 1
+        rows = rows + len(found)
+        read = read + is_sampled
+        read_for_items = read_for_items + 1
         of_sample = 0 if inquiry.has_key_kinds else rows / sample_rows
         on_progress(min(1, max((partition + 1) / partitions, of_sample)), rows)
     if not read:

@@ -18,7 +18,8 @@ from dynamokv.wire.messages.inspection import InspectTopic
 
 def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[str, Any]]:
     """The result of ``explain`` on a handle or a bucket."""
-    scope, name = store._scope, store._scope.name(key)
+    scope = store._scope
+    name = store._scope.name(key)
     budget_ms = min(scope.budget_ms, ANSWER_MS) if timeout is None else scope.budget_of(timeout)
     inquiry = Inquiry(store._session.running().state, budget_ms, patience=budget_ms / 1000)
     answers = yield from inquiry.ask_all(InspectTopic.KEY, name)
@@ -64,7 +65,8 @@ def _read_here(
     store: BaseStore, name: bytes, owners: list[bytes], answers: dict[bytes, Any]
 ) -> dict[str, Any]:
     """Whether a ``get`` of this store would send no message to another host, and why."""
-    scope, process = store._scope, store._session.running()
+    scope = store._scope
+    process = store._session.running()
     level = Consistency.QUORUM if is_atomic_name(name) else scope.level
     is_regional = level in process.state.ring.regional
     if max_stale := getattr(store, "_max_stale", None):

@@ -31,14 +31,18 @@ class WidestKeys:
     def __init__(self, limit: int) -> None:
         self._limit = limit
         self._widest: list[tuple[int, int, bytes]] = []
-        self._items, self._bytes, self._current = 0, 0, b""
+        self._items = 0
+        self._bytes = 0
+        self._current = b""
 
     def add(self, name: bytes, size: int) -> None:
         """Count the item of this storage name."""
         if (partition_key := hashed_part(name)) != self._current:
             push = heapq.heappush if len(self._widest) < self._limit else heapq.heappushpop
             push(self._widest, (self._items, self._bytes, self._current))
-            self._items, self._bytes, self._current = 0, 0, partition_key
+            self._items = 0
+            self._bytes = 0
+            self._current = partition_key
         self._items += 1
         self._bytes += size
 
@@ -67,7 +71,9 @@ class WidthSearch:
 
     def __init__(self, inquiry: Inquiry, state: ProcessState, limit: int) -> None:
         self.widest = WidestKeys(limit)
-        self._inquiry, self._clock, self._partitions = inquiry, state.clock, len(state.ring.owners)
+        self._inquiry = inquiry
+        self._clock = state.clock
+        self._partitions = len(state.ring.owners)
         # By partition: the rows that each of its owners has.
         self._copies = defaultdict[int, Counter[bytes]](Counter)
         self._left: list[int] = []
@@ -102,10 +108,8 @@ class WidthSearch:
         if not self._position and rows[0] <= self.widest.to_exceed():
             self._left.clear()
             return
-        position, topic = (
-            self._position or partition_range(self._left[-1])[0],
-            InspectTopic.ITEM_SIZES,
-        )
+        position = self._position or partition_range(self._left[-1])[0]
+        topic = InspectTopic.ITEM_SIZES
         page = yield from page_of_sizes(self._inquiry, topic, position, owners, self._clock)
         self._has_gaps |= page is None
         items, self._position = page or ([], b"")

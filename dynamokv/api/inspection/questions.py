@@ -39,8 +39,10 @@ class Inquiry:
         self.addresses: dict[bytes, str] = {it.node_id: it.address for it in members}
         self.failures: dict[bytes, m.Failed] = {}
         self.has_key_kinds = False
-        self._epoch, self._budget_ms = state.ring.epoch, budget_ms
-        self._patience, self._now = patience, state.clock.monotonic
+        self._epoch = state.ring.epoch
+        self._budget_ms = budget_ms
+        self._patience = patience
+        self._now = state.clock.monotonic
 
     def ask(
         self,
@@ -65,7 +67,8 @@ class Inquiry:
         return documents
 
     def _replies(self, requests: list[Inspect]) -> Call[dict[Inspect, Any]]:
-        replies, deadline = dict[Inspect, Any](), self._now() + self._patience
+        replies = dict[Inspect, Any]()
+        deadline = self._now() + self._patience
         while requests:
             replies.update(zip(requests, (yield requests), strict=True))
             if requests := [it for it in requests if _is_rate_limited(replies[it])]:
@@ -77,7 +80,8 @@ class Inquiry:
 
     def ask_all(self, topic: InspectTopic, subject: bytes) -> Call[dict[bytes, Any]]:
         """``ask`` every member, also those that an idle process has not heard of."""
-        documents, asked = dict[bytes, Any](), set[bytes]()
+        documents = dict[bytes, Any]()
+        asked = set[bytes]()
         while others := [it for it in self.addresses if it not in asked]:
             asked.update(others)
             documents |= yield from self.ask(others, topic, subject)
@@ -116,7 +120,8 @@ def fields_in_bucket(name: bytes) -> dict[str, Any]:
     The name of an index's entry contains the indexed value, and no inspection shows values. So only
     the first two parts of its partition key are left: the bucket and the name of the index.
     """
-    kind, key = kind_of(name), {"key": shown(own_key(name))}
+    kind = kind_of(name)
+    key = {"key": shown(own_key(name))}
     if kind is KeyKind.ITEM and is_atomic_name(name) and split_name(name)[0] == INDEX_BUCKET:
         return {"partition_key": shown(index_stem(name)), "key": "", "index_entry": True}
     if kind is KeyKind.ITEM:

@@ -41,8 +41,10 @@ class AbandonedParts:
         seconds: float,
         are_used: Callable[[], Call[bool]] | None,
     ) -> None:
-        self._scheduler, self._scope = scheduler, scope
-        self._names, self._are_used = names, are_used
+        self._scheduler = scheduler
+        self._scope = scope
+        self._names = names
+        self._are_used = are_used
         self._until = scope.clock.monotonic() + seconds
         self._task = Task(scheduler, self._roll_back())
 

@@ -264,7 +264,8 @@ class LargeBucket(AtomicBucket[Any]):
         timeout: Duration | None,
     ) -> Call[m.AtomicDone]:
         """Write a value of any size, if the key has this version."""
-        scope, ttl_ms = self._scope, self._ttl_ms(ttl)
+        scope = self._scope
+        ttl_ms = self._ttl_ms(ttl)
         ask = partial(calls.ask, scope, key, timeout, Action.WRITE, request=request)
         commit = partial(ask, expected=version, ttl_ms=ttl_ms)
         try:

@@ -179,7 +179,9 @@ class LargeEntries:
 
     def expire(self, key: Key, ttl_ms: int, timeout: Duration | None) -> Call[bool]:
         """Set the expiry of an entry of any size. Returns whether it exists."""
-        scope, version, extended = self._scope, 0, None
+        scope = self._scope
+        version = 0
+        extended = None
         for _ in range(EXPIRE_ATTEMPTS_MAX):
             # The ring touches a head only if it has this version, and any other value at once.
             done = yield from ask(scope, key, timeout, Action.TOUCH, b"", version, ttl_ms)
@@ -187,7 +189,8 @@ class LargeEntries:
                 return done.applied
             if done.applied:
                 break
-            version, seconds = done.version, _lifetime(head, ttl_ms / 1000)
+            version = done.version
+            seconds = _lifetime(head, ttl_ms / 1000)
             if (seconds or inf) > (self._left(head, done.expires_ms) or inf):
                 yield from self._label(key, head, seconds)
                 yield from self._touch(part_names(head.token, head.parts), seconds)

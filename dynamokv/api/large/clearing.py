@@ -49,7 +49,9 @@ def clear_cache(
     session: Access, scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()
 ) -> Call[None]:
     """Delete the keys with this prefix. ``lengths``: only those whose rest has such a length."""
-    pages, keys, may_mark = Pages(scope, prefix, with_hidden=True), list[Key](), True
+    pages = Pages(scope, prefix, with_hidden=True)
+    keys = list[Key]()
+    may_mark = True
     large = LargeEntries(session, scope)
     while not pages.over:
         listed = yield from pages.keys(session)

@@ -48,7 +48,8 @@ def _ask(store: Any) -> bool | None:
     """None if it is unknown. Each answer to a client may be of another member, so they add up."""
     if not hasattr(store, "status"):  # a bucket
         return None
-    now, levels = store._scope.clock.monotonic, dict[str, int]()
+    now = store._scope.clock.monotonic
+    levels = dict[str, int]()
     deadline = now() + PATIENCE_SECONDS
     while True:
         members = store.status()["members"]

@@ -60,7 +60,8 @@ class PagedIterator(Generator[T, None, None]):
     def _turn_page(self) -> bool:
         for page in self.pages:
             if page:
-                self._left, self._has_results = page[::-1], True
+                self._left = page[::-1]
+                self._has_results = True
                 return True
         return False
 

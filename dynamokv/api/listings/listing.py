@@ -96,7 +96,8 @@ class Pages:
         self.start = b""
         self.partitions = self.rows = self.shown = 0
         self._scope = scope
-        self._is_shown, self._with_hidden = partial(is_shown, scope), with_hidden
+        self._is_shown = partial(is_shown, scope)
+        self._with_hidden = with_hidden
         self._text = isinstance(prefix, str)
         everything = isinstance(prefix, (str, bytes)) and not prefix
         self._prefix = scope.prefix if everything else scope.name(prefix)
@@ -130,11 +131,13 @@ class Pages:
             # One search spares the usual page, which has only ordinary keys, a check of each.
             if self._kind and (self._kind is ITEM or key_kinds.SEPARATOR in b"".join(page.keys)):
                 page = self._of_own_kind(page)
-        keys, first = page.keys, row_keys.ROW_PREFIX_BYTES + skipped
+        keys = page.keys
+        first = row_keys.ROW_PREFIX_BYTES + skipped
         if not records.are_lasting(page.records):
             self._taken = page
             keys = yield from self._existing(page)
-        self._taken, self.over = None, self._ahead.over
+        self._taken = None
+        self.over = self._ahead.over
         self.shown += len(keys)
         if self._with_hidden and len(keys) < len(page.keys):
             keys = list(compress(page.keys, map(records.has_value, page.records)))
@@ -163,7 +166,8 @@ class Pages:
         wanted = [self._is_wanted(key[row_keys.ROW_PREFIX_BYTES :]) for key in page.keys]
         if wanted and not wanted[-1]:
             self.skip_neighbours(page.keys[-1][row_keys.ROW_PREFIX_BYTES :])
-        keys, found = [*compress(page.keys, wanted)], [*compress(page.records, wanted)]
+        keys = [*compress(page.keys, wanted)]
+        found = [*compress(page.records, wanted)]
         return m.Scanned(page.id, page.following, keys, found)
 
     def _is_wanted(self, name: bytes) -> bool:
@@ -215,8 +219,10 @@ class PartitionKeys:
     def __init__(self, scope: Scope, prefix: Key) -> None:
         if scope.kind is ITEM:
             raise UsageError("an ordered bucket has one partition key: list those of its parent")
-        self.over, self._last = False, b""
-        self._pages, self._text = Pages(scope, prefix, of_items=True), isinstance(prefix, str)
+        self.over = False
+        self._last = b""
+        self._pages = Pages(scope, prefix, of_items=True)
+        self._text = isinstance(prefix, str)
 
     def keys(self, session: Access) -> Call[list[Key]]:
         names = yield from self._pages.names(session)
@@ -251,9 +257,11 @@ def not_a_pattern(prefix: str, quoted: Callable[[str], str] = repr) -> str:
 
 def _depth_in_library() -> int:
     """The ``stacklevel`` at which a warning of the caller names a line of the application."""
-    depth, frame = 1, sys._getframe(1)
+    depth = 1
+    frame = sys._getframe(1)
     while frame.f_back and frame.f_globals.get("__name__", "").startswith("dynamokv."):
-        depth, frame = depth + 1, frame.f_back
+        depth = depth + 1
+        frame = frame.f_back
     return depth
 
 
@@ -303,7 +311,8 @@ def estimated_count(session: Access, scope: Scope) -> Call[int]:
 def _extrapolated_count(session: Access, scope: Scope) -> Call[int]:
     """The number of keys, estimated from those in the first partitions. Hashing spreads the keys
     evenly over all partitions, so every part of them is a fair sample."""
-    pages, count = Pages(scope), 0
+    pages = Pages(scope)
+    count = 0
     while not pages.over:
         count += len((yield from pages.names(session)))
         whole = row_keys.partition_of(pages.start)
@@ -326,7 +335,9 @@ def warn_of_other_partition_keys(session: Access, scope: Scope, prefix: Key) -> 
     too. It comes before the first delete, so a filter that makes it an error saves the data."""
     if not prefix:
         return
-    listed, is_whole, others = PartitionKeys(scope, prefix), False, list[Key]()
+    listed = PartitionKeys(scope, prefix)
+    is_whole = False
+    others = list[Key]()
     while not (listed.over or (is_whole and others)):
         keys = yield from listed.keys(session)
         is_whole = is_whole or prefix in keys

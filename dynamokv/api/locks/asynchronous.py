@@ -76,7 +76,8 @@ class AsyncHolder(Holder):
         if timeout == 0:
             await self._store._open()
             return timeout
-        began, name = real_time.monotonic(), self._terms.name
+        began = real_time.monotonic()
+        name = self._terms.name
         try:
             async with real_time.timeout(None if timeout is None else max(timeout, REPLY_SECONDS)):
                 while not self._session.opened:
@@ -171,7 +172,8 @@ class AsyncElection(AsyncHolder):
         return self
 
     async def __aexit__(self, *exception: object) -> None:
-        connecting, self._connecting = self._connecting, None
+        connecting = self._connecting
+        self._connecting = None
         if connecting is not None:
             connecting.cancel()
         await self._release(self._current())

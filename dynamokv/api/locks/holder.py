@@ -117,7 +117,9 @@ class Holder(Handle, abc.ABC):
 
     def _new_lease(self, timeout: float | None) -> Lease:
         """The lease for a call of ``acquire``."""
-        caller, current, lease = self._caller(), self._current(), self._new(Lease)
+        caller = self._caller()
+        current = self._current()
+        lease = self._new(Lease)
         handled = self._handlers.get(caller)
         lease.owner = caller if handled is None else handled.owner
         if current is not None and current.owner is lease.owner:
@@ -153,7 +155,8 @@ class Holder(Handle, abc.ABC):
 
     def _to_release(self, *, must_be_held: bool) -> Lease | None:
         """The lease that a call of ``release`` ends; None if there is nothing to do."""
-        caller, lease = self._caller(), self._current()
+        caller = self._caller()
+        lease = self._current()
         handled = self._handlers.get(caller)
         if handled is not None:
             lease = handled if handled.wanted else None

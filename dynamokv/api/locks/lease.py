@@ -275,7 +275,10 @@ class Lease:
             self._attempt_failed(error)
             return False
         if version and self._active and self._now() < write.sent + self._ttl * (1 - MARGIN):
-            self.token, self._lost, self._error, self._waiters.error = version, False, None, None
+            self.token = version
+            self._lost = False
+            self._error = None
+            self._waiters.error = None
             self._confirm(write, version)
             self._answer(True)
             return True
@@ -324,14 +327,18 @@ class Lease:
                     self._uncertain = write
                 pauses = pauses or self._backoff(*(self._ttl * part for part in RENEWAL_BACKOFF))
                 continue
-            self._version, self._uncertain, self._error, pauses = version, None, None, None
+            self._version = version
+            self._uncertain = None
+            self._error = None
+            pauses = None
             if not version:
                 self._lose("it has expired in the ring, or was overwritten")
             elif self.held:
                 self._confirm(write, version)
 
     def _confirm(self, write: _Write, version: int) -> None:
-        self._confirmed, self._version = write, version
+        self._confirmed = write
+        self._version = version
         self._set_timer(self._end - self._now(), self._expire)
 
     def _expire(self) -> None:
@@ -344,7 +351,8 @@ class Lease:
 
     def _lose(self, reason: str) -> None:
         if self._confirmed is not None:
-            self._lost, self._confirmed = True, None
+            self._lost = True
+            self._confirmed = None
             self._on_lost(self)
             log.warning("the lock %r is lost: %s", self._name, reason)
             self._task.wake()
@@ -387,7 +395,8 @@ class Lease:
             settle(self._releasing.pop(), None)
 
     def _answer(self, result: DynamoKVError | bool) -> None:
-        future, self._acquiring = self._acquiring, None
+        future = self._acquiring
+        self._acquiring = None
         if future is not None:
             settle(future, result)
 
@@ -417,7 +426,8 @@ class Lease:
     def _persist(self, call: Callable[[], Call[T]], leaves: bool = False) -> Call[T | None]:
         """Repeat a call until it succeeds. After ``ttl`` the lease expires without it. With
         ``leaves``, the callers of ``release`` do not wait beyond the first failure."""
-        until, pauses = self._now() + self._ttl, self._backoff(*BACKOFF_SECONDS)
+        until = self._now() + self._ttl
+        pauses = self._backoff(*BACKOFF_SECONDS)
         while True:
             try:
                 return (yield from call())
@@ -483,7 +493,8 @@ class Candidacy(Lease):
             while self._active and self._in_on_lost:
                 yield math.inf
             self._in_background(self._give_back(self._version, self._uncertain))
-            self._version, self._uncertain = 0, None
+            self._version = 0
+            self._uncertain = None
             self._join_waiters()
 
     def _attempt_failed(self, error: DynamoKVError | None) -> None:

@@ -129,13 +129,15 @@ class Waiters:
     def attempt_begins(self) -> None:
         """A waiter asks the ring. A release from now on is a reason for another attempt."""
         now = self._clock.monotonic()
-        self.asked, self._free_at = min(self.asked, now), inf
+        self.asked = min(self.asked, now)
+        self._free_at = inf
         if self._expires_at <= now:
             self._expires_at = inf
 
     def attempt_ended(self, pause: Callable[[], float]) -> None:
         """An attempt was answered, or has failed. ``pause`` gives the time until the next poll."""
-        now, self.asked = self._clock.monotonic(), inf
+        now = self._clock.monotonic()
+        self.asked = inf
         if self._next_poll <= now:
             self._next_poll = now + pause()
 
@@ -151,7 +153,9 @@ class Waiters:
             return
         self._released_version = version
         self._free_at = now = self._clock.monotonic()
-        self._held_until, self._expires_at, self._busy_until = -inf, inf, now + BUSY_SECONDS
+        self._held_until = -inf
+        self._expires_at = inf
+        self._busy_until = now + BUSY_SECONDS
         if now >= self._next_lottery and (pause := pause_after(version, self._scheduler.rng)):
             self._next_lottery = now + LOTTERY_INTERVAL_SECONDS
             self._free_at += pause
@@ -164,7 +168,8 @@ class Waiters:
             self._held_until = -inf
             self.on_release(0 if register is None else register.version)
         elif register.version > self._released_version:
-            now, ttl = self._clock.monotonic(), ttl_ms_of(register) / 1000
+            now = self._clock.monotonic()
+            ttl = ttl_ms_of(register) / 1000
             left = min(ttl, (register.expires_ms - self._clock.wall_ms()) / 1000)
             self._free_at, self._held_until = inf, now + min(left, ttl * OVERDUE)
             self._expires_at = now + left + EXPIRY_SLACK_SECONDS if left > 0 else inf

@@ -89,7 +89,8 @@ class LocalCopies:
         self._batch: dict[Copy, float] | None = None
         # The next copies to evict, the least recently used last: when each was used, and its name.
         self._victims: list[tuple[float, bytes]] = []
-        self._evictions, self._evictions_until = 0, -inf
+        self._evictions = 0
+        self._evictions_until = -inf
         self._logged: set[type[DynamoKVError]] = set()
 
     @classmethod
@@ -183,7 +184,8 @@ class LocalCopies:
         level = _COPY_LEVELS.get(scope.level, Consistency.QUORUM)
         request = calls.get_request(scope, key, level, timeout)
         self.misses += 1
-        copy, hold = self._copy_of(request.names[0]), inf
+        copy = self._copy_of(request.names[0])
+        hold = inf
         earlier = copy.doubts.copy() if copy else {}
         try:
             reply = yield request
@@ -218,7 +220,8 @@ class LocalCopies:
 
     def _copy_of(self, name: bytes) -> Copy | None:
         """The copy of a key, which is added if that is allowed."""
-        copy, now = self._copies.get(name), self._now()
+        copy = self._copies.get(name)
+        now = self._now()
         has_room = len(self._copies) < self._count_max + WAITING_MAX
         if copy is None and has_room and now >= self._adds_from:
             self._registry[self._reference] = None
@@ -227,7 +230,9 @@ class LocalCopies:
 
     def _compare_clocks(self) -> None:
         """Measure again, because the thread may only have been interrupted between two readings."""
-        before, wall, after = self._now(), self._wall(), self._now()
+        before = self._now()
+        wall = self._wall()
+        after = self._now()
         offset = self._clock_offset
         if not wall - after - CLOCK_STEP_SECONDS < offset < wall - before + CLOCK_STEP_SECONDS:
             # An answer that has waited in a socket seems newer by up to its hold time.
@@ -248,7 +253,8 @@ class LocalCopies:
             self._batch[copy] = min(hold, self._batch.get(copy, inf))
 
     def _begin_batch(self) -> None:
-        batch, self._batch = self._batch, None
+        batch = self._batch
+        self._batch = None
         if batch:
             self._batch = {}
             self._scheduler.call_later(BATCH_SECONDS, self._begin_batch)
@@ -302,14 +308,16 @@ class LocalCopies:
     def _count_eviction(self) -> None:
         now = self._now()
         if now >= self._evictions_until:
-            self._evictions, self._evictions_until = 0, now + 1.0
+            self._evictions = 0
+            self._evictions_until = now + 1.0
         self._evictions += 1
         if self._evictions >= EVICTIONS_PER_SECOND:
             self._adds_from = max(self._adds_from, self._evictions_until)
 
     def _remove(self, copy: Copy) -> None:
         """End a copy and its watch. The state goes first, for callers that have found the copy."""
-        state, copy.state = copy.state, None
+        state = copy.state
+        copy.state = None
         self.size_bytes -= len(state.record) if state else 0
         if self._copies.get(copy.name) is copy:
             del self._copies[copy.name]

@@ -73,7 +73,8 @@ def get(
 
 def noting_reads(session: Access, scope: Scope, call: Call[T]) -> Call[T]:
     """Run a call, and tell the copies of each record that it reads."""
-    copies, reply = copies_of(session, scope), None
+    copies = copies_of(session, scope)
+    reply = None
     with closing(call):
         while True:
             try:

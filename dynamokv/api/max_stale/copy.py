@@ -64,7 +64,8 @@ class CopyState:
             return _ABSENT
         if not versions[0].alive(scope.clock.wall_ms()):
             return _ABSENT
-        value, self._expires_ms = decode_value(versions[0].value, CBOR), versions[0].expires_ms
+        value = decode_value(versions[0].value, CBOR)
+        self._expires_ms = versions[0].expires_ms
         self._copier = _copier_of(value)
         self._value = value  # last, because other threads read it first
         return value

@@ -14,7 +14,8 @@ def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> 
     """A member's metrics, with the latencies, local copies and watches of this handle, and the
     lookups of this process's caches. Any thread may call."""
     parts = session.parts()
-    copies, keys = parts.get(Copies), ()
+    copies = parts.get(Copies)
+    keys = ()
     if parts:  # otherwise this module need not be loaded
         from dynamokv.api.plumbing.feeds.keys import WatchedKeys
 

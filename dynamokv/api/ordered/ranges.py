@@ -64,9 +64,12 @@ class RangePages:
                 f"limit must be an int of 0 or more, or None for all, not {repr_of(limit)}"
             )
         if consistency is not None or timeout is not None:
-            level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
+            level = scope.level_of(consistency)
+            budget_ms = scope.budget_of(timeout)
             scope = scope._replace(level=level, budget_ms=budget_ms)
-        self._scope, self._reverse, self._is_text = scope, reverse, isinstance(prefix, str)
+        self._scope = scope
+        self._reverse = reverse
+        self._is_text = isinstance(prefix, str)
         self._left = sys.maxsize if limit is None else int(limit)
         self._page_items = FIRST_PAGE_ITEMS if limit is None else int(limit)
         self._bounds: dict[str, bytes] = {}
@@ -116,7 +119,8 @@ class RangePages:
     def clear(self, session: Access) -> Call[int]:
         """Delete all items, and return their number. A second pass deletes what only this process
         does not see, because of its clock or its resolver."""
-        count, hidden = 0, copy(self)
+        count = 0
+        hidden = copy(self)
         while not self.over:
             count += yield from self._delete(session, (yield from self.keys(session)))
         while not hidden.over:
@@ -166,7 +170,8 @@ class RangePages:
 
     def _take_items(self, keys: list[Key], found: BatchResult[Any]) -> list[tuple[Key, Any]]:
         # A page may have more keys than the caller wants, and their errors are not its concern.
-        errors, keys = found.errors, self._take([it for it in keys if found.get(it) is not GONE])
+        errors = found.errors
+        keys = self._take([it for it in keys if found.get(it) is not GONE])
         raise_for_page(self._scope.prefix, keys, errors)
         return [(key, found[key]) for key in keys]
 

@@ -38,7 +38,8 @@ class FenceRefusal(errors.UsageError):
     """A hold was refused, because its transaction does not keep the stored indexes of a bucket.
     That transaction has changed nothing. ``name`` is the storage name of the key."""
 
-    name, cause = b"", m.Cause.INDEXED
+    name = b""
+    cause = m.Cause.INDEXED
 
 
 def ask(
@@ -58,14 +59,14 @@ def ask(
 ) -> Call[m.AtomicDone]:
     """One request. It is sent again if the key has got other owners meanwhile. No copy answers a
     read that is made ``again``. If it ``waits``, it outlasts a transaction that holds the key."""
-    names, now, budget_ms = (
-        [name := scope.name(key)],
-        scope.clock.monotonic,
-        scope.budget_of(timeout),
-    )
+    names = [name := scope.name(key)]
+    now = scope.clock.monotonic
+    budget_ms = scope.budget_of(timeout)
     until = now() + budget_ms / 1000
     token = token or (NO_TOKEN if action in _HARMLESS else _token_of(scope, request))
-    pending, indexed, was_refused = None, None, False
+    pending = None
+    indexed = None
+    was_refused = False
     try:
         if action in _CHANGES and scope.intercept is None:
             latest, pending = scope.pending.latest, PendingWrite()
@@ -83,7 +84,8 @@ def ask(
                 done: m.AtomicDone | None = yield from indexed.run(message, was_refused)
                 if done is not None:
                     return done
-                until, was_refused = indexed.until, False
+                until = indexed.until
+                was_refused = False
                 message = message._replace(budget_ms=max(1, round((until - now()) * 1000)))
             reply = yield message
             if type(reply) is m.AtomicDone:
@@ -99,12 +101,14 @@ def ask(
                 reply = yield from _outlast(scope, message, reply, until)
                 if type(reply) is m.AtomicDone:
                     return reply
-            budget_ms, again = round((until - now()) * 1000), again or reply.code == _REPEAT
+            budget_ms = round((until - now()) * 1000)
+            again = again or reply.code == _REPEAT
             if reply.code not in (m.FailedCode.REGROUP, _REPEAT) or budget_ms <= 0:
                 raise _error_of(reply, action, again)
     finally:
         if pending is not None:
-            pending.earlier, pending.is_over = None, True
+            pending.earlier = None
+            pending.is_over = True
             if name in latest and latest[name] is pending:
                 del latest[name]
             if pending.turn is not None:
@@ -117,7 +121,8 @@ def _outlast(
     """Wait for the transaction that holds the key. Returns the answer to a read, or a failure."""
     from dynamokv.api.plumbing.held_keys import HeldKeys  # few applications need it
 
-    keys, is_write = HeldKeys(ask, scope, until), request.action != Action.READ
+    keys = HeldKeys(ask, scope, until)
+    is_write = request.action != Action.READ
     try:
         found = yield from keys.wait_for(request.names[0], until_free=is_write)
     except errors.Overloaded as error:

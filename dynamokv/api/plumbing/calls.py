@@ -322,7 +322,8 @@ class Scope(NamedTuple):
 
     def counters(self) -> Scope:
         """These settings, for the counters of the bucket."""
-        prefix, left = self.prefix + key_kinds.COUNTERS, key_kinds.KEY_BYTES_MAX
+        prefix = self.prefix + key_kinds.COUNTERS
+        left = key_kinds.KEY_BYTES_MAX
         return self._replace(prefix=prefix, kind=KeyKind.COUNTER, key_bytes_max=left)
 
     def of_any_kind(self) -> Scope:
@@ -364,7 +365,8 @@ def get_request(
     for one."""
     level = scope.level if consistency is None else scope.level_of(consistency)
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)
-    sealed, names = scope.resolver is keep_all, [scope.name(key)]
+    sealed = scope.resolver is keep_all
+    names = [scope.name(key)]
     return _new_get_request(
         id=0, version=0, budget_ms=budget_ms, level=level, sealed=sealed, names=names
     )
@@ -418,8 +420,10 @@ def read_expiring(
     scope: Scope, key: Key, default: Any, consistency: Level | None, timeout: Duration | None
 ) -> Call[tuple[Entry, int]]:
     """``read``, and the exact expiry time of the value in milliseconds since 1970; 0 for none."""
-    level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
-    name, started = scope.name(key), scope.clock.monotonic()
+    level = scope.level_of(consistency)
+    budget_ms = scope.budget_of(timeout)
+    name = scope.name(key)
+    started = scope.clock.monotonic()
     reply = yield m.GetRequest(0, 0, budget_ms, level, True, [name])
     if type(reply) is not m.GetDone:
         raise error_of(reply)
@@ -430,7 +434,8 @@ def entry_in(
     scope: Scope, name: bytes, reply: m.GetDone, position: int, default: Any, started: float
 ) -> tuple[Entry, int]:
     """The entry of one name of a read, and its expiry as for ``read_expiring``."""
-    record, receipt = reply.records[position], receipt_of_read(scope, reply, position, started)
+    record = reply.records[position]
+    receipt = receipt_of_read(scope, reply, position, started)
     return entry_of(scope, name, record, receipt, default, scope.clock.wall_ms())
 
 
@@ -578,7 +583,8 @@ def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[R
 
 def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -> m.PutRequest:
     scope = options.scope
-    name, data = scope.name(key), encode_value(value, scope.serializer)
+    name = scope.name(key)
+    data = encode_value(value, scope.serializer)
     if scope.evict:
         data = evictable_value(data)
     return _new_put_request(
@@ -601,7 +607,8 @@ def delete(options: Writing, key: Key, context: bytes | None) -> Call[Receipt]:
     options = deleting(options, has_context=context is not None)
     contexts = [] if context is None else [checked_context(context, delete=True)]
     scope = options.scope
-    names, started = [scope.name(key)], scope.clock.monotonic()
+    names = [scope.name(key)]
+    started = scope.clock.monotonic()
     request = options.request(names, [b""], contexts)
     reply = yield from write(scope, names, request)
     return receipt_in(reply, scope.clock.monotonic() - started, request)
@@ -656,7 +663,8 @@ def checked_context(context: object, *, delete: bool = False) -> bytes:
 
 def publish(scope: Scope, channel: Key, value: Any, timeout: Duration | None) -> Call[None]:
     """Pass a value to the subscribers of a channel. The core numbers the message."""
-    names, encoded = [scope.name(channel)], encode_value(value, scope.serializer)
+    names = [scope.name(channel)]
+    encoded = encode_value(value, scope.serializer)
     reply = yield m.Publish(0, 0, scope.budget_of(timeout), names, encoded, 0, 0, 0)
     if type(reply) is not m.Published:
         raise error_of(reply)

@@ -43,10 +43,12 @@ def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
             yield NEXT_ROUND_SECONDS  # a lone member answers without any wait
         elif not replies and not pauses:
             yield from turns.values()
-            replies, turns = dict.fromkeys(turns), {}
+            replies = dict.fromkeys(turns)
+            turns = {}
         elif not replies:
             yield max(pauses.values())
-            replies, pauses = dict.fromkeys(sorted(pauses)), {}
+            replies = dict.fromkeys(sorted(pauses))
+            pauses = {}
         requests: list[Any] = []
         places: dict[int, int | slice] = {}
         for at, reply in replies.items():

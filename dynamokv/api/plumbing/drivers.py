@@ -165,7 +165,9 @@ class InTurn(Wait):
     """A wait for a call, after which the tasks of one lane go on in the order of their arrival."""
 
     def __init__(self, session: Access, call: Call[None], lane: Hashable) -> None:
-        self._session, self._call, self._lane = session, call, lane
+        self._session = session
+        self._call = call
+        self._lane = lane
 
     def wait(self) -> None:
         """``Wait.wait``. The calls of one thread cannot overtake each other."""

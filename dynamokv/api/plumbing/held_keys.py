@@ -65,7 +65,9 @@ class HeldKeys:
         self.scope = scope._replace(
             prefix=b"", kind=None, key_bytes_max=_NAME_BYTES_MAX, intercept=None, indexes=()
         )
-        self._ask, self.until, self.now = ask, until, scope.clock.monotonic
+        self._ask = ask
+        self.until = until
+        self.now = scope.clock.monotonic
         self._is_admitted = False
         self._refusal: errors.RateLimited | None = None
 
@@ -103,7 +105,10 @@ class HeldKeys:
     def wait_for(self, name: bytes, *, until_free: bool) -> Call[AtomicDone]:
         """A state without an intent that the key has had during this call; with ``until_free``, its
         latest state. Raises ``Overloaded`` at the deadline."""
-        pause, id, since, cause = PAUSE_SECONDS_MIN, b"", 0.0, ""
+        pause = PAUSE_SECONDS_MIN
+        id = b""
+        since = 0.0
+        cause = ""
         while (left := self.until - self.now()) > 0:
             # Seeded by the clock, so that a run in virtual time can be repeated.
             yield min(pause * (0.5 + Random(self.now()).random()), left)

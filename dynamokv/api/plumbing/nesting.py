@@ -34,7 +34,8 @@ def warn_if_shared(parent: Scope, method: str, name: Key) -> None:
         if len(remembered) > NAMES_MAX:
             remembered.clear()
     # ``lookups`` tells simulated processes apart.
-    call, bucket = (parent.lookups, parent.cluster, method), parent.bucket
+    call = (parent.lookups, parent.cluster, method)
+    bucket = parent.bucket
     first = _first_parents.setdefault((call, name), bucket) if name else bucket
     warning = (call, first, bool(name))
     if (name and first == bucket) or warning in _warned:

@@ -29,7 +29,9 @@ class PendingWrite:
 
     def leave_queue(self, *, is_served: bool = False) -> None:
         """Give up the turn, and let later writes be sent at once."""
-        turn, self.turn, self.is_indexed = self.turn, None, False
+        turn = self.turn
+        self.turn = None
+        self.is_indexed = False
         if turn is not None:
             turn.leave(is_served=is_served)
 

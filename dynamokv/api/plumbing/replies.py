@@ -17,7 +17,8 @@ _blank: Final = object.__new__
 
 def error_of(failed: m.Failed) -> errors.DynamoKVError:
     error = _error_by_code(failed)
-    error.no_room, error.cause = failed.no_room, failed.cause
+    error.no_room = failed.no_room
+    error.cause = failed.cause
     return error
 
 

@@ -125,7 +125,8 @@ def lift_fence(session: Access, scope: Scope, catalog_version: int) -> Call[None
 
 
 def _change_fence(session: Access, scope: Scope, version: int, *, lifts: bool) -> Call[None]:
-    now, bucket = scope.clock.monotonic, split_name(scope.prefix)[0]
+    now = scope.clock.monotonic
+    bucket = split_name(scope.prefix)[0]
     deadline = now() + scope.budget_ms / 1000
     yield from require_stored_indexes(session, scope)
     while (left_ms := round((deadline - now()) * 1000)) > 0:
@@ -177,8 +178,10 @@ def _raise_level(session: Access, scope: Scope, level: int) -> Call[None]:
         UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
         Unavailable: too few members are up to agree on it.
     """
-    now, pause = scope.clock.monotonic, PAUSE_SECONDS
-    deadline, key = now() + scope.budget_ms / 1000, (session.running(), level)
+    now = scope.clock.monotonic
+    pause = PAUSE_SECONDS
+    deadline = now() + scope.budget_ms / 1000
+    key = (session.running(), level)
     wish = _wishes.setdefault(key, _Wish())
     while (record := session.running().state.ring.topology) is None or record.level < level:
         if (left_ms := round((deadline - now()) * 1000)) <= 0:

@@ -143,7 +143,8 @@ class Turn:
 
     def leave(self) -> None:
         """Leave the queue, and wake the next caller. It may be called again, by any thread."""
-        queue, self._is_queued = self._queue, False
+        queue = self._queue
+        self._is_queued = False
         try:
             queue.remove(self)
         except ValueError as error:
@@ -165,7 +166,8 @@ class ForTurn(Wait):
 
     def wait(self) -> None:
         check_may_wait()
-        turn, woken = self._turn, threading.Lock()
+        turn = self._turn
+        woken = threading.Lock()
         woken.acquire()
 
         def wake() -> None:
@@ -183,7 +185,8 @@ class ForTurn(Wait):
             woken.acquire(timeout=max(0.0, self._until - real_time.monotonic()))
 
     async def wait_async(self) -> None:
-        turn, loop = self._turn, asyncio.get_running_loop()
+        turn = self._turn
+        loop = asyncio.get_running_loop()
         woken: asyncio.Future[None] = loop.create_future()
         end = partial(settle, woken, None)
 

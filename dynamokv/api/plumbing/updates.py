@@ -61,7 +61,8 @@ def update(
     timeout: Duration | None,
 ) -> Call[Receipt]:
     """The receipt of the write, or of the read when nothing is written."""
-    now, seconds = options.scope.clock.monotonic, options.budget_ms / 1000
+    now = options.scope.clock.monotonic
+    seconds = options.budget_ms / 1000
     deadline = inf if timeout is None else now() + seconds
     outcome = yield from _attempt(options, key, change, default, renew)
     if isinstance(outcome, Receipt):
@@ -173,7 +174,8 @@ def extend(
     scope: Scope, key: Key, ttl: Duration, consistency: Level | None, timeout: Duration | None
 ) -> Call[bool]:
     """Whether there is a value, whose expiry is extended."""
-    level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
+    level = scope.level_of(consistency)
+    budget_ms = scope.budget_of(timeout)
     ttl_ms = calls.milliseconds("ttl", ttl)
     name = scope.name(key)
     reply = yield from calls.write(scope, [name], m.Touch(0, 0, budget_ms, level, ttl_ms, name))

@@ -91,7 +91,8 @@ def _measure(value: object, repeats_max: float, text_unit: int) -> tuple[int, in
                 total += 1
             elif id(part) in known:
                 size = known[id(part)][0]
-                total, repeats = total + size, repeats + size
+                total = total + size
+                repeats = repeats + size
                 if repeats > repeats_max:
                     break
             else:

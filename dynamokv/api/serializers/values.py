@@ -71,7 +71,8 @@ _NESTED: Final = b"\x80"
 """CBOR items whose first byte is below this are integers and strings (major types 0 to 3). They
 contain no other items, so no tags."""
 
-_dumps, _loads = cbor2.dumps, cbor2.loads
+_dumps = cbor2.dumps
+_loads = cbor2.loads
 
 _ENCODERS: Final[dict[type, Callable[[cbor2.CBOREncoder, Any], None]]] = {
     list: cbor2.CBOREncoder.encode_array,
@@ -138,7 +139,8 @@ class Unencoded:
     ``ValueTooLarge`` with this ``reason``."""
 
     def __init__(self, value: object, reason: str) -> None:
-        self.value, self.reason = value, reason
+        self.value = value
+        self.reason = reason
 
 
 _Known: TypeAlias = dict[int, tuple[int, bytearray, int, object]]
@@ -413,9 +415,11 @@ def _check(value: Any, depth: int, shape: bytearray, known: _Known, bytes_max: f
             f"the value is nested deeper than {limits.VALUE_DEPTH_MAX} levels, or contains itself"
         )
     items: Iterable[Any] = value
-    start, size = len(shape), len(value)
+    start = len(shape)
+    size = len(value)
     if isinstance(value, dict):
-        items, size = dict.values(value), _check_keys(value)
+        items = dict.values(value)
+        size = _check_keys(value)
     elif is_array := isinstance(value, (list, tuple)):
         shape += b"1" if isinstance(value, tuple) else b"0"
     for item in items:
@@ -436,7 +440,8 @@ def _check(value: Any, depth: int, shape: bytearray, known: _Known, bytes_max: f
 
 def _check_keys(value: dict[Any, Any]) -> int:
     """``_check`` for the keys of a dict."""
-    size, has_subclasses = dict.__len__(value), False
+    size = dict.__len__(value)
+    has_subclasses = False
     if type(value) is not dict:
         _ENCODERS[type(value)] = _encode_underlying_dict
     for key in dict.keys(value):

@@ -160,7 +160,8 @@ class SetBucket(BaseStore):
     def clear(self, prefix: Key = "") -> int:
         """``delete`` each set whose key starts with ``prefix``, and return their number. Items
         that are added during the call may remain. After an error, call ``clear`` again."""
-        pages, count = Pages(self._scope, prefix, with_hidden=True), 0
+        pages = Pages(self._scope, prefix, with_hidden=True)
+        count = 0
         while not pages.over:
             page = self._run(calls.page_to_clear(self._session, self._scope, pages))
             for key, state in page:

@@ -106,7 +106,8 @@ def get(
     scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
 ) -> Call[set[Any]]:
     """The items of a key."""
-    level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
+    level = scope.level_of(consistency)
+    budget_ms = scope.budget_of(timeout)
     reply = yield m.GetRequest(0, 0, budget_ms, level, False, [scope.name(key)])
     if type(reply) is not m.GetDone:
         raise error_of(reply)
@@ -117,12 +118,15 @@ def read(
     scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
 ) -> Call[Entry[set[Any]]]:
     """The items of a key, with their time to live and the receipt of the read."""
-    level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
-    name, started = scope.name(key), scope.clock.monotonic()
+    level = scope.level_of(consistency)
+    budget_ms = scope.budget_of(timeout)
+    name = scope.name(key)
+    started = scope.clock.monotonic()
     reply = yield m.GetRequest(0, 0, budget_ms, level, True, [name])
     if type(reply) is not m.GetDone:
         raise error_of(reply)
-    wall_ms, found = scope.clock.wall_ms(), _set_of(scope, reply.records[0])
+    wall_ms = scope.clock.wall_ms()
+    found = _set_of(scope, reply.records[0])
     items = items_of(found.state, scope.serializer)
     return Entry(
         values=[items] if items else [],
@@ -323,13 +327,15 @@ class Change:
 
     def _look_up(self, put: _Put, read: _SetRead) -> None:
         """Make sure that a put whose outcome is unknown does not add its items a second time."""
-        found, ids = _set_of(self._scope, read.record), put.recent
+        found = _set_of(self._scope, read.record)
+        ids = put.recent
         recent = found.state.recent
         if put.is_done or put.is_refused or not ids:
             return  # another caller has learnt more meanwhile
         if ids[0] in recent or ids[0] in found.state.adds:
             # It may be on one replica only, so the set is written as it is now.
-            put.request, put.recent = self._write(found, read.context, []).request, []
+            put.request = self._write(found, read.context, []).request
+            put.recent = []
         elif self._options.sloppy:
             return  # the call has not returned, so its add may win over each discard so far
         elif len(recent) == RECENT_ADDS_MAX and not {*recent[:-1]} <= {*ids}:
@@ -393,7 +399,8 @@ class Change:
 
     def _prepare(self, read: _SetRead, others: list[Change]) -> None:
         """Make the write of this change, with as many of the others as possible."""
-        found, context = _set_of(self._scope, read.record), read.context
+        found = _set_of(self._scope, read.record)
+        context = read.context
         changes = [self, *filter(self._can_include, others)]
         if not read.has_owner:
             shown = items_of(found.state, self._scope.serializer)
@@ -420,13 +427,15 @@ class Change:
         return self._removed is not None and items.issuperset(self._removed)
 
     def _can_include(self, other: Change) -> bool:
-        ours, theirs = self._options, other._options
+        ours = self._options
+        theirs = other._options
         is_alike = (ours.ttl_ms, ours.level) == (theirs.ttl_ms, theirs.level)
         return is_alike and self._scope.serializer is other._scope.serializer
 
     def _write(self, found: stored.StoredSet, context: bytes, changes: list[Change]) -> _Put:
         after = self._applied(found.state, changes)
-        value, options = stored.encode(after), self._options
+        value = stored.encode(after)
+        options = self._options
         grows = any(change._added for change in changes)
         self._check_size(len(value), grows=grows)
         if not after.adds:
@@ -469,7 +478,8 @@ class Change:
 
     def _seconds_left(self) -> float:
         """Until the deadline, which the first call of this method sets."""
-        seconds, now = self._options.budget_ms / 1000, self._scope.clock.monotonic()
+        seconds = self._options.budget_ms / 1000
+        now = self._scope.clock.monotonic()
         if self._deadline is None:
             self._deadline = now + seconds
         # A write that is begun in the last moment would end as ``Indeterminate``.

@@ -46,7 +46,8 @@ class ValueMerger:
 
     def changes(self, values: list[Any], path: Path) -> Iterator[Change]:
         """What the older siblings add to the newest. A part comes before the changes within it."""
-        newest, kind = values[0], self.kind_of(values[0])
+        newest = values[0]
+        kind = self.kind_of(values[0])
         alike = [newest, *(value for value in values[1:] if self.kind_of(value) == kind)]
         if kind is None or len(alike) == 1:
             return

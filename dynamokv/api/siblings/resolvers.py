@@ -86,7 +86,8 @@ def resolve(
     if type(serializer) is TypedSerializer and resolver in (union, merge):
         from dynamokv.api.typed.merging import merged  # it imports pydantic
 
-        kind, prefer_json = serializer.value_type, serializer.inner is not CBOR
+        kind = serializer.value_type
+        prefer_json = serializer.inner is not CBOR
         value, problem = merged(kind, values, greatest=resolver is merge, prefer_json=prefer_json)
         if problem is not None:
             versions = frozenset(context_in(context).items())

@@ -82,7 +82,9 @@ def run_transaction(
 ) -> Call[Any]:
     """Repeat the body until an attempt commits, and return its result. ``until`` is the deadline,
     if part of the budget is spent; for ``is_upgraded``, see ``Commit.run``."""
-    now, patience_ms, lost = scope.clock.monotonic, PATIENCE_MS, 0
+    now = scope.clock.monotonic
+    patience_ms = PATIENCE_MS
+    lost = 0
     until = now() + budget_ms / 1000 if until is None else until
     keys = HeldKeys(ask, scope, until)
     while now() < until:
@@ -95,7 +97,8 @@ def run_transaction(
             raise error
         if error is not None:
             space.writes.clear()
-        began, commit = now(), Commit(keys, space, patience_ms)
+        began = now()
+        commit = Commit(keys, space, patience_ms)
         if (yield from commit.run(is_upgraded=is_upgraded)):
             if error is not None:
                 raise error
@@ -103,7 +106,8 @@ def run_transaction(
         if commit.was_aborted:
             patience_ms = min(2 * patience_ms, PATIENCE_MS_MAX)
         keys.until = until
-        longest, lost = max(now() - began, 0.001) * 2 ** min(lost, 3), lost + 1
+        longest = max(now() - began, 0.001) * 2 ** min(lost, 3)
+        lost = lost + 1
         if turn and turn.enter(commit.lost_at):
             keys.until = until = yield from turn.wait(scope, until)
             continue
@@ -126,7 +130,8 @@ def attempt_of(step: Callable[[Workspace], T]) -> Body:
     """The body of ``run_step``."""
 
     def body(space: Workspace) -> Call[tuple[T | None, Exception | None]]:
-        result, failure = None, None
+        result = None
+        failure = None
         try:
             result = yield from space.run(lambda: step(space))
         except errors.DynamoKVError as error:
@@ -148,7 +153,9 @@ class Commit:
     """
 
     def __init__(self, keys: HeldKeys, space: Workspace, patience_ms: int) -> None:
-        self._keys, self._space, self._patience_ms = keys, space, patience_ms
+        self._keys = keys
+        self._space = space
+        self._patience_ms = patience_ms
         self.was_aborted = False
         self.blocked: list[bytes] = []
         self.lost_at: bytes | None = None
@@ -158,7 +165,8 @@ class Commit:
     def run(self, *, is_upgraded: bool = False) -> Call[bool]:
         """Whether the attempt has taken effect. After a conflict, nothing has changed.
         ``is_upgraded``: the ring is known to have the level of release 0.8."""
-        reads, writes = self._space.reads, self._space.writes
+        reads = self._space.reads
+        writes = self._space.writes
         self._space.check_size()
         if len(reads) <= 1 and not writes:
             return (yield from self._are_unchanged([*reads]))
@@ -176,7 +184,8 @@ class Commit:
         primary = WriteIntent(gil.urandom(16), first, others, self._patience_ms)
         if (yield from self._prepare(primary, last, checked)):
             self._allow_cleanup()
-            version, (_, token) = self._space.versions[first], self._space.decisive or (b"", b"")
+            version = self._space.versions[first]
+            (_, token) = self._space.decisive or (b"", b"")
             options = primary.id, version, 0, False, token
             done = yield from self._keys.send(first, Action.COMMIT, *options)
             # With another version, the answer is that of a twin with the same request id.
@@ -202,7 +211,8 @@ class Commit:
 
     def _in_order(self, held: set[bytes], last: set[bytes]) -> list[bytes]:
         """The keys to hold. The first is the primary, which needs room for the names of all."""
-        reads, writes = self._space.reads, self._space.writes
+        reads = self._space.reads
+        writes = self._space.writes
         # Rivals then meet at their first hold, at a key that can have a conflict.
         names = [*sorted(held & reads.keys()), *sorted(held - reads.keys())]
         names.sort(key=last.__contains__)
@@ -210,7 +220,8 @@ class Commit:
             return sorted(names, key=self._space.decisive[0].__ne__)
         room = self._intent_bytes_max - sum(map(len, names)) - _NAME_OVERHEAD * len(names)
         for at, name in enumerate(names):
-            old, new = reads.get(name, _NO_COPY), writes.get(name, _NO_COPY)
+            old = reads.get(name, _NO_COPY)
+            new = writes.get(name, _NO_COPY)
             if len(old.content) + len(new.content) + len(name) + _INTENT_OVERHEAD <= room:
                 return [names.pop(at), *names]
         return names

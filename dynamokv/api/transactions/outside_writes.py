@@ -65,7 +65,8 @@ class OutsideWrites:
             call.close()
 
     def _check(self, session: Access, request: AtomicRequest) -> None:
-        space, name = self.space, request.names[0]
+        space = self.space
+        name = request.names[0]
         is_named = request.token != NO_TOKEN and date_of(request.token) is None
         if space is None or request.again or is_named or not space.is_outdated_by(request):
             return

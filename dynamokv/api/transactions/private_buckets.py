@@ -42,10 +42,12 @@ class PrivateSession(Access):
         changes: each new state that its function has given a key, with the settings of its bucket.
     """
 
-    opened, turnstile = True, Turnstile()
+    opened = True
+    turnstile = Turnstile()
 
     def __init__(self, store: BaseStore, space: Workspace) -> None:
-        self._store, self._space = store, space
+        self._store = store
+        self._space = space
         self._failed_batches: list[FailedBatch[Any]] = []
         self.writes: list[Any] = []
         self.changes: list[tuple[Scope, bytes, KeyCopy]] = []
@@ -57,7 +59,8 @@ class PrivateSession(Access):
                 f"a transaction takes buckets of kv.atomic(name), not {errors.repr_of(bucket):.60}"
                 ": only atomic keys can change together"
             )
-        store, scope = self._store, bucket._scope
+        store = self._store
+        scope = bucket._scope
         if bucket._session is not self:
             if bucket._session.connection is not store._session.connection:
                 raise errors.UsageError(
@@ -91,7 +94,8 @@ class PrivateSession(Access):
         return self._space.run(partial(self._step, scope, request, None))
 
     def _answer_with_indexes(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:
-        upkeep, until = IndexUpkeep(scope), scope.clock.monotonic() + request.budget_ms / 1000
+        upkeep = IndexUpkeep(scope)
+        until = scope.clock.monotonic() + request.budget_ms / 1000
         yield from upkeep.refresh() if upkeep.is_due() else ()
         while True:
             try:
@@ -101,7 +105,8 @@ class PrivateSession(Access):
                     raise
 
     def _step(self, scope: Scope, request: AtomicRequest, upkeep: IndexUpkeep | None) -> AtomicDone:
-        space, name = self._space, request.names[0]
+        space = self._space
+        name = request.names[0]
         done, after = space.decide(request)
         if after is not None:
             if upkeep is not None:
@@ -133,7 +138,10 @@ class _Private:
     _session: Any
 
     def __init__(self, run: Any, scope: Scope, session: PrivateSession, carrier: Access) -> None:
-        self._run, self._scope, self._session, self._carrier = run, scope, session, carrier
+        self._run = run
+        self._scope = scope
+        self._session = session
+        self._carrier = carrier
 
     def _ordered(self, kind: type[Any], partition_key: Key) -> Any:
         return kind(self._run, self._scope.ordered(partition_key), self._session, self._carrier)

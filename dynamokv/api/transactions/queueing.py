@@ -29,7 +29,8 @@ class TransactionTurn:
     """
 
     def __init__(self, scope: Scope, timeout: Duration | None = None) -> None:
-        self._handle, self.timeout = scope.pending, timeout
+        self._handle = scope.pending
+        self.timeout = timeout
         self._turn: Turn | None = None
 
     def enter(self, name: bytes | None) -> bool:
@@ -47,7 +48,9 @@ class TransactionTurn:
     def wait(self, scope: Scope, until: float) -> Call[float]:
         """Wait for the turn, and return the new deadline. Raises ``Overloaded``."""
         assert self._turn is not None
-        turn, answers, now = self._turn, self._turn.answers, scope.clock.monotonic
+        turn = self._turn
+        answers = self._turn.answers
+        now = scope.clock.monotonic
 
         def left() -> float:
             nonlocal answers, until

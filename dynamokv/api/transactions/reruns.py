@@ -68,7 +68,8 @@ class Rerunnable:
 
     def _passed(self, thing: Any) -> Any:
         """What stands for the function, or for an argument."""
-        kind, loans = type(thing), self._loans
+        kind = type(thing)
+        loans = self._loans
         if kind in (str, bytes) or hasattr(kind, "__neg__"):
             return thing  # a scalar; or a proxy or mock, whose class has all special methods
         kept = thing
@@ -88,7 +89,8 @@ class Rerunnable:
 
     def _copy(self, fn: Any) -> Any:
         """The function with stand-ins. Its own cells belong to other code too."""
-        cells, wrapped = [*(fn.__closure__ or ())], getattr(fn, "__wrapped__", None)
+        cells = [*(fn.__closure__ or ())]
+        wrapped = getattr(fn, "__wrapped__", None)
         for at, cell in enumerate(cells):
             with suppress(ValueError):  # the cell is empty
                 value = cell.cell_contents
@@ -98,7 +100,8 @@ class Rerunnable:
         defaults = (*map(self._variable, fn.__defaults__ or ()),)
         keywords = {name: self._variable(it) for name, it in (fn.__kwdefaults__ or {}).items()}
         copy = FunctionType(fn.__code__, fn.__globals__, fn.__name__, defaults, (*cells,))
-        copy.__kwdefaults__, copy.__dict__ = keywords, fn.__dict__
+        copy.__kwdefaults__ = keywords
+        copy.__dict__ = fn.__dict__
         return copy
 
     def _variable(self, thing: Any) -> Any:
@@ -192,7 +195,8 @@ class _Lender:
 
     def _rewind(self) -> None:
         """Refuse, unless the function has taken nothing, or has begun by choosing its place."""
-        calls, self._calls = [*self._calls], {}
+        calls = [*self._calls]
+        self._calls = {}
         if not all(map(_HARMLESS.match, calls)) and calls[0] not in ("seek", "execute"):
             raise UsageError(
                 "the transaction has to run again after a conflict, but its lost attempt has used "
@@ -311,7 +315,8 @@ class _LentFile(_Replay):
             self._end = _ask(self._origin, "tell")
 
     def _rewind(self) -> None:
-        start, end = self._start, self._end
+        start = self._start
+        end = self._end
         if self._calls and None not in (start, end) and end == _ask(self._origin, "tell"):
             self._calls = {}
             if start != end:

@@ -103,7 +103,9 @@ class _Function(Wait):
     def __init__(
         self, store: BaseStore, fn: Callable[..., Any], arguments: tuple[Any, ...]
     ) -> None:
-        self._store, self._call, self._has_run = store, Rerunnable(fn, arguments), False
+        self._store = store
+        self._call = Rerunnable(fn, arguments)
+        self._has_run = False
         self._was_refused = False
         self._upkeeps: dict[bytes, IndexUpkeep] = {}
         self._guard = OutsideWrites(store._session)
@@ -138,7 +140,9 @@ class _Function(Wait):
 
     def _repeat_writes(self, space: Workspace) -> Call[bool]:
         """Give a new attempt the reads and writes of the refused one, if the indexes take them."""
-        refused, self._space, self._was_refused = self._space, space, False
+        refused = self._space
+        self._space = space
+        self._was_refused = False
         space.reads, space.named = {**refused.reads}, {*refused.named}
         try:
             for scope, item, after in self._session.changes:
@@ -149,7 +153,8 @@ class _Function(Wait):
         return True
 
     def wait(self) -> _Outcome:
-        call, outside = self._call, call_guard.set(self._guard)
+        call = self._call
+        outside = call_guard.set(self._guard)
         try:
             result = call.fn(Transaction(self._session), *call.arguments)
         except Exception as error:
@@ -167,7 +172,8 @@ class _Function(Wait):
         return result, None
 
     async def wait_async(self) -> _Outcome:
-        call, outside = self._call, call_guard.set(self._guard)
+        call = self._call
+        outside = call_guard.set(self._guard)
         try:
             result = call.fn(AsyncTransaction(self._session), *call.arguments)
             if isawaitable(result):

@@ -58,7 +58,9 @@ class Workspace:
     """
 
     def __init__(self, keys: HeldKeys) -> None:
-        self._keys, self._is_open, self._lock = keys, True, threading.RLock()
+        self._keys = keys
+        self._is_open = True
+        self._lock = threading.RLock()
         self.named: set[bytes] = set()
         self.reads: dict[bytes, KeyCopy] = {}
         self.writes: dict[bytes, KeyCopy] = {}
@@ -75,7 +77,8 @@ class Workspace:
     def run(self, step: Callable[[], T]) -> Call[T]:
         """Repeat a step until all keys that it asks for are read. It must write last, and is then
         atomic among the concurrent calls of the transaction."""
-        name, found = b"", None
+        name = b""
+        found = None
         while True:
             with self._lock:
                 if not self._is_open:
@@ -149,7 +152,8 @@ class Workspace:
         ttl_ms = request.ttl_ms if changed.content else 0
         expires_ms = ttl_ms and self._keys.scope.clock.wall_ms() + ttl_ms
         if request.keeps_expiry and before.content and changed.content:
-            expires_ms, ttl_ms = before.expires_ms, before.ttl_ms
+            expires_ms = before.expires_ms
+            ttl_ms = before.ttl_ms
         after = KeyCopy(changed.version, changed.content, expires_ms, ttl_ms)
         return AtomicDone(0, outcome.applied, outcome.version, outcome.content, expires_ms), after
 

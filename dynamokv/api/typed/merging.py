@@ -44,7 +44,8 @@ def merged(
     failures: list[Exception] = []
     merger = TypedMerger(DeclaredType([value_type.schema], {}), failures, greatest=greatest)
     changes = [*merger.changes(values, ())]
-    result, problems = values[0], [*map(value_type.describe, failures)]
+    result = values[0]
+    problems = [*map(value_type.describe, failures)]
     accepted: list[int] = []
     rejected: list[list[int]] = []
     has_progressed = False
@@ -53,7 +54,9 @@ def merged(
     for _ in range(ATTEMPTS_MAX):
         if not groups and has_progressed:
             # A change may be valid only after another, as with ``low <= high``.
-            groups, rejected, has_progressed = deque(rejected), [], False
+            groups = deque(rejected)
+            rejected = []
+            has_progressed = False
         if not groups:
             break
         group = groups.popleft()

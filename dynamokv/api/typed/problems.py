@@ -46,7 +46,8 @@ def describe(error: BaseException, schema: object) -> str:
 
 def at(path: Path, problem: str, schema: object) -> str:
     """A problem with its place. In a type with secrets, the keys of dicts may be among them."""
-    steps, text = [str(step) for step in path], repr(schema)
+    steps = [str(step) for step in path]
+    text = repr(schema)
     if "Secret" in text:
         steps = [str(it) if type(it) is int or repr(it) in text else HIDDEN for it in path]
     return f"{'.'.join(steps)}: {problem}" if steps else problem
@@ -66,7 +67,8 @@ def _message(problem: Any) -> str:
 
 def _literal_parts(error: BaseException) -> str:
     """The message of an error. If parts of it are hidden, the place where it was raised follows."""
-    message, places = str(error), [*traceback.walk_tb(error.__traceback__)]
+    message = str(error)
+    places = [*traceback.walk_tb(error.__traceback__)]
     if not places:
         return HIDDEN
     frame, line = places[-1]

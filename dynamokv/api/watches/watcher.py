@@ -124,7 +124,8 @@ class Watcher(abc.ABC):
 
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """``keys.Listener``."""
-        self._latest, self._subscription = (record, seal), subscription
+        self._latest = (record, seal)
+        self._subscription = subscription
         for caller in self._callers:
             caller.wake()
 
@@ -161,7 +162,8 @@ class Watcher(abc.ABC):
     ) -> Call[WatchedState | None]:
         behind_since = inf
         while not caller.is_over:
-            caller.has_news, pause = False, inf
+            caller.has_news = False
+            pause = inf
             if self._latest is not None and self._subscription is not None:
                 # Before the state is read, during which a later one may be reported.
                 holds_until = self._subscription.confirmed + self._silence_max
@@ -169,7 +171,8 @@ class Watcher(abc.ABC):
                 if seen is None:
                     return state
                 if not _differs(state.mark, seen):
-                    behind_since, pause = inf, self._until(state.expires_ms)
+                    behind_since = inf
+                    pause = self._until(state.expires_ms)
                 elif not _is_earlier(state.mark, seen):
                     return state
                 elif behind_since == inf:
@@ -192,7 +195,8 @@ class Watcher(abc.ABC):
     def _is_lost(self, seen: StateMark, since: float) -> Call[bool]:
         """Whether the owners that would have a seen state lack it. Raises ``ReadFailed`` if too few
         of them have answered for the store's timeout."""
-        scope, level = self._scope, Consistency.QUORUM if seen.is_agreed else Consistency.ALL
+        scope = self._scope
+        level = Consistency.QUORUM if seen.is_agreed else Consistency.ALL
         patience = scope.budget_ms / 1000
         reply = yield calls.get_request(scope, self._key, level, min(patience, CHECK_LOSS_SECONDS))
         if type(reply) is m.GetDone:
@@ -250,11 +254,13 @@ class KeyWatcher(Watcher):
         """``Watcher.mark_of``."""
         if not isinstance(entry, Entry) or entry._name != name:
             raise UsageError(not_an_entry(entry, Entry))
-        values, is_watched = len(entry.values) if entry.exists else 0, not entry.receipt.needed
+        values = len(entry.values) if entry.exists else 0
+        is_watched = not entry.receipt.needed
         return StateMark(values, 0, context_in(entry.context), is_agreed=is_watched)
 
     def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:
-        scope, wall_ms = self._scope, self._scope.clock.wall_ms()
+        scope = self._scope
+        wall_ms = self._scope.clock.wall_ms()
         alive = [it for it in records.newest_first(record) if it.alive(wall_ms)] if record else []
         values = len(alive) if alive and calls.is_shown_at(scope, record, wall_ms) else 0
         receipt = Receipt(context=token_of(record, seal), needed=0, replicas=())

@@ -43,7 +43,8 @@ class Instance:
     """A member or a client in a child process. Its methods are the child's jobs."""
 
     def __init__(self, store: Any, bucket: str, level: str | int, ttl: int | None) -> None:
-        self._store, self._ttl = store, ttl
+        self._store = store
+        self._ttl = ttl
         self._bucket = store.bucket(bucket, consistency=level)
         self._binding = RingBinding(self._bucket, ttl)
         self._load = Load({})
@@ -53,9 +54,11 @@ class Instance:
 
     async def describe(self) -> dict[str, Any]:
         """The addresses of the ring's members, and its number of copies."""
-        status, ring = self._store.status(), self._store.ring()
+        status = self._store.status()
+        ring = self._store.ring()
         if isinstance(self._store, AsyncClient):
-            status, ring = await status, await ring
+            status = await status
+            ring = await ring
         members = sorted(it["address"] for it in status["members"].values())
         return {"members": members, "copies": max(map(len, ring["owners"]))}
 
@@ -145,7 +148,9 @@ class Benchmark:
         return math.ceil(seconds)
 
     async def _fill(self) -> None:
-        records, size, batch = self._options.records, self._options.size, self._batch
+        records = self._options.records
+        size = self._options.size
+        batch = self._batch
         workloads = self._options.workloads
         jobs = {Instance.fill_ordered if it == "E" else Instance.fill for it in workloads}
         for first in range(0, records, batch):
@@ -154,7 +159,9 @@ class Benchmark:
                 await self._children[0].run(job, range(records)[first : first + batch], size)
 
     async def _run_workload(self, workload: str, may_miss: bool) -> None:
-        records, size, rates = self._options.records, self._options.size, self._options.rate
+        records = self._options.records
+        size = self._options.size
+        rates = self._options.rate
         await _all(
             it.run(Instance.choose, workload, records, size, may_miss) for it in self._children
         )

@@ -92,7 +92,8 @@ def _rows(run: dict[str, Any], runs: list[dict[str, Any]]) -> Iterator[list[str]
     first = [workload, f"{run['rate']:,.0f}{offered}", f"{run['errors']:,}"]
     faultless = [it for it in runs if not it["errors"]]
     for kind in WORKLOADS[workload]:
-        latency, target = run["latency_ms"].get(kind, {}), P99_TARGETS_MS[kind]
+        latency = run["latency_ms"].get(kind, {})
+        target = P99_TARGETS_MS[kind]
         times = ["-" if ms is None else f"{ms:.2f}" for ms in map(latency.get, PERCENTILES)]
         met = [rate for rate, ms in _curve(faultless, workload, kind, "p99") if ms <= target]
         yield [*first, kind, *times, str(target), f"{max(met):,.0f}" if met else "-"]
@@ -113,7 +114,8 @@ def _curve(
 
 def write(result: dict[str, Any], folder: Path) -> None:
     """Write bench.json and bench.html."""
-    data, page = folder / "bench.json", folder / "bench.html"
+    data = folder / "bench.json"
+    page = folder / "bench.html"
     data.write_text(json.dumps(result, indent=2) + "\n", "utf-8")
     try:
         plots = "".join(_plots(result["runs"]))
@@ -128,7 +130,8 @@ def _plots(runs: list[dict[str, Any]]) -> Iterator[str]:
     from plotly.graph_objects import Figure  # an extra
 
     for number, workload in enumerate(dict.fromkeys(run["workload"] for run in runs)):
-        figure, mix = Figure(), WORKLOADS[workload]
+        figure = Figure()
+        mix = WORKLOADS[workload]
         for kind, colour in zip(mix, COLOURS, strict=False):
             for name, dash in (("p99", "solid"), ("p50", "dot")):
                 curve = _curve(runs, workload, kind, name)

@@ -33,8 +33,10 @@ from dynamokv.cli.text import milliseconds, table
 SOON_SECONDS = 10.0
 """Timeout for everything that should happen "soon", also on a busy machine."""
 
-WRITES_BEFORE, WRITES_AFTER = 50, 200
-CALLS_MEASURED, MEASURING_SECONDS = 2000, 0.7
+WRITES_BEFORE = 50
+WRITES_AFTER = 200
+CALLS_MEASURED = 2000
+MEASURING_SECONDS = 0.7
 
 
 @dataclass
@@ -135,7 +137,8 @@ def _levels(story: Story, ring: DemoRing) -> None:
     story.step("Put and read at each level: the receipt tells how many answered")
     rows = []
     for level in ("ONE", "QUORUM", "ALL"):
-        key, value = f"user:{level.lower()}", {"name": "Ada", "level": level}
+        key = f"user:{level.lower()}"
+        value = {"name": "Ada", "level": level}
         put = ring.a.call("put", key=key, value=value, level=level)
         read = ring.a.call("read", key=key, level=level)
         wanted = {"ONE": 1, "QUORUM": 2, "ALL": 3}[level]
@@ -254,7 +257,8 @@ def _one_short(story: Story, ring: DemoRing, written: Writer) -> None:
 
 def _restart(story: Story, ring: DemoRing, written: Writer) -> None:
     story.step("Start c again, on its data directory")
-    node_id, address = ring.c.node_id, ring.c.address
+    node_id = ring.c.node_id
+    address = ring.c.address
     began = time.perf_counter()
     ring.c.spawn(seeds=(ring.a.address,))
     ring.c.ready()
@@ -264,7 +268,8 @@ def _restart(story: Story, ring: DemoRing, written: Writer) -> None:
         f"it is the same member, {node_id[:8]} at {address}",
         (ring.c.node_id, ring.c.address),
     )
-    keys, values = [*written.keys, "city"], [*written.values, "Rome"]
+    keys = [*written.keys, "city"]
+    values = [*written.values, "Rome"]
     took = _soon(
         story,
         lambda: _own_copies(ring.c, keys),
@@ -333,7 +338,8 @@ def _apart(story: Story, ring: DemoRing) -> None:
 
 def _wipe(story: Story, ring: DemoRing, written: Writer) -> None:
     story.step("c loses its disk: its process is killed, and its directory removed")
-    node_id, address = ring.c.node_id, ring.c.address
+    node_id = ring.c.node_id
+    address = ring.c.address
     ring.c.kill()
     shutil.rmtree(ring.c.data_dir)
     began = time.perf_counter()
@@ -345,7 +351,8 @@ def _wipe(story: Story, ring: DemoRing, written: Writer) -> None:
         f"a new member, {ring.c.node_id[:8]}, has taken the place of {node_id[:8]}",
         (ring.c.node_id, ring.c.address),
     )
-    keys, values = [*written.keys, "city"], [*written.values, "Rome"]
+    keys = [*written.keys, "city"]
+    values = [*written.values, "Rome"]
     found = _own_copies(ring.c, keys)
     story.check(
         found == values, f"its own copy has all {len(keys)} writes again, from a and b", found
@@ -363,7 +370,8 @@ def _latency(story: Story, ring: DemoRing) -> None:
         ("get ONE", "measure_get", "ONE"),
     ):
         found = ring.a.call(name, level=level, **limits)
-        p50, p99 = milliseconds(found["p50"]), milliseconds(found["p99"])
+        p50 = milliseconds(found["p50"])
+        p99 = milliseconds(found["p99"])
         rows.append((title, p50, p99, str(found["calls"])))
     story.say(*table(rows))
     story.say(

@@ -9,7 +9,9 @@ from __future__ import annotations
 import os
 from typing import TextIO
 
-_BOLD, _GREEN, _RED = "1", "32", "31"
+_BOLD = "1"
+_GREEN = "32"
+_RED = "31"
 
 
 class NotAsStated(Exception):

@@ -42,7 +42,8 @@ class DemoWorker:
     def ring(self) -> Result:
         """The members with their states, the number of partitions that each owns, and of how many
         it is the primary."""
-        ring, status = self.node.ring(), self.node.status()
+        ring = self.node.ring()
+        status = self.node.status()
         firsts = [owners[0] for owners in ring["owners"]]
         return {
             "partitions": ring["partitions"],

@@ -204,7 +204,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     ) -> bool | None:
         """Write a value that is never evicted, if the key does not exist. Returns whether the value
         was written."""
-        name, data = self._key(key, version), self._dump(value)
+        name = self._key(key, version)
+        data = self._dump(value)
         ttl = self.get_backend_timeout(timeout)
         with self._ignoring(key):
             return name not in self._bucket if ttl == 0 else self._bucket.add(name, data, ttl=ttl)
@@ -228,7 +229,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> None:
         """Write a value."""
-        name, data = self._key(key, version), self._dump(value)
+        name = self._key(key, version)
+        data = self._dump(value)
         ttl = self.get_backend_timeout(timeout)
         with self._ignoring(key):
             bucket = self._bucket_for(key, value)
@@ -250,7 +252,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def _fill(self, key: str, value: Any, timeout: Any, version: int | None) -> Any:
         """``add``, for a value that may be evicted. Returns what the key holds then."""
-        name, data = self._key(key, version), self._dump(value)
+        name = self._key(key, version)
+        data = self._dump(value)
         ttl = self.get_backend_timeout(timeout)
         with self._ignoring(key):
             bucket = self._bucket_for(key, value)
@@ -280,7 +283,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         self, key: str, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool | None:
         """Set a new expiry for a key. Returns whether the key exists."""
-        name, ttl = self._key(key, version), self.get_backend_timeout(timeout)
+        name = self._key(key, version)
+        ttl = self.get_backend_timeout(timeout)
         with self._ignoring(key):
             return self._bucket.delete(name) if ttl == 0 else self._bucket.touch(name, ttl)
         return None
@@ -308,7 +312,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         return None
 
     def _increment(self, key: str, delta: int, version: int | None) -> Any:
-        bucket, name = self._bucket, self._key(key, version)
+        bucket = self._bucket
+        name = self._key(key, version)
         missing = ValueError(one_line(f"Key '{key}' not found"))
         if self._encoding.keeps_integers:
             try:
@@ -343,7 +348,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         """Write many values. Returns the keys that were skipped, or whose errors were ignored."""
         names: dict[Key, str] = {self._key(key, version): key for key in data}
         items = {name: self._encoding.dump(data[key]) for name, key in names.items()}
-        ttl, failed = self.get_backend_timeout(timeout), list(data)
+        ttl = self.get_backend_timeout(timeout)
+        failed = list(data)
         with self._ignoring():
             if ttl == 0:
                 result: BatchResult[Any] = self._bucket.batch_delete(items)
@@ -417,7 +423,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         prefix = self.key_prefix if prefix is None else prefix
         wanted = patterns.Pattern(self._pattern(pattern, prefix, version))
         with self._ignoring():
-            bucket, count = _bucket_of(self._source.store(hurried=self._ignores_all), prefix), 0
+            bucket = _bucket_of(self._source.store(hurried=self._ignores_all), prefix)
+            count = 0
             names = filter(wanted.matches, bucket.keys_to_delete(wanted.prefix))
             while batch := list(islice(names, itersize or DELETE_BATCH_KEYS)):
                 deleted = bucket.batch_delete(batch)
@@ -476,7 +483,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         is_lazy = not isinstance(keys, (list, tuple, set, frozenset, dict, KeysView))  # a QuerySet
         if is_lazy or not self._reads_here("get_many"):
             return await sync_to_async(self.get_many)(keys, version)
-        wanted, values = [*dict.fromkeys(keys)], dict[str, Any]()
+        wanted = [*dict.fromkeys(keys)]
+        values = dict[str, Any]()
         for done, key in enumerate(wanted):
             value = self._get_here(key, _MISSING, version)
             if value is NOT_HERE:

@@ -32,7 +32,8 @@ def check_caches(**_: Any) -> list[checks.CheckMessage]:
 
 def check_channel_layers(**_: Any) -> list[checks.CheckMessage]:
     """A warning for each group of channel layers with the same ring and ``prefix``."""
-    layers, ours = {}, _caches()
+    layers = {}
+    ours = _caches()
     for alias, layer in _ours(getattr(settings, "CHANNEL_LAYERS", {}), "channels"):
         config = layer.get("CONFIG") or {}
         if cache := ours.get(config.get("cache", "default")):

@@ -47,7 +47,9 @@ def read_copy(
     content: PeekableFile, schema: TableSchema, delimiter: str | None, backslashes: int | None
 ) -> Entries:
     """The cells of each row that is not blank, by their columns."""
-    text, start, names = Text(content), 1, list[str]()
+    text = Text(content)
+    start = 1
+    names = list[str]()
     is_order_open = begins_spaced = False
     with located(lambda: f"line {start}"):
         skip_preamble(text)
@@ -104,13 +106,16 @@ def _next_row(text: Text) -> str | None:
 @cache
 def _cell_pattern(delimiter: str) -> re.Pattern[str]:
     mark = re.escape(delimiter)
-    escaped, doubled = r'"((?:[^"\\]++|\\.)*+)"', r'"((?:[^"\\]++|"")*+)"'
+    escaped = r'"((?:[^"\\]++|\\.)*+)"'
+    doubled = r'"((?:[^"\\]++|"")*+)"'
     return re.compile(rf'(?s)(?:{escaped}|{doubled}|((?:[^"\\{mark}]++|\\.)*+))({mark}|\Z)')
 
 
 def _cells(row: str, delimiter: str) -> list[str]:
     """The cells, without their quotes but with their escapes."""
-    pattern, cells, at = _cell_pattern(delimiter), list[str](), 0
+    pattern = _cell_pattern(delimiter)
+    cells = list[str]()
+    at = 0
     while found := pattern.match(row, at):
         escaped, doubled, bare, mark = found.groups("")
         cells.append(escaped or doubled.replace('""', '"') or bare)
@@ -158,7 +163,8 @@ def _default_order(schema: TableSchema) -> list[str]:
 def _compare_orders(cells: list[str], schema: TableSchema, backslashes: int | None) -> bool:
     """Warn if a row fits both the listed and the default order, and raise ``ValueError`` if it fits
     only the default. Returns False if the row shows no difference between them."""
-    listed, default = [*schema.types], _default_order(schema)
+    listed = [*schema.types]
+    default = _default_order(schema)
     try:
         _typed(default, cells, schema, backslashes)
     except ValueError:

@@ -28,7 +28,8 @@ _DECIMAL: Final = 4
 
 def read_items(content: PeekableFile) -> Entries:
     """One entry from each item."""
-    metered, number = _Metered(content), 1
+    metered = _Metered(content)
+    number = 1
     file = io.BufferedReader(metered)
     decoder = cbor2.CBORDecoder(file, semantic_decoders=_DECODERS)
     with located(lambda: f"object {number}"):
@@ -38,7 +39,8 @@ def read_items(content: PeekableFile) -> Entries:
             except cbor2.CBORError as error:
                 raise _cause_of(error) from None
             yield f"object {number}", entry
-            metered.size, number = 0, number + 1
+            metered.size = 0
+            number = number + 1
 
 
 class _Metered(io.RawIOBase):

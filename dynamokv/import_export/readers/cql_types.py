@@ -79,7 +79,8 @@ class _Tokens:
         self.next = next(self._rest, "")
 
     def take(self) -> str:
-        taken, self.next = self.next, next(self._rest, "")
+        taken = self.next
+        self.next = next(self._rest, "")
         return taken
 
     def expect(self, wanted: str) -> None:
@@ -100,7 +101,8 @@ class _Tokens:
 
 def parse_columns(text: str) -> dict[str, CqlType]:
     """The columns of a text such as ``id uuid, tags set<text>``. Raises ``UsageError``."""
-    tokens, columns = _Tokens(_WORD, text), dict[str, CqlType]()
+    tokens = _Tokens(_WORD, text)
+    columns = dict[str, CqlType]()
     try:
         for _ in tokens.until(""):
             if (name := _unquoted(tokens.take())) in ("", ",", *columns):

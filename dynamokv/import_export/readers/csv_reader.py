@@ -91,7 +91,8 @@ def read_rows(
     is_console: bool = False,
 ) -> Entries:
     """One entry, or one row of a table, from each row that is not blank."""
-    text, start = Text(content), 1
+    text = Text(content)
+    start = 1
     with located(lambda: f"line {start}"):
         skip_preamble(text)
         if not text.peek_line().strip():
@@ -122,7 +123,9 @@ def _rows(text: Text, delimiter: str) -> Iterator[list[_Cell]]:
         _lines(text, lines), delimiter=delimiter, skipinitialspace=True, strict=True
     )
     for row in reader:
-        source, at, cells = "".join(lines), 0, []
+        source = "".join(lines)
+        at = 0
+        cells = []
         lines.clear()
         for found in row:
             spaces = _SPACES.match(source, at)[0]  # type: ignore[index]
@@ -219,7 +222,8 @@ class _Columns:
     """Makes entries of the rows that follow this first row."""
 
     def __init__(self, header: list[_Cell], schema: TableSchema, is_console: bool) -> None:
-        names, expires = [cell.text.strip() for cell in header], (schema.expires or "").lower()
+        names = [cell.text.strip() for cell in header]
+        expires = (schema.expires or "").lower()
         self._schema = schema
         if schema.keys:
             self._fields = self._keys = (*schema.keys, *schema.sort_keys)

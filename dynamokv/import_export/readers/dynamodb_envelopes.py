@@ -109,13 +109,19 @@ class Envelopes:
     def in_object(self, text: Text, table: str = "", depth: int = 0) -> Iterator[FoundItem]:
         """The items in the object that begins here. An outermost one without lists is an item."""
         self._objects += 1
-        number, lists, where = self._objects, self._lists, f"line {text.line}"
+        number = self._objects
+        lists = self._lists
+        where = f"line {text.line}"
         table = self.late_names.get(number, table)
-        found, searched, size, paged = dict[str, Any](), None, 0, ""
+        found = dict[str, Any]()
+        searched = None
+        size = 0
+        paged = ""
         for name in members(text):
             inner = table if table and _GENERAL_NAME.fullmatch(name) else name
             if _holds_items(text, name, depth):
-                self._lists, paged = self._lists + 1, inner
+                self._lists = self._lists + 1
+                paged = inner
                 for index in parts(text, "]"):
                     at = f"line {text.line}, item {index}"
                     yield _unwrapped(inner, at, next_value(text, _EXACT))
@@ -198,7 +204,8 @@ def _unwrapped(table: str, where: str, found: Any) -> FoundItem:
     request = ""
     while wrapper := _wrapper_of(found):
         names = (it.get("TableName") for it in (found, found[wrapper]))
-        table, found = next((it for it in names if type(it) is str), table), found[wrapper]
+        table = next((it for it in names if type(it) is str), table)
+        found = found[wrapper]
         request = wrapper if wrapper in _OTHER_REQUESTS else request
     return FoundItem(table, where, found, request)
 
@@ -212,7 +219,10 @@ def has_typed_items(start: str, keys: tuple[str, ...]) -> bool:
     start = start.removeprefix("[").lstrip()
     if not start.startswith("{"):
         return False
-    text, envelopes, is_bare, plain = Text.of(start), Envelopes(), False, 0
+    text = Text.of(start)
+    envelopes = Envelopes()
+    is_bare = False
+    plain = 0
     with suppress(*FAULTS):  # the text may end anywhere
         for name in members(text):
             if name in (keys or ("key", "value")):

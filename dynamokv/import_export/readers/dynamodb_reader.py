@@ -56,7 +56,8 @@ class ItemReader:
     """Reads the items of the table with this name, or with None those of the only table."""
 
     def __init__(self, table: str | None) -> None:
-        self._table, self._is_chosen = table, table is not None
+        self._table = table
+        self._is_chosen = table is not None
         self._envelopes = Envelopes()
 
     def survey(self, contents: Callable[[], Iterable[PeekableFile]]) -> tuple[str, ...]:
@@ -165,7 +166,9 @@ class ItemReader:
 
 
 def _attributes(found: FoundItem, *, is_first: bool) -> dict[str, Any]:
-    where, item, name = found.where, {}, ""
+    where = found.where
+    item = {}
+    name = ""
     if found.request:
         raise InvalidEntry(f"{where}: an import only puts items: remove this {found.request}")
     if type(found.typed) is not dict:

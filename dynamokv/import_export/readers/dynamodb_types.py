@@ -141,13 +141,17 @@ class CellValues:
         tags: dict[str, str],
         is_console: bool,
     ) -> None:
-        self._declared, self._keys, self._tags = declared, keys, tags
-        self._is_console, self._has_warned = is_console or bool(tags), False
+        self._declared = declared
+        self._keys = keys
+        self._tags = tags
+        self._is_console = is_console or bool(tags)
+        self._has_warned = False
         self._fitting: dict[str, list[CqlType]] = {}
 
     def value(self, column: str, cell: str) -> Any:
         """The value of a cell. Raises ``ValueError``."""
-        kind, tag = self._declared.get(column), self._tags.get(column)
+        kind = self._declared.get(column)
+        tag = self._tags.get(column)
         if cell == "null" and (not kind.is_text if kind else tag in ("N", "BOOL")):
             return None
         if kind:

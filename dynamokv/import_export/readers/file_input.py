@@ -165,7 +165,9 @@ class _RecordedPipe:
     """A file without ``seek``, whose bytes are copied until ``rewind``, and then read again."""
 
     def __init__(self, file: Any, copy: IO[bytes]) -> None:
-        self._read, self._copy, self._is_rewound = getattr(file, "read1", file.read), copy, False
+        self._read = getattr(file, "read1", file.read)
+        self._copy = copy
+        self._is_rewound = False
         self._failure: Exception | None = None
 
     def read(self, size: int) -> bytes:
@@ -251,11 +253,14 @@ class Text:
     """
 
     def __init__(self, content: PeekableFile) -> None:
-        self.buffer, self.at, self.line = "", 0, 1
+        self.buffer = ""
+        self.at = 0
+        self.line = 1
         self._pieces = _decoded(content)
         self.entry_size = 0
         self._damage: ValueError | None = None
-        self._drops_indentation, self._dropped = False, 0
+        self._drops_indentation = False
+        self._dropped = 0
 
     @classmethod
     def of(cls, text: str) -> Text:
@@ -281,7 +286,8 @@ class Text:
         if self._drops_indentation:
             return False
         self._drops_indentation = True
-        self.buffer, self.at = self._unindented(self.buffer[self.at :]), 0
+        self.buffer = self._unindented(self.buffer[self.at :])
+        self.at = 0
         return True
 
     def _unindented(self, piece: str) -> str:
@@ -305,7 +311,8 @@ class Text:
         room = ENTRY_CHARACTERS_MAX - self.entry_size - unused
         if room < 0:
             raise TooLarge(ENTRY_CHARACTERS_MAX)
-        pieces, missing = [], min(GROWTH * unused, room)
+        pieces = []
+        missing = min(GROWTH * unused, room)
         try:
             for piece in map(self._unindented, filter(None, self._pieces)):
                 pieces.append(piece)
@@ -314,7 +321,8 @@ class Text:
         except ValueError as error:
             self._damage = error
         if pieces:
-            self.buffer, self.at = "".join([self.buffer[self.at :], *pieces]), 0
+            self.buffer = "".join([self.buffer[self.at :], *pieces])
+            self.at = 0
         elif self._damage:
             raise self._damage
         return bool(pieces)

@@ -146,7 +146,9 @@ def _is_map(text: Text) -> bool:
 def _first_members(text: Text) -> tuple[dict[str, int], bool]:
     """Where the first values of the object that begins here are in the buffer, by their names, and
     whether the object ends after them."""
-    found, name, end = dict[str, int](), None, text.at + 1
+    found = dict[str, int]()
+    name = None
+    end = text.at + 1
     with suppress(json.JSONDecodeError):
         while len(found) <= _ENTRY_MEMBERS_MAX and (it := _NO_SEPARATOR.search(text.buffer, end)):
             if it[0] == "}":
@@ -165,7 +167,8 @@ def _refuse_envelope(text: Text) -> None:
         names = ["Items"]
     if len(names) != 1:
         return
-    name, value = names[0], text.buffer[found[names[0]] :]
+    name = names[0]
+    value = text.buffer[found[names[0]] :]
     is_empty_scan = found.keys() & _OF_A_SCAN and re.match(r"\[\s*\]", value)
     if name in ("Item", "Items") and (_TYPED_ITEMS.match(value) or is_empty_scan):
         raise ValueError("the file is DynamoDB's JSON: pass --format dynamodb and --key-column")

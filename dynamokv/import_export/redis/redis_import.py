@@ -95,7 +95,8 @@ def import_redis(
         BackupError: the server cannot be reached, or refuses a command.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
-    scope, defaults = Internals(store).scope, {"bucket": bucket, "atomic": atomic}
+    scope = Internals(store).scope
+    defaults = {"bucket": bucket, "atomic": atomic}
     bucket_scope(scope, bucket, atomic)  # a wrong name is refused even if there are no keys
     first = FirstEntry(on_first)
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)

@@ -141,7 +141,10 @@ def import_for(
         with Server(url) as server:
             strings = server.strings(match, bytes_max=bytes_max)
             layouts = _caches(Django.prefix_in_redis(*it[:2]) for it in strings)
-    used, as_json, unpacked, large = set[Layout](), 0, 0, Counter[bool]()
+    used = set[Layout]()
+    as_json = 0
+    unpacked = 0
+    large = Counter[bool]()
     with Server(url) as server:
         for key, data, ttl in server.strings(match, progress, bytes_max):
             try:
@@ -161,7 +164,8 @@ def import_for(
     writes.finish()
     _warn_of_serializer(unpacked, as_json)
     expired = writes.expired + server.gone
-    written, kept = writes.written + large[True], writes.kept + large[False]
+    written = writes.written + large[True]
+    kept = writes.kept + large[False]
     return Moved(written, kept, expired, server.report("Redis"), _names(used))
 
 
@@ -190,8 +194,11 @@ def export_for(
 
     Ordered items and counters belong to no adapter, and are left out with a warning.
     """
-    layouts, pace = [_layout(store, adapter, key_prefix, bucket)], Pacer(store, share)
-    used, written, kept = set[Layout](), 0, 0
+    layouts = [_layout(store, adapter, key_prefix, bucket)]
+    pace = Pacer(store, share)
+    used = set[Layout]()
+    written = 0
+    kept = 0
     with Server(url, "written") as server:
         server.ping()  # a wrong URL is refused even if there are no keys
         if adapter == "django" and key_prefix is None and not bucket:
@@ -323,12 +330,14 @@ def _atomic_keys(store: BlockingStore, pace: Pacer) -> Iterator[tuple[bytes, byt
 
 def _pipelines(strings: Iterable[_String]) -> Iterator[list[_String]]:
     """The strings, some at a time. A page of heads may stand for gigabytes."""
-    pipeline, room = [], READ_BYTES
+    pipeline = []
+    room = READ_BYTES
     for string in strings:
         pipeline.append(string)
         if (room := room - len(string[1])) <= 0:
             yield pipeline
-            pipeline, room = [], READ_BYTES
+            pipeline = []
+            room = READ_BYTES
     yield pipeline
 
 
@@ -338,7 +347,8 @@ def _strings(
     """These records as strings of Redis."""
     scope = _scope(store, layout)
     for row_key, record in found.items():
-        key, version = split_name(row_key[ROW_PREFIX_BYTES:])[1], records.newest_first(record)[0]
+        key = split_name(row_key[ROW_PREFIX_BYTES:])[1]
+        version = records.newest_first(record)[0]
         ttl_ms = version.expires_ms - scope.clock.wall_ms() if version.expires_ms else None
         if ttl_ms is not None and ttl_ms <= 0:
             server.gone += 1

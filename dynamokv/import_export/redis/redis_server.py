@@ -88,7 +88,8 @@ class Server:
         self, match: Key, progress: Report = lambda _: None, bytes_max: int = limits.VALUE_BYTES_MAX
     ) -> Iterator[tuple[bytes, bytes, float]]:
         """The keys that match and hold strings, each with its value and its ``ttl``."""
-        size, count = self._size(), 0
+        size = self._size()
+        count = 0
         for number, keys in enumerate(self._pages(match), 1):
             yield from self._strings_among(keys, bytes_max)
             count += len(keys)
@@ -139,7 +140,8 @@ class Server:
     def _strings_among(
         self, keys: list[bytes], bytes_max: int
     ) -> Iterator[tuple[bytes, bytes, float]]:
-        batch, room = [], READ_BYTES
+        batch = []
+        room = READ_BYTES
         for key, size, kind in self._ask(keys, "STRLEN", "TYPE"):
             if kind not in (b"string", b"none"):
                 self.leave_out(key, kind.decode())
@@ -150,7 +152,8 @@ class Server:
                 room -= 0 if size is _WRONG_TYPE else size
             if room <= 0:
                 yield from self._read(batch)
-                batch, room = [], READ_BYTES
+                batch = []
+                room = READ_BYTES
         yield from self._read(batch)
 
     def _read(self, keys: list[bytes]) -> Iterator[tuple[bytes, bytes, float]]:

@@ -36,7 +36,8 @@ from dynamokv.wire.messages.clears import CLEARED_MS
 def _clearing(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[ClearMark]:
     """The marks that clear what was written to a row under this ballot."""
     # ``version`` is the ballot's epoch.
-    name, version = key[ROW_PREFIX_BYTES:], int.from_bytes(ballot[:8])
+    name = key[ROW_PREFIX_BYTES:]
+    version = int.from_bytes(ballot[:8])
     return [mark for mark in marks if version < mark.epoch and mark.covers(name)]
 
 

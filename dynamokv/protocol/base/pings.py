@@ -18,7 +18,8 @@ class Pings:
     def __init__(self, state: ProcessState) -> None:
         self._state = state
         self._asked: dict[bytes, list[float]] = {}
-        self._turn, self._calls = 0, state.requests.last_id
+        self._turn = 0
+        self._calls = state.requests.last_id
 
     def time(self, questions: list[Effect]) -> list[Effect]:
         """Note that these questions are sent now, and return them."""
@@ -33,7 +34,8 @@ class Pings:
     def on_answer(self, member: bytes) -> list[Effect]:
         """Record the round trip of an answer. Returns another ping if a new member seems far away,
         because a pause of either process may have caused that."""
-        state, asked = self._state, self._asked.get(member)
+        state = self._state
+        asked = self._asked.get(member)
         if not asked:
             return []
         # An answer names no question, but a connection keeps their order, so take the oldest. If
@@ -48,7 +50,9 @@ class Pings:
     def upkeep(self, calls: int) -> list[Effect]:
         """Once a second, ping one member in turn, and those whose round trips seem to rise.
         ``calls``: a number that changes with each call of the application."""
-        state, before, self._calls = self._state, self._calls, calls
+        state = self._state
+        before = self._calls
+        self._calls = calls
         if calls == before:
             return []  # an idle client sends nothing
         up = [member for member in state.ring.member_ids if member in state.peers.up]

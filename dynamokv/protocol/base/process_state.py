@@ -150,9 +150,14 @@ class ProcessState:
     def __init__(
         self, settings: Settings, clock: Clock, rng: Rng, node_id: NodeId = NO_MEMBER
     ) -> None:
-        self.node_id, self.settings, self.clock, self.rng = node_id, settings, clock, rng
-        self.ring, self.peers = RingMap(node_id), Peers(node_id)
-        self.requests, self.deadlines = OwnRequests(), Deadlines()
+        self.node_id = node_id
+        self.settings = settings
+        self.clock = clock
+        self.rng = rng
+        self.ring = RingMap(node_id)
+        self.peers = Peers(node_id)
+        self.requests = OwnRequests()
+        self.deadlines = Deadlines()
         self.unacknowledged = UnacknowledgedWrites(self.ring)
         self.features = PeerFeatures(settings.cluster)
         self.seeds: dict[str, tuple[str, ...]] = {seed: (seed,) for seed in settings.seeds}
@@ -218,7 +223,8 @@ class ProcessState:
         if not (self.ring.regional and record):
             return [(it, replicas_needed(level, len(it))) for it in stages]
         # With regions, a level may ask for a quorum in the caller's region, or in several.
-        region, up = self.ring.region, self.peers.up
+        region = self.ring.region
+        up = self.peers.up
         return [group for it in stages for group in groups_at(level, record, it, region, up)]
 
     def for_any_release(self, request: Any) -> Any:
@@ -256,7 +262,8 @@ class ProcessState:
 
         The peers that tie for the first place rotate with ``turn``, to spread the load.
         """
-        answer_times, far = self.load.answer_times, self.ring.far
+        answer_times = self.load.answer_times
+        far = self.ring.far
         best = peers
         others: Sequence[NodeId] = ()
         if answer_times.lags or far or self.round_trips.distances:

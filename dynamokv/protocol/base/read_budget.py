@@ -101,7 +101,9 @@ class ReadBudget(Mechanism):
     ) -> None:
         self.due = inf
         self._rows: WorkingSet = rows or WholeStore()
-        self._clock, self._rate, self._deadlines = clock, rate, deadlines
+        self._clock = clock
+        self._rate = rate
+        self._deadlines = deadlines
         self._blocked = clock.blocked_timer() if isinstance(clock, TimesBlocking) else None
         self._blocked_before = 0.0
         # The time at which all waits so far are within the share.
@@ -117,9 +119,15 @@ class ReadBudget(Mechanism):
         size_bytes: int = STEP_BYTES,
     ) -> RowPage:
         """Take up to ``count`` rows. The iterator keeps the others, and its errors pass through."""
-        monotonic, taken = self._clock.monotonic, list[tuple[bytes, bytes]]()
-        began, ends_at, size, is_last = self.begin(), inf, 0, False
-        could_retry, self._rows.may_retry, is_cold = self._rows.may_retry, True, False
+        monotonic = self._clock.monotonic
+        taken = list[tuple[bytes, bytes]]()
+        began = self.begin()
+        ends_at = inf
+        size = 0
+        is_last = False
+        could_retry = self._rows.may_retry
+        self._rows.may_retry = True
+        is_cold = False
         try:
             for row in rows:
                 if not taken:

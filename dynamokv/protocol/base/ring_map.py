@@ -71,7 +71,9 @@ class RingMap:
         self.copying: dict[int, int] = {}
         self.owns_data = self.owns_all = self.wants_level = False
         self.far = self.abroad = self.departing = self.in_memory = frozenset[NodeId]()
-        self.region, self.is_idle, self.regional = "", False, frozenset[int]()
+        self.region = ""
+        self.is_idle = False
+        self.regional = frozenset[int]()
         self.unprepared: set[int] = set()
         self.shared_owners: tuple[NodeId, ...] | None = None
         self.requested: tuple[tuple[NodeId, ...], ...] = ()
@@ -92,7 +94,8 @@ class RingMap:
         is_same_ring = self.topology is not None and self.topology.cluster_id == topology.cluster_id
         before = self._stages if is_same_ring else []
         self.topology = topology
-        self.epoch, self.owners = topology.epoch, topology.owners
+        self.epoch = topology.epoch
+        self.owners = topology.owners
         self.version = max(topology.versions)
         self.clears, self.fences = topology.clears, dict(topology.fences)
         # The wish ends once the ring has raised its level.
@@ -138,7 +141,9 @@ class RingMap:
         self.regional = REGIONAL if self.is_idle or len(topology.regions) > 1 else frozenset()
 
     def forget_topology(self) -> None:
-        self.topology, self.epoch, self.version = None, 0, 0
+        self.topology = None
+        self.epoch = 0
+        self.version = 0
         self.member_ids = self.clears = self.owners = ()
 
     def may_use(self, feature: Feature) -> bool:
@@ -167,7 +172,9 @@ class RingMap:
             partition = position_of(hashed, self.seed) >> self.shift
             return [self.prefixes[partition] + name], self.requested[partition]
         if self.shared_owners is not None:
-            seed, shift, prefixes = self.seed, self.shift, self.prefixes
+            seed = self.seed
+            shift = self.shift
+            prefixes = self.prefixes
             keys = [
                 prefixes[position_of(hashed_part(it) if ITEM_BYTE in it else it, seed) >> shift]
                 + it
@@ -181,7 +188,8 @@ class RingMap:
 
     def partitions_of(self, names: Iterable[bytes]) -> list[int]:
         """The partition of each name."""
-        seed, shift = self.seed, self.shift
+        seed = self.seed
+        shift = self.shift
         return [
             position_of(hashed_part(it) if ITEM_BYTE in it else it, seed) >> shift for it in names
         ]

@@ -88,8 +88,11 @@ class RpcCaller(Generic[Subject]):
         on_repeat: Callable[[Subject], None] = lambda _: None,
         require: Callable[[Rpc[Subject], Any], None] = lambda *_: None,
     ) -> None:
-        self._table, self.require = table, require
-        self.on_outcome, self.ignores, self.on_repeat = on_outcome, ignores, on_repeat
+        self._table = table
+        self.require = require
+        self.on_outcome = on_outcome
+        self.ignores = ignores
+        self.on_repeat = on_repeat
         self.open: dict[Subject, Rpc[Subject]] = {}
 
     def send(
@@ -99,7 +102,8 @@ class RpcCaller(Generic[Subject]):
         request, which a caller drops if it delivers the request itself."""
         if subject in self.open:
             self.cancel(subject)
-        table, now = self._table, self._table.clock.monotonic()
+        table = self._table
+        now = self._table.clock.monotonic()
         call = Rpc(self, subject, peer, request, seconds, tries, now, now + seconds)
         self.open[subject] = table.open[request.id, peer] = call
         table.deadlines.report(call.deadline)
@@ -129,7 +133,8 @@ class RpcTable(Mechanism):
     """
 
     def __init__(self, clock: Clock, deadlines: Deadlines) -> None:
-        self.clock, self.deadlines = clock, deadlines
+        self.clock = clock
+        self.deadlines = deadlines
         self.open: dict[tuple[int, bytes], Rpc[Any]] = {}
 
     @property

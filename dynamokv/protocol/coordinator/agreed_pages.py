@@ -79,7 +79,8 @@ class Comparison:
         """Whether the local tree has been dropped since, or an atomic key may have changed. A page
         may show a later write of an ordinary key. But what is stored for an atomic key may be a
         Paxos proposal that is never chosen, so it must be what the quorum has agreed on."""
-        reader, trees = self._state.reader, self._state.trees
+        reader = self._state.reader
+        trees = self._state.trees
         if partition not in trees.by_partition:
             return True
         first, end = prefix_range(partition, prefix)

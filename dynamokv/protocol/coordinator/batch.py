@@ -70,7 +70,8 @@ def group(
 def _cut(positions: list[int], sizes: Sequence[int]) -> Iterator[list[int]]:
     """The longest runs of these positions that fit into a message. Each has one at least."""
     # ``totals`` are the running sums of the sizes, in which each run's end is found by bisection.
-    totals, start = [*accumulate(map(sizes.__getitem__, positions))], 0
+    totals = [*accumulate(map(sizes.__getitem__, positions))]
+    start = 0
     while start < len(positions):
         # ``room`` is the highest running sum that still fits: the sum before this run, plus the
         # limit of a message.

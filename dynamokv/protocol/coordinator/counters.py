@@ -95,13 +95,15 @@ class SentIncrement(NamedTuple):
         the quorum's copies, shows the older share, and the result is the new one, expiring at noon.
         """
         parts = CounterParts(merged.versions)
-        sent, held = self.parts.latest_share(actor), parts.latest_share(actor)
+        sent = self.parts.latest_share(actor)
+        held = parts.latest_share(actor)
         if not (sent and held):
             return None
         opened, _, total = self.parts.shares[sent]
         if (parts.shares[held].opened, held.expires_ms) != (opened, sent.expires_ms):
             return None  # A later increment has opened another share, or has corrected this one.
-        is_new, offset = opened == sent.dot.time, parts.offsets.get(actor)
+        is_new = opened == sent.dot.time
+        offset = parts.offsets.get(actor)
         # Whether the merge has a reset that the coordinator lacked, and that has seen this share.
         was_reset = offset and offset != self.parts.offsets.get(actor) and opened <= offset.time
         # Go on only if this increment is all that counts of the share: it has opened the share, or
@@ -132,7 +134,10 @@ class CounterWrite:
     def __init__(
         self, state: KeyState, actor: Actor, tick: Callable[[int], int], horizon: int
     ) -> None:
-        self.state, self._actor, self._tick, self._horizon = state, actor, tick, horizon
+        self.state = state
+        self._actor = actor
+        self._tick = tick
+        self._horizon = horizon
 
     def increment(self, amount: int, wall_ms: int, expires_ms: int) -> None:
         """Add an amount. ``expires_ms`` applies if that creates the counter."""
@@ -167,7 +172,8 @@ class CounterWrite:
     def reset(self, read: bytes, count: int | None, expires_ms: int) -> None:
         """Replace all parts with this count, or with none for a delete. ``read`` is the encoded
         offsets of the parts that the caller has read, some of which this replica may lack."""
-        parts, time = CounterParts(self.state.versions), self._next_time()
+        parts = CounterParts(self.state.versions)
+        time = self._next_time()
         parts.merge_reset(read)
         # Keep an offset only for a share that may still come back. This actor's own cannot grow any
         # more: its next increment opens a new one.
@@ -187,7 +193,8 @@ class CounterWrite:
 
     def _fold(self) -> None:
         """Replace the closed shares with a base for each expiry, and drop needless offsets."""
-        parts, horizon = CounterParts(self.state.versions), self._horizon
+        parts = CounterParts(self.state.versions)
+        horizon = self._horizon
         if horizon <= max([parts.cut, *(it.cut for it in parts.bases.values())]):
             return
         closed = {it for it in parts.shares if parts.closes(it) < horizon}

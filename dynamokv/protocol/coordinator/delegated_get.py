@@ -44,18 +44,22 @@ class DelegatedGet(GetOp):
         return super().start(state)
 
     def _ask_first(self, state: NodeState, peers: list[NodeId], now: float) -> list[Effect]:
-        load, has_tried, self._has_tried = state.load, self._has_tried, True
+        load = state.load
+        has_tried = self._has_tried
+        self._has_tried = True
         if has_tried or self.reads.is_split:  # If the keys have moved apart, no owner has them all.
             return super()._ask_first(state, peers, now)
         # This hedge repeats the whole read, so only the slowest answers of coordinators get one.
         tail = min(load.answer_times.gets.tail, limits.FORWARD_LATE_SECONDS)
         self.backoff = max(load.hedging.delay, tail)
-        late, slow = now - self.backoff, state.peers.slow
+        late = now - self.backoff
+        slow = state.peers.slow
         order = state.read_order(peers, self.id, now)
         # Owners that owe answers from before ``late`` come last, after those known to be slow.
         order.sort(key=lambda it: (load.credit.is_behind(it, late, now), it in slow))
         self.delegate, *self.spare = order
-        self.waiting, self.turn = [self.delegate], now + self.backoff
+        self.waiting = [self.delegate]
+        self.turn = now + self.backoff
         load.hedging.budget.earn()
         return [Send(self.delegate, self.request._replace(id=self.id, version=self.version))]
 

@@ -26,7 +26,10 @@ def charge(
 ) -> list[Effect]:
     """Take credit for the messages among the effects of an operation's step. Returns the effects to
     carry out: a message without credit is replaced by the operation's reaction to its failure."""
-    take, id, size, last = state.load.credit.take, operation.id, 0, None
+    take = state.load.credit.take
+    id = operation.id
+    size = 0
+    last = None
     refused: list[Send] = []
     for effect in effects:
         if type(effect) is not Send:
@@ -36,7 +39,8 @@ def charge(
             continue
         if message is not last:
             # All owners of a write share one message object, so it is measured once.
-            size, last = message_bytes(message), message
+            size = message_bytes(message)
+            last = message
         question = (size, now, operation.deadline)
         if not take(effect.peer, id, question, fetches=type(message) is m.Fetch):
             refused.append(effect)

@@ -124,15 +124,21 @@ class ForwardOp(PendingOperation[ProcessState]):
 
     request: m.CallRequest
     deadline: float
-    stage, version, starts = ASK, 0, 0
+    stage = ASK
+    version = 0
+    starts = 0
     # It is *light*: its steps give background jobs no work, so the node need not review them.
-    is_light, has_lost_attempt = True, False
+    is_light = True
+    has_lost_attempt = False
 
     def __init__(
         self, id: int, origin: Origin, request: Any, now: float, refusal: Failed | None = None
     ) -> None:
         # The base class's constructor, inlined: every request of a client comes here.
-        self.id, self.origin, self.request, self.began = id, origin, request, now
+        self.id = id
+        self.origin = origin
+        self.request = request
+        self.began = now
         self.deadline = self.turn = now + request.budget_ms / 1000
         self.refusal = refusal
         self.asked: list[NodeId] = []
@@ -156,15 +162,21 @@ class ForwardOp(PendingOperation[ProcessState]):
         down: Sequence[NodeId] = (),
     ) -> Self:
         """Continue a request that a fast path has sent to ``first``, one of these owners."""
-        it, at = cls(id, origin, request, began), owners.index(first)
-        it.epoch, it.version, it.starts, it.turn = epoch, version, 1, hedge_at or it.deadline
+        it = cls(id, origin, request, began)
+        at = owners.index(first)
+        it.epoch = epoch
+        it.version = version
+        it.starts = 1
+        it.turn = hedge_at or it.deadline
         it.asked, it.untried = [first], [*owners[at + 1 :], *owners[:at]]
         it.failures += dict.fromkeys(down, "down").items()
         return it
 
     def start(self, state: ProcessState) -> list[Effect]:
         """Send the request to an owner that is up. It is called again if the owners change."""
-        request, requests, now = self.request, state.requests, state.clock.monotonic()
+        request = self.request
+        requests = state.requests
+        now = state.clock.monotonic()
         if state.features.strict and is_sloppy(request):  # Some member is too old for this level.
             return self._end(state, FailedCode.UNSUPPORTED, "", state.upgrade_needed(0))
         owners = self._candidates(state)
@@ -175,7 +187,8 @@ class ForwardOp(PendingOperation[ProcessState]):
         # in a batch, or if owners are slow or far, a put may be *rerouted* to another, where it
         # could overtake an earlier put, and be overwritten by it. So a put goes the way of the
         # unanswered puts ``ahead`` of it. Until ``rerouted_until``, one may still be in flight.
-        ahead, may_reroute = None, state.load.answer_times.lags or state.round_trips.distances
+        ahead = None
+        may_reroute = state.load.answer_times.lags or state.round_trips.distances
         if type(request) is m.PutRequest and (
             may_reroute or now < requests.rerouted_until or len(request.names) > 1
         ):
@@ -186,7 +199,9 @@ class ForwardOp(PendingOperation[ProcessState]):
                 requests.rerouted_until = max(requests.rerouted_until, self.deadline)
                 return self._hold(now + MILLISECOND)
         # The epoch counts all changes of the topology. The version is its last change of owners.
-        self.stage, self.epoch, self.version = ASK, state.ring.epoch, state.ring.version
+        self.stage = ASK
+        self.epoch = state.ring.epoch
+        self.version = state.ring.version
         self.starts += 1
         state.load.retries.earn()  # Each request adds to the budget for retries.
         if not owners:
@@ -208,7 +223,8 @@ class ForwardOp(PendingOperation[ProcessState]):
         if hedge_after:
             self.turn = now + hedge_after
             state.load.hedging.budget.earn()
-        self.asked, self.failures = [], []
+        self.asked = []
+        self.failures = []
         if not state.peers.up.issuperset(owners):
             self.failures = [(owner, "down") for owner in owners if owner not in state.peers.up]
         if state.node_id in owners and not state.can_store():
@@ -218,7 +234,9 @@ class ForwardOp(PendingOperation[ProcessState]):
     def _hold(self, until: float) -> list[Effect]:
         """Send nothing yet. The timer calls ``start`` again at ``until``."""
         # The table restarts a request only if its epoch differs from the ring's, as 0 always does.
-        self.stage, self.turn, self.epoch = HOLD, until, 0
+        self.stage = HOLD
+        self.turn = until
+        self.epoch = 0
         return []
 
     def _link_due(self, state: ProcessState, owners: tuple[NodeId, ...]) -> float:
@@ -321,7 +339,9 @@ class ForwardOp(PendingOperation[ProcessState]):
     ) -> dict[NodeId | None, list[NodeId]]:
         """Who has the earlier puts of these keys, each with the order in which its put tries the
         owners. ``None`` stands for a put to wait for: it is not sent yet, or could replace this."""
-        names, credit, cancelled = set(put.names), state.load.credit, state.requests.cancelled_puts
+        names = set(put.names)
+        credit = state.load.credit
+        cancelled = state.requests.cancelled_puts
         routes: dict[NodeId | None, list[NodeId]] = {}
         for _ in range(len(cancelled)):  # A cancelled put may be applied until it is answered.
             id, owner, written = cancelled.popleft()
@@ -359,7 +379,8 @@ class ForwardOp(PendingOperation[ProcessState]):
 
     def _next(self, state: ProcessState, now: float) -> list[Effect]:
         """Send the request to the next owner that can take it, or fail if none is left."""
-        credit, left = state.load.credit, self.deadline - now
+        credit = state.load.credit
+        left = self.deadline - now
         if self.untried and (state.peers.slow or credit.is_silent(self.untried[0], now)):
             # Owners that are slow, or whose answers are long overdue, are tried last. A client has
             # no failure detector, so only this steers it around a stalled member.

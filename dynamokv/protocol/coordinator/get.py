@@ -63,7 +63,10 @@ class GetOp(QuorumOperation[NodeState]):
     reads: ReadSet
     waiting: list[NodeId]
     spare: list[NodeId]
-    stage, version, backoff, hedges = COLLECT, 0, 0.0, 0
+    stage = COLLECT
+    version = 0
+    backoff = 0.0
+    hedges = 0
     _new_reads: Callable[..., ReadSet] = ReadSet  # A listing of keys collects other answers.
 
     # --- 1. Read the local copy, and ask other owners ---------------------------------------------
@@ -75,7 +78,8 @@ class GetOp(QuorumOperation[NodeState]):
             return []
         if self.epoch:  # It has started before.
             self.id = state.new_id()  # Answers to the earlier attempt must not count.
-        self.epoch, self.version = state.ring.epoch, state.ring.version
+        self.epoch = state.ring.epoch
+        self.version = state.ring.version
         keys, owners = state.ring.locate_all(self.request.names)  # no owners if they differ
         owner_sets = state.ring.owner_sets(keys) if owners is None else (owners,)
         self.quorum = quorum = quorum_of(state, self.request.level, *owner_sets, is_read=True)
@@ -97,7 +101,8 @@ class GetOp(QuorumOperation[NodeState]):
         return self._ask_first(state, peers, now) + self._advance(state)
 
     def _postpone(self, now: float) -> list[Effect]:
-        self.stage, self.turn = POSTPONED, now + RETRY_SECONDS
+        self.stage = POSTPONED
+        self.turn = now + RETRY_SECONDS
         return []
 
     def _ask_first(self, state: NodeState, peers: list[NodeId], now: float) -> list[Effect]:
@@ -118,7 +123,8 @@ class GetOp(QuorumOperation[NodeState]):
         """Ask the next ``count`` spare owners."""
         if count <= 0 or not self.spare:
             return []
-        asked, self.spare = self.spare[:count], self.spare[count:]
+        asked = self.spare[:count]
+        self.spare = self.spare[count:]
         self.waiting += asked
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
         # Send the version under which the owners were chosen. A member that has lost the key since
@@ -196,8 +202,10 @@ class GetOp(QuorumOperation[NodeState]):
     # --- 3. Reply with the merged versions, and repair stale replicas -----------------------------
 
     def _reply(self, state: NodeState) -> list[Effect]:
-        self.stage, self.replied = REPAIR, True
-        keys, quorum = self.reads.keys, self.quorum
+        self.stage = REPAIR
+        self.replied = True
+        keys = self.reads.keys
+        quorum = self.quorum
         merged = self.reads.merged()
         if self.origin.peer != LOCAL:
             merged = records.fitting(merged)  # into one message; the client asks for the rest
@@ -210,5 +218,6 @@ class GetOp(QuorumOperation[NodeState]):
         return [answer(self.origin, done)]
 
     def _repair(self, state: NodeState) -> list[Effect]:
-        self.done, reads = True, self.reads
+        self.done = True
+        reads = self.reads
         return repair(state, reads.keys, reads.merged(), reads.answers) if reads.may_differ else []

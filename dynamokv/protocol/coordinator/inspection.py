@@ -48,7 +48,8 @@ class InspectForward(ForwardOp):
     request: Inspect | SnapshotRequest
 
     def start(self, state: ProcessState) -> list[Effect]:
-        member, now = NodeId(self.request.member), state.clock.monotonic()
+        member = NodeId(self.request.member)
+        now = state.clock.monotonic()
         self.turn = now + CHECK_SECONDS
         if not state.ring.is_member(member) and self.request.known_epoch > state.ring.epoch:
             # The caller knows a later topology. This process may not have heard of the member yet.
@@ -63,7 +64,8 @@ class InspectForward(ForwardOp):
             # While a link to it is being made, the timer calls ``start`` again. ``connecting`` has
             # the time until which such a link is awaited.
             return [] if state.peers.connecting.get(member, now) > now else self._fail("down")
-        self.asked, self.turn = [member], self.deadline
+        self.asked = [member]
+        self.turn = self.deadline
         return [Send(member, self.request._replace(id=self.id))]
 
     def on_reply(self, state: ProcessState, peer: bytes, message: Any) -> list[Effect]:

@@ -92,7 +92,8 @@ class LostPutLookup:
         self._state = state
         self._put = put
         self._names = [*dict.fromkeys(put.names)]  # A put may repeat a name, and a read must not.
-        self._began, self._began_ms = began, began_ms
+        self._began = began
+        self._began_ms = began_ms
         # A member that does not own the keys forwards the put. Its dot then has the time of another
         # host, whose clock may be behind.
         is_owner = member in state.ring.locate(put.names[0])[1]
@@ -112,7 +113,8 @@ class LostPutLookup:
     def question(self, left_ms: int) -> m.GetRequest | m.PutRequest:
         """The next read or barrier. It gets half of the time left, so that another attempt is
         possible if an owner hangs. Its first two fields, id and ring version, are set later."""
-        level, budget_ms = self._level, (left_ms + 1) // 2
+        level = self._level
+        budget_ms = (left_ms + 1) // 2
         if not self._is_barrier_due:
             # ``True`` is the field ``sealed``: the answer includes the seals.
             return m.GetRequest(0, 0, budget_ms, level, True, self._names[self._read_names :])
@@ -125,7 +127,8 @@ class LostPutLookup:
         if type(answer) is m.GetDone:
             return self._on_read(answer)
         if type(answer) is m.PutDone and self._repaired.issubset(answer.replicas):
-            self._is_barrier_due, self._has_barrier = False, True
+            self._is_barrier_due = False
+            self._has_barrier = True
             self._repaired.clear()
             return Next.FINISH if len(self.found) == len(self._put.names) else Next.ASK
         if type(answer) is m.Failed and answer.code not in _NOT_YET:
@@ -142,7 +145,8 @@ class LostPutLookup:
         return Next.PAUSE
 
     def _on_read(self, read: m.GetDone) -> Next:
-        names, state = self._put.names, self._state
+        names = self._put.names
+        state = self._state
         # An answer may have only the first records. With none at all, the search would not advance.
         # After a sloppy read, the barrier would wait in vain for a majority of the owners.
         if not read.records or read.sloppy:
@@ -179,7 +183,8 @@ class LostPutLookup:
 
     def _context_if_applied(self, at: int, record: bytes, seal: bytes) -> bytes:
         """The context for the caller, if the record holds the put, and nothing that it replaces."""
-        token, versions = self._token(at), records.decode(record).versions
+        token = self._token(at)
+        versions = records.decode(record).versions
         seen = _covered_by([token])
         # The put was not applied here if a version that it replaces is still there.
         if any(covers(seen, it.dot) for it in versions):

@@ -34,7 +34,8 @@ def atomic_route(state: ProcessState, name: bytes) -> list[NodeId]:
     order = [*state.ring.owners[partition_of(key)]]
     if state.node_id in replicas_of(owners):
         return order
-    seconds, supports = state.round_trips.seconds, state.features.supports
+    seconds = state.round_trips.seconds
+    supports = state.features.supports
     up = [owner for owner in order if owner in state.peers.up]
     # ``seconds`` has this process's round-trip times, and ``up[0]`` is the coordinator. An owner
     # passes a request on only if it finds the coordinator far from itself. Otherwise it proposes,

@@ -97,7 +97,8 @@ def unless_too_large(
     largest one does not count, so that a single key always passes. Of a repeated key, only the last
     version keeps its record, which includes the earlier ones."""
     taken: list[NewVersion | PutError] = []
-    room, largest = state.load.large_records.bytes_max, 0
+    room = state.load.large_records.bytes_max
+    largest = 0
     latest: dict[bytes, tuple[int, NewVersion]] = {}  # each with its position
     for at, (key, it) in enumerate(zip(keys, made, strict=True)):
         if type(it) is NewVersion:
@@ -105,7 +106,8 @@ def unless_too_large(
                 before, (record, token) = latest[key]
                 taken[before], room = NewVersion(b"", token), room + len(record)
             latest[key] = at, it
-            room, largest = room - len(it.record), max(largest, len(it.record))
+            room = room - len(it.record)
+            largest = max(largest, len(it.record))
             if room + largest < 0:
                 return []
         taken.append(it)
@@ -156,7 +158,8 @@ def make_as_fallback(
 ) -> NewVersion | PutError:
     """``make`` on a member that does not own the key. It builds on the merge of its hints, under an
     actor id whose writes are all in them (``HintStore.actors``)."""
-    partition, actors = partition_of(key), state.hints.actors
+    partition = partition_of(key)
+    actors = state.hints.actors
     held = state.hints.newest_record(key, state.ring.replicas(partition))
     actor = actors[partition] = actors.get(partition) or new_fallback_actor(state.rng)
     token = token or _token_for(state, key, held)
@@ -176,8 +179,10 @@ def _make_counter(
     """``_make_over`` for the change of a counter that ``token`` names. It returns no context."""
     if not counters.is_counter_row(key):
         return PutError.CONTEXT
-    wall_ms, actor = state.clock.wall_ms(), fallback or state.dots.actor
-    amount, read = value[: counters.AMOUNT_BYTES], value[counters.AMOUNT_BYTES :]
+    wall_ms = state.clock.wall_ms()
+    actor = fallback or state.dots.actor
+    amount = value[: counters.AMOUNT_BYTES]
+    read = value[counters.AMOUNT_BYTES :]
     if held and token == counters.INCREMENT and not counters.is_long(held):
         # The usual increment raises this actor's total in the encoded record, without decoding it.
         time = state.hybrid.tick(wall_ms, records.time_of(held, actor))
@@ -197,7 +202,8 @@ def _make_counter(
         horizon = 0 if state.peers.unheard else state.horizons.collected.get(partition_of(key), 0)
     before = KeyState(versions, join_contexts(known, seen))
     write = CounterWrite(before, actor, partial(state.hybrid.tick, wall_ms), horizon)
-    number, expires_ms = counters.decode_amount(amount), _expires_ms(request, wall_ms)
+    number = counters.decode_amount(amount)
+    expires_ms = _expires_ms(request, wall_ms)
     if token == counters.INCREMENT:
         write.increment(number, wall_ms, expires_ms)
     else:
@@ -242,7 +248,8 @@ def _make_over(
     expires_ms = _expires_ms(request, wall_ms)
     version = Version(dot, b"" if request.delete else value, request.delete, expires_ms)
     updated = update(key_state, seen, version, own)
-    record, siblings = records.encode(updated), len(updated.versions)
+    record = records.encode(updated)
+    siblings = len(updated.versions)
     is_too_large = siblings > state.settings.sibling_cap or len(record) > limits.RECORD_BYTES_MAX
     # A write that adds no sibling always passes, so that a conflict can be resolved.
     if is_too_large and siblings > max(1, len(key_state.versions)):
@@ -263,10 +270,13 @@ def make_plain(
 ) -> list[NewVersion]:
     """The records of writes without a context: each replaces all versions that this node holds.
     ``heads`` are those of its records, if the caller has read them."""
-    wall_ms, context_key = state.clock.wall_ms(), _context_key(state)
-    expires_ms, tombstone = _expires_ms(request, wall_ms), request.delete
+    wall_ms = state.clock.wall_ms()
+    context_key = _context_key(state)
+    expires_ms = _expires_ms(request, wall_ms)
+    tombstone = request.delete
     heads = heads or map(partial(state.store.read_for_write, head=True), keys)
-    made, tick = [], state.hybrid.tick
+    made = []
+    tick = state.hybrid.tick
     for key, value, held in zip(keys, values, heads, strict=True):
         actor = state.dots.actor  # after the read, which changes it if the record is damaged
         time = tick(wall_ms, records.time_of(held, actor) if held else 0)
@@ -290,7 +300,8 @@ def with_floor(state: NodeState, key: bytes, record: bytes) -> bytes:
     becomes ``{floor: 9, c: 12}``. Only new writes get a floor, so that owners with different
     horizons still hold equal records.
     """
-    partition, made = partition_of(key), records.decode(record)
+    partition = partition_of(key)
+    made = records.decode(record)
     state.horizons.want(partition, made.context)  # asks for a later horizon, for future writes
     horizon = state.horizons.collected.get(partition, 0)
     try:
@@ -319,7 +330,8 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     """
     version = records.decode(made.record).versions[0]
     held = state.store.read_for_write(key) or made.record
-    known, dots = records.context_of(held), records.dots_of(held)
+    known = records.context_of(held)
+    dots = records.dots_of(held)
     replaced = version.dot not in dots
     if replaced and dominates(known, shown) and not any(covers(shown, dot) for dot in dots):
         return NewVersion(held, made.token)
@@ -349,7 +361,8 @@ def sent_increment(state: NodeState, request: PutRequest, at: int, record: bytes
 
 def make_increment_again(state: NodeState, key: bytes, sent: SentIncrement, shown: bytes) -> bytes:
     """Merge the record that other owners have ``shown``, and correct the increment's expiry."""
-    wall_ms, context = state.clock.wall_ms(), records.context_of(shown)
+    wall_ms = state.clock.wall_ms()
+    context = records.context_of(shown)
     state.hybrid.observe(max(context.values()), wall_ms)
     merged = state.store.merge_valid(key, shown, context)
     # The merge returns no record if ``shown`` adds nothing, or is below the horizon.

@@ -64,7 +64,8 @@ def page_for(
     hidden = compress(reply.records, [not it for it in ordinary])
     if type(request) is ReadPage and any(live_values(it, wall_ms) for it in hidden):
         return Failed.because(reply.id, FailedCode.UNSUPPORTED, _TOO_OLD)
-    keys, records = [*compress(reply.keys, ordinary)], [*compress(reply.records, ordinary)]
+    keys = [*compress(reply.keys, ordinary)]
+    records = [*compress(reply.records, ordinary)]
     return reply._replace(keys=keys, records=records)
 
 
@@ -98,7 +99,8 @@ class OlderClients(Mechanism):
 
     def deliver(self, origin: Origin, request: PageRequest, reply: PageReply) -> list[Effect]:
         """Answer with a page, as soon as it is known what its caller may see."""
-        client, clock = origin.peer, self._state.clock
+        client = origin.peer
+        clock = self._state.clock
         if client == LOCAL or not _depends_on_level(request, reply):
             return [answer(origin, reply)]
         if client in self._levels:
@@ -113,7 +115,8 @@ class OlderClients(Mechanism):
         self._levels[peer] = level
         if len(self._levels) > LEVELS_MAX:
             del self._levels[next(iter(self._levels))]
-        own, wall_ms = [it for it in self._held if it.client == peer], self._state.clock.wall_ms()
+        own = [it for it in self._held if it.client == peer]
+        wall_ms = self._state.clock.wall_ms()
         self._held = [it for it in self._held if it.client != peer]
         return [Send(peer, page_for(level, it.request, it.reply, wall_ms)) for it in own]
 

@@ -46,7 +46,9 @@ class PendingOperation(Coordinated, Generic[State]):
             because incoming messages queue up.
     """
 
-    epoch, stored_bytes, cause = 0, 0, NO_CAUSE
+    epoch = 0
+    stored_bytes = 0
+    cause = NO_CAUSE
     is_light = is_paced = replied = done = has_failed = False
 
     @abstractmethod
@@ -102,9 +104,12 @@ class FastOperation(Coordinated):
         owners: tuple[NodeId, ...],
         size: int,
     ) -> None:
-        self.origin, self.request = origin, request
-        self.keys, self.owners = keys, owners
-        self.size, self.epoch = size, state.ring.epoch
+        self.origin = origin
+        self.request = request
+        self.keys = keys
+        self.owners = owners
+        self.size = size
+        self.epoch = state.ring.epoch
         self.began = now = state.clock.monotonic()
         self.turn = self.deadline = now + request.budget_ms / 1000
 

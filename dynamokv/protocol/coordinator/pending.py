@@ -128,7 +128,8 @@ class PendingRequests(Generic[State]):
         """Admit a request and start it, or refuse it before any work."""
         state = self.state
         request = operation.request
-        size, reads = message_bytes(request), type(request) is m.GetRequest
+        size = message_bytes(request)
+        reads = type(request) is m.GetRequest
         admission = state.load.admission
         refusal = admission.refusal(size, reads=reads)
         while refusal and admission.can_give_way:
@@ -155,7 +156,8 @@ class PendingRequests(Generic[State]):
 
     def track(self, operation: PendingOperation[State], began: float, size: int) -> None:
         """Register a request of this size that is under way."""
-        id, reads = operation.id, type(operation.request) is m.GetRequest
+        id = operation.id
+        reads = type(operation.request) is m.GetRequest
         self.operations[id] = operation
         self.state.load.admission.enter(id, began, size, reads=reads)
         if not operation.origin.peer:
@@ -180,7 +182,9 @@ class PendingRequests(Generic[State]):
         operation.asked = asked
         if not operation.origin.peer:
             self.by_ticket[operation.origin.id] = id
-        load, now, reads = state.load, operation.began, operation.reads
+        load = state.load
+        now = operation.began
+        reads = operation.reads
         load.admission.enter(id, now, operation.size, reads=reads)
         load.credit.take_from(asked, id, (size, now, operation.deadline), fetches=reads)
         if (turn := operation.turn) <= self._swept_until:
@@ -195,7 +199,8 @@ class PendingRequests(Generic[State]):
 
     def reply(self, id: int, peer: bytes, message: m.Message) -> list[Effect]:
         """Pass the answer of a peer to its request."""
-        load, now = self.state.load, self.state.clock.monotonic()
+        load = self.state.load
+        now = self.state.clock.monotonic()
         if self.state.ring.abroad and type(message) is not m.Failed:
             # With other regions, unacknowledged writes are the measure of the replication lag.
             self.state.unacknowledged.on_acknowledged(peer, id)
@@ -211,7 +216,8 @@ class PendingRequests(Generic[State]):
         # The operation may keep the data in such an answer, so admission counts it.
         if type(message) in HEAVY_ANSWERS:
             load.admission.grow(id, message_bytes(message))
-        turn, effects = operation.turn, operation.on_reply(self.state, peer, message)
+        turn = operation.turn
+        effects = operation.on_reply(self.state, peer, message)
         if operation.turn < turn and operation.id == id:
             self._set_timer(operation.turn, id)
         return self._account(id, operation, effects, now)
@@ -258,7 +264,8 @@ class PendingRequests(Generic[State]):
 
     def on_withdrawn(self, member: NodeId) -> list[Effect]:
         """Let the requests that wait for a member's stalled disk go on without it."""
-        effects, now = list[Effect](), self.state.clock.monotonic()
+        effects = list[Effect]()
+        now = self.state.clock.monotonic()
         for operation in self._all():
             if operation.waits_for(member):
                 id = operation.id
@@ -297,7 +304,8 @@ class PendingRequests(Generic[State]):
         A request that has restarted under the current topology already is left alone: to send it
         again could apply a write twice.
         """
-        state, effects = self.state, list[Effect]()
+        state = self.state
+        effects = list[Effect]()
         for id, epoch in [*self.outdated.items()]:
             if epoch > state.ring.epoch and id in self.operations:
                 continue
@@ -316,7 +324,8 @@ class PendingRequests(Generic[State]):
         return [effect for operation in coordinated for effect in self._restart(operation)]
 
     def _restart(self, operation: PendingOperation[State]) -> list[Effect]:
-        id, now = operation.id, self.state.clock.monotonic()
+        id = operation.id
+        now = self.state.clock.monotonic()
         return self._account(id, operation, operation.start(self.state), now)
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
@@ -441,7 +450,8 @@ class PendingRequests(Generic[State]):
                 return self.retries.intercept(operation, effects)
         elif operation.replied and operation.id not in self.state.load.admission.trailing:
             # A read that only waits to repair *trails*: it gives its slot to other requests.
-            admission, background_rate = self.state.load.admission, self.state.load.background_rate
+            admission = self.state.load.admission
+            background_rate = self.state.load.background_rate
             background_rate.answered(now - admission.trail(operation.id))
             if admission.too_many_trail:
                 self._shed(now)
@@ -451,8 +461,10 @@ class PendingRequests(Generic[State]):
         """The operation with this id; a fast one is first converted into the full one."""
         operation = self.operations.get(id)
         if isinstance(operation, FastOperation):
-            fast, operation = operation, operation.full(self.state)
-            self.operations[id], operation.sent = operation, fast.sent
+            fast = operation
+            operation = operation.full(self.state)
+            self.operations[id] = operation
+            operation.sent = fast.sent
             if fast.turn > self._swept_until:
                 self._set_timer(fast.turn, id)
         return operation

@@ -92,7 +92,8 @@ class PutOp(QuorumPut):
     def _replicate(self, state: NodeState, rows: list[Row], peers: list[NodeId]) -> list[Effect]:
         """First decide whether this node stores the records, and whether that counts towards W."""
         unfit = state.health.why_not(eligibility.COUNT, map(partition_of, self.writes.keys))
-        self.stage, self.abstains = REPLICATE, False
+        self.stage = REPLICATE
+        self.abstains = False
         self.stored = state.node_id not in self.quorum.owners
         if unfit is eligibility.UNPREPARED:
             # This node is a new owner that has not begun to copy the partition, so stores nothing.
@@ -166,7 +167,8 @@ class PutOp(QuorumPut):
     ) -> list[Effect]:
         """Replicate again, to the present owners. Each set of owners has to reach the level.
         ``parts``: owners that lack only the records at these positions."""
-        writes, level = self.writes, self.request.level
+        writes = self.writes
+        level = self.request.level
         self.id, self.owner_sets = state.new_id(), state.ring.owner_sets(writes.keys)
         # Only owners know who holds read leases. So if this node has ceased to be one, the owners
         # have to recall cached copies. If one's release cannot, the level becomes ``ALL``.
@@ -188,8 +190,10 @@ class PutOp(QuorumPut):
         The other keys of the batch have their quorum. If it combines several calls of this process,
         they are answered now. Otherwise only owners that have yet to confirm get them again.
         """
-        writes, quorum = self.writes, self.quorum
-        effects, parts = list[Effect](), dict[NodeId, list[int]]()
+        writes = self.writes
+        quorum = self.quorum
+        effects = list[Effect]()
+        parts = dict[NodeId, list[int]]()
         is_unmoved = self.epoch == state.ring.epoch and not self.must_invalidate
         if is_unmoved and not writes.parts and len(writes.missed) < len(writes.keys):
             if is_shared(self.origin):
@@ -205,9 +209,12 @@ class PutOp(QuorumPut):
     def _invalidate(self, state: NodeState) -> list[Effect]:
         """Ask the owners that have acknowledged to wait for the holders of read leases, whom a
         former owner does not know. W of them have to confirm that."""
-        self.id, self.stage, self.must_invalidate = state.new_id(), INVALIDATE, False
+        self.id = state.new_id()
+        self.stage = INVALIDATE
+        self.must_invalidate = False
         self.fallbacks.take_deferred()  # Drop the hints that were held back: W is reached.
-        asked, head = self.quorum.count_again(state.node_id), self._head(state)
+        asked = self.quorum.count_again(state.node_id)
+        head = self._head(state)
         return [Send(owner, Invalidate(*head, *self.writes.part(owner))) for owner in asked]
 
     def _lose(self, state: NodeState) -> list[Effect]:
@@ -218,14 +225,17 @@ class PutOp(QuorumPut):
         # Do not pause for overloaded owners, or if this node could not store the next round.
         if not turn or is_overload or not state.health.writable:
             return super()._lose(state)
-        self.stage, self.turn, self.has_waited = PAUSE, turn, True
+        self.stage = PAUSE
+        self.turn = turn
+        self.has_waited = True
         return []
 
     def _may_succeed(self, state: NodeState) -> bool:
         """Whether another attempt could reach W, with owners or with fallback members."""
         if self.epoch != state.ring.epoch:
             return True  # The ring has changed, so the owners may be others.
-        request, owner_sets = self.request, self.owner_sets
+        request = self.request
+        owner_sets = self.owner_sets
         quorum = quorum_of(
             state, visibility.level_for(state, request.level, owner_sets), *owner_sets
         )

@@ -72,7 +72,8 @@ class QuorumPut(QuorumOperation[NodeState]):
     def _choose_replicas(self, state: NodeState, key: bytes, level: int) -> list[NodeId]:
         """Return the other owners that can be reached, and find fallback members for the rest."""
         self.epoch, self.quorum = state.ring.epoch, quorum_of(state, level, *self.owner_sets)
-        peers, unreachable = [], {}
+        peers = []
+        unreachable = {}
         for owner in self.quorum.owners:
             if owner == state.node_id:
                 continue
@@ -109,7 +110,8 @@ class QuorumPut(QuorumOperation[NodeState]):
 
     def _replicate(self, state: NodeState, rows: list[Row], peers: list[NodeId]) -> list[Effect]:
         """Write ``rows`` locally, and send the records to these owners and the fallback members."""
-        message, hints = self._message(state, self.writes.keys, self.writes.records), []
+        message = self._message(state, self.writes.keys, self.writes.records)
+        hints = []
         if self.fallbacks.unreachable:
             # The coordinator keeps hints too, and writes them together with its own copy.
             rows += (
@@ -153,7 +155,8 @@ class QuorumPut(QuorumOperation[NodeState]):
             for owner in self.quorum.owners:
                 self.quorum.fail(owner, "no answer in time")
             return self._give_up()
-        self.turn, self.quorum.prefer_owners = self.deadline, False
+        self.turn = self.deadline
+        self.quorum.prefer_owners = False
         return self.fallbacks.take_deferred() + self._advance(state)
 
     def waits_for(self, peer: bytes) -> bool:
@@ -179,7 +182,8 @@ class QuorumPut(QuorumOperation[NodeState]):
 
     def _acknowledge(self, state: NodeState, call: Coordinated, writes: WriteSet) -> list[Effect]:
         """Tell the origin of ``call`` that ``writes`` have their quorum."""
-        quorum, written = self.quorum, NO_RECORDS
+        quorum = self.quorum
+        written = NO_RECORDS
         if quorum.fallbacks and quorum.sloppy:  # W was reached only with fallback members.
             state.counters["sloppy_writes"] += len(writes.keys)
         elif visibility.meets_quorum_reads(state.ring, self.request.level, self.owner_sets):

@@ -74,7 +74,8 @@ class RangeAnswers(ReadSet):
 
     def union(self, id: int) -> RangeListed:
         """The keys of all answers, up to the first cursor, and at most as many as were wanted."""
-        reverse, limit = self._request.reverse, self._request.limit
+        reverse = self._request.reverse
+        limit = self._request.limit
         listed = {key for page in self._pages for key in page.sort_keys}
         if is_atomic_row(self.keys[0]):
             # For atomic items, an owner's ``doubtful`` are its deleted rows, each as its sort key
@@ -113,7 +114,9 @@ class RangeOp(GetOp):
 
     def _reply(self, state: NodeState) -> list[Effect]:
         # ``REPAIR`` is the stage of a get that has replied. With ``done``, none follows.
-        self.stage, self.replied, self.done = REPAIR, True, True
+        self.stage = REPAIR
+        self.replied = True
+        self.done = True
         return [answer(self.origin, self.reads.union(self.origin.id))]
 
 

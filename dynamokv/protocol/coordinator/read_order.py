@@ -21,8 +21,10 @@ def rank(
         # The request needs several quorums, as among the old and the new owners of a moving
         # partition. An owner that counts in more of them saves a message.
         ranked.sort(key=lambda owner: -sum(owner in group for group, _ in quorum.groups))
-    needed, late = quorum.missing((), ranked), now - state.load.hedging.delay
-    is_behind, slow = state.load.credit.is_behind, state.peers.slow
+    needed = quorum.missing((), ranked)
+    late = now - state.load.hedging.delay
+    is_behind = state.load.credit.is_behind
+    slow = state.peers.slow
     # The usual get needs one peer, and is spared the sort if that peer is in order.
     if slow or needed > 1 or (needed and is_behind(ranked[0], late, now)):
         # Owners that owe answers from before ``late`` come last, after those known to be slow.

@@ -42,10 +42,12 @@ def repair(
         if owner == state.node_id:
             effects += _repair_here(state, stale)
         else:
-            keys, whole_records = [key for key, _ in stale], [whole for _, whole in stale]
+            keys = [key for key, _ in stale]
+            whole_records = [whole for _, whole in stale]
             # The request id and the time budget are 0, because no answer is expected.
             message = Replicate(0, state.ring.version, 0, keys, whole_records, REPAIR)
-            now, size = state.clock.monotonic(), message_bytes(message)
+            now = state.clock.monotonic()
+            size = message_bytes(message)
             if state.load.background_rate.take(now, size, len(keys)):
                 effects.append(Send(owner, message))
     return effects

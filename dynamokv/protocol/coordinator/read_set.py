@@ -48,7 +48,9 @@ class ReadSet:
     may_differ = False
 
     def __init__(self, keys: list[bytes], quorum: Quorum, *, is_split: bool) -> None:
-        self.keys, self._quorum, self.is_split = keys, quorum, is_split
+        self.keys = keys
+        self._quorum = quorum
+        self.is_split = is_split
         self.answers: dict[NodeId, list[bytes]] = {}
 
     def read_local(self, state: NodeState) -> bool:
@@ -77,7 +79,8 @@ class ReadSet:
     def add_local(self, node_id: NodeId, local: list[bytes], raised: int) -> None:
         """Count the local copy, which was read when horizons had been ``raised`` so many times."""
         self.local = self.answers[node_id] = local
-        self._raised, self._merged = raised, None
+        self._raised = raised
+        self._merged = None
         self._quorum.add(node_id)
 
     def question(self, id: int, version: int, budget_ms: int) -> Message:
@@ -110,14 +113,16 @@ class ReadSet:
             self.may_differ = True
             if self.local is not None and state.horizons.adopted:
                 found = self._without_deleted(state, found, self.local)
-        self.answers[owner], self._merged = found, None
+        self.answers[owner] = found
+        self._merged = None
         self._quorum.add(owner)
         return None
 
     def _checked(self, sent: list[bytes]) -> list[bytes]:
         """The records of an answer, with the local ones in place of those that it confirms. Raises
         ``ValueError`` if one is malformed."""
-        found, local = [*sent], self.local or ()
+        found = [*sent]
+        local = self.local or ()
         for at, record in enumerate(sent):
             if record == records.SAME:
                 if at >= len(local):
@@ -150,7 +155,8 @@ class ReadSet:
         self, state: NodeState, found: list[bytes], local: list[bytes]
     ) -> list[bytes]:
         """The records ``found``, without the versions below the horizon that ``local`` lacks."""
-        believe, rows = state.horizons.believe, zip(self.keys, found, local, strict=False)
+        believe = state.horizons.believe
+        rows = zip(self.keys, found, local, strict=False)
         return [it if it is held else believe(key, it, held) for key, it, held in rows]
 
 

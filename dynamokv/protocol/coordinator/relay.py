@@ -28,7 +28,8 @@ def through_relays(state: ProcessState, effects: list[Effect], now: float) -> li
     """Rewrite the effects of a coordinator's step: the sends of one write to several owners in
     another region become one send to a relay, with the list of the others (``onward``)."""
     assert state.ring.topology is not None
-    region_of, kept = state.ring.topology.region_of, list[Effect]()
+    region_of = state.ring.topology.region_of
+    kept = list[Effect]()
     # By the identity of a write and a region, its receivers there; and the writes by identity.
     crossing: dict[tuple[int, str], list[NodeId]] = defaultdict(list)
     writes: dict[int, Any] = {}

@@ -51,19 +51,23 @@ class Retransmission(Mechanism):
             self.due = state.clock.monotonic()
 
     def tick(self, now: float) -> list[Effect]:
-        peers, self._without_relay, self.due = self._without_relay, set(), inf
+        peers = self._without_relay
+        self._without_relay = set()
+        self.due = inf
         ids = [*self._pending.operations] if peers else ()
         return [effect for id in ids for effect in self._send_again(id, peers, now)]
 
     def upkeep(self, now: float) -> list[Effect]:
         """Repeat the questions of requests that were pending at the last call too."""
         operations = self._pending.operations
-        stalled, self._seen = sorted(self._seen.intersection(operations)), set(operations)
+        stalled = sorted(self._seen.intersection(operations))
+        self._seen = set(operations)
         peers = self._pending.state.peers.up
         return [effect for id in stalled for effect in self._send_again(id, peers, now)]
 
     def _send_again(self, id: int, peers: set[NodeId], now: float) -> list[Effect]:
-        state, operation = self._pending.state, self._pending.full_operation(id)
+        state = self._pending.state
+        operation = self._pending.full_operation(id)
         assert operation is not None
         # A slow member has probably lost nothing, and more work would make it slower.
         healthy = peers - state.peers.slow

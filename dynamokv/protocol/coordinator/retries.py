@@ -165,7 +165,9 @@ class Retries:
 
     def on_failed(self, ticket: int, call: FailedCall) -> list[Effect]:
         """Let a call wait, or answer it."""
-        state, failure, deadlines = self._state, call.failure, self._deadlines
+        state = self._state
+        failure = call.failure
+        deadlines = self._deadlines
         now = state.clock.monotonic()
         while deadlines and next(iter(deadlines.values())) < now:
             deadlines.popitem(last=False)
@@ -191,7 +193,8 @@ class Retries:
             turn = max(turn, min(self._backed_off(now), call.deadline - LAST_ATTEMPT_SECONDS))
         self.waiting[ticket] = call._replace(deadline=deadlines.setdefault(ticket, call.deadline))
         # Resetting ``idle_until`` makes the node work out anew when it has to wake up.
-        self.due, state.deadlines.idle_until = min(self.due, turn), -inf
+        self.due = min(self.due, turn)
+        state.deadlines.idle_until = -inf
         state.load.admission.enter(call.id, now, message_bytes(call.request), reads=False)
         return []
 

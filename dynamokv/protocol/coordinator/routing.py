@@ -57,7 +57,8 @@ def route(
 ) -> tuple[list[NodeId], float]:
     """The order in which a request tries the owners, and the seconds after which it is hedged (sent
     to the next one too); 0 for never. It changes nothing, so any thread may call it."""
-    kind, answer_times = type(request), state.load.answer_times
+    kind = type(request)
+    answer_times = state.load.answer_times
     if state.ring.regional and getattr(request, "level", None) in LOCAL_MAJORITIES:
         # The coordinator counts the owners of its own region, so it has to be in the caller's.
         owners = tuple([owner for owner in owners if owner not in state.ring.abroad])

@@ -149,7 +149,8 @@ class Scans(Mechanism):
     which hides from old clients the keys that they would misread."""
 
     def __init__(self, state: NodeState, clients: OlderClients) -> None:
-        self._state, self._clients = state, clients
+        self._state = state
+        self._clients = clients
         self._pages: list[_Page] = []
         self._calls = RpcCaller(state.calls, self._on_outcome, ignores=())
         self.gated = {
@@ -174,7 +175,9 @@ class Scans(Mechanism):
 
     def begin(self, origin: Origin, request: PageRequest) -> list[Effect]:
         """Begin to coordinate a page, or refuse it if too many are in progress."""
-        state, now, scan = self._state, self._state.clock.monotonic(), scan_of(request)
+        state = self._state
+        now = self._state.clock.monotonic()
+        scan = scan_of(request)
         first = partition_of(scan.start)
         until = min(scan.until, len(state.ring.owners), first + PARTITIONS_MAX)
         if type(request) is ReadPage and first < until:
@@ -205,8 +208,10 @@ class Scans(Mechanism):
 
     def _ask(self, page: _Page, now: float) -> list[Effect]:
         """Begin an attempt, if the background rate allows it."""
-        state, scan = self._state, page.scan
-        was_cold, page.is_cold = page.is_cold, False
+        state = self._state
+        scan = page.scan
+        was_cold = page.is_cold
+        page.is_cold = False
         # The other owners' answers are still at hand, so only the local read is repeated. If the
         # disk hangs, a new attempt leaves this node out.
         if was_cold and now < page.deadline and not state.health.stalled:
@@ -222,7 +227,8 @@ class Scans(Mechanism):
             page.due = min(now + pause, page.deadline)
             return []
         firsts = [partition_range(partition)[0] for partition in scan.partitions]
-        page.id, page.version = state.new_id(), state.ring.version
+        page.id = state.new_id()
+        page.version = state.ring.version
         level = Consistency.ALL if page.is_unanimous else Consistency.QUORUM
         page.quorum = quorum = quorum_of(state, level, *state.ring.owner_sets(firsts))
         reachable = self._reachable(page)
@@ -230,9 +236,11 @@ class Scans(Mechanism):
             return self._pause(page)
         # Ask only as many as the quorum needs.
         asked = reachable[: quorum.missing((), reachable)]
-        page.waiting, page.answers = asked, {}
+        page.waiting = asked
+        page.answers = {}
         seconds = min(state.patience(page.timeout, asked), page.deadline - now)
-        page.due, page.timeout = math.inf, page.timeout * 2
+        page.due = math.inf
+        page.timeout = page.timeout * 2
         effects: list[Effect] = []
         for peer, question in self._questions(page, now).items():
             effects += self._calls.send((page, peer), peer, question, seconds)
@@ -269,12 +277,14 @@ class Scans(Mechanism):
 
     def _questions(self, page: _Page, now: float) -> dict[NodeId, Message]:
         """What an attempt sends to the other owners that it waits for."""
-        state, scan = self._state, page.scan
+        state = self._state
+        scan = page.scan
         peers = [peer for peer in page.waiting if peer != state.node_id]
         # Only the first attempt compares. A member whose disk cannot store the ring's topology
         # answers scans, but no comparisons, so repeating the comparison might never succeed.
         compares = page.may_compare and state.node_id in page.waiting
-        page.may_compare, page.comparison = False, None
+        page.may_compare = False
+        page.comparison = None
         roots = agreed_pages.roots_of(state, scan.partitions) if compares else {}
         if len(roots) == len(scan.partitions):
             page.comparison = comparison = Comparison(state, roots)
@@ -287,7 +297,9 @@ class Scans(Mechanism):
 
     def _reachable(self, page: _Page) -> list[NodeId]:
         """The owners that can be asked, the preferred ones first."""
-        state, quorum, found = self._state, page.quorum, list[NodeId]()
+        state = self._state
+        quorum = page.quorum
+        found = list[NodeId]()
         cannot_read = state.health.why_not(eligibility.LIST, page.scan.partitions)
         for owner in quorum.owners:
             why_not = state.why_not(owner)
@@ -348,7 +360,8 @@ class Scans(Mechanism):
     def _read_local(self, page: _Page, comparison: Comparison) -> list[Effect]:
         """Reply with this node's rows of the first partitions, in which the quorum agrees."""
         # ``end`` is the first partition that differs, or whose comparison is outdated.
-        state, scan = self._state, page.scan._replace(until=comparison.end(page.scan.prefix))
+        state = self._state
+        scan = page.scan._replace(until=comparison.end(page.scan.prefix))
         if not scan.partitions:
             # The owners differ in the very first partition, so the next attempt merges their rows.
             self._correct_charge(0)
@@ -371,7 +384,8 @@ class Scans(Mechanism):
         """End a page with these rows, and with the fingerprints ``found`` if it asks for some."""
         self._end(page)
         self._correct_charge(cost)
-        origin, busy = page.origin, self._state.load.background_rate.share < 1
+        origin = page.origin
+        busy = self._state.load.background_rate.share < 1
         if page.content is None:
             return self._clients.deliver(origin, page.request, rows._replace(id=origin.id))
         reply = Page(origin.id, *rows[1:], page.content, found, busy)
@@ -379,8 +393,12 @@ class Scans(Mechanism):
 
     def _merge(self, page: _Page) -> list[Effect]:
         """Add this node's own rows to those of the others, and reply."""
-        state, me, rows = self._state, self._state.node_id, dict[bytes, bytes]()
-        here, answers, whole = me in page.waiting, dict(page.answers), dict[bytes, bytes]()
+        state = self._state
+        me = self._state.node_id
+        rows = dict[bytes, bytes]()
+        here = me in page.waiting
+        answers = dict(page.answers)
+        whole = dict[bytes, bytes]()
         # ``following`` is where the next page begins. This one ends where the shortest answer ends.
         following = min([it.following for it in page.answers.values()], default=b"\xff")
         # The local rows are read last, so that they are current for ``believe``. It drops from the

@@ -68,11 +68,14 @@ class SloppyGet(GetOp):
 
     owners: tuple[NodeId, ...] = ()
     passed_over: Mapping[NodeId, str] = MappingProxyType({})
-    impatient_at, needs_owner = 0.0, False
+    impatient_at = 0.0
+    needs_owner = False
 
     def start(self, state: NodeState) -> list[Effect]:
         """Begin with the owners. It is called again when they have changed."""
-        self.owners, self.passed_over, self.impatient_at = (), {}, 0.0
+        self.owners = ()
+        self.passed_over = {}
+        self.impatient_at = 0.0
         if state.peers.full and self.stage is COLLECT and self._are_owners_full(state):
             # They still answer reads, but the latest writes have gone to fallback members.
             return self._spread(state, {})
@@ -80,8 +83,10 @@ class SloppyGet(GetOp):
 
     def _are_owners_full(self, state: NodeState) -> bool:
         """Whether full disks leave too few owners for a write at this level."""
-        owners, peers = state.ring.locate(self.request.names[0])[1], state.peers
-        working, groups = peers.up - peers.full, state.needs(self.request.level, owners)
+        owners = state.ring.locate(self.request.names[0])[1]
+        peers = state.peers
+        working = peers.up - peers.full
+        groups = state.needs(self.request.level, owners)
         is_short = any(len(working.intersection(it)) < needed for it, needed in groups)
         return is_short and not peers.full.isdisjoint(owners)
 
@@ -97,26 +102,34 @@ class SloppyGet(GetOp):
         keys, owners = state.ring.locate_all(self.request.names)
         if owners is None:
             return self._end(FailedCode.REGROUP, "the keys have different owners now")
-        self.id, self.epoch, self.version = state.new_id(), state.ring.epoch, state.ring.version
-        self.owners, self.passed_over = owners, {**self.passed_over, **failed}
+        self.id = state.new_id()
+        self.epoch = state.ring.epoch
+        self.version = state.ring.version
+        self.owners = owners
+        self.passed_over = {**self.passed_over, **failed}
         # Puts pass over members with full disks, and so reach further along the list.
-        level, extra = self.request.level, len(state.peers.full)
+        level = self.request.level
+        extra = len(state.peers.full)
         self.quorum = quorum = first_reachable(state, level, owners, self.passed_over, extra)
         if quorum.result is LOST:
             return self._end(FailedCode.UNAVAILABLE, too_few(state, quorum))
-        self.reads, self.spare = ReadSet(keys, quorum, is_split=False), []
+        self.reads = ReadSet(keys, quorum, is_split=False)
+        self.spare = []
         self.waiting = [it for it in quorum.owners if it != state.node_id]
         self.turn = self.impatient_at = silent_at(state, self.deadline, self.waiting)
         if state.node_id in quorum.owners:
             try_read(state, quorum, self._read_here)  # If it cannot, the other members answer.
-        head, replicas = self._head(state), replicas_of(owners)
-        fetch, fetch_hints = m.Fetch(*head, keys, []), m.FetchHints(*head, keys)
+        head = self._head(state)
+        replicas = replicas_of(owners)
+        fetch = m.Fetch(*head, keys, [])
+        fetch_hints = m.FetchHints(*head, keys)
         asks = [Send(it, fetch if it in replicas else fetch_hints) for it in self.waiting]
         return [*asks, *self._advance(state)]
 
     def _read_here(self, state: NodeState) -> None:
         """Count this node's own answer: its hints, or its copy if it is an owner."""
-        reads, me = self.reads, state.node_id
+        reads = self.reads
+        me = state.node_id
         if me not in replicas_of(self.owners):
             try:
                 reads.add(state, me, m.Fetched(self.id, read_hints(state, reads.keys)))
@@ -173,8 +186,10 @@ class SloppyGet(GetOp):
     def _reply(self, state: NodeState) -> list[Effect]:
         if not self.owners:
             return super()._reply(state)
-        self.stage, self.replied = REPAIR, True
-        quorum, merged = self.quorum, self.reads.merged()
+        self.stage = REPAIR
+        self.replied = True
+        quorum = self.quorum
+        merged = self.reads.merged()
         if self.origin.peer != LOCAL:
             merged = records.fitting(merged)
         state.counters["sloppy_reads"] += len(merged)

@@ -95,7 +95,8 @@ class SloppyPut(PutOp):
         impatient_at: when those that have not answered the present round count as silent.
     """
 
-    spreads, impatient_at = False, -inf
+    spreads = False
+    impatient_at = -inf
     hinted: tuple[NodeId, ...] = ()
     passed_over: Mapping[NodeId, str] = MappingProxyType({})
 
@@ -108,7 +109,8 @@ class SloppyPut(PutOp):
         # If the keys have different owners, the ordinary put tells the sender to regroup them.
         if owners is None or self._has_strict_quorum(state, keys, owners):
             return self._with_owners(state)
-        self.epoch, self.owner_sets = state.ring.epoch, (owners,)
+        self.epoch = state.ring.epoch
+        self.owner_sets = (owners,)
         self.quorum = first_reachable(state, self.request.level, owners, {})
         if self.quorum.result is LOST:
             return self._end(FailedCode.UNAVAILABLE, too_few(state, self.quorum))
@@ -121,13 +123,15 @@ class SloppyPut(PutOp):
         self, state: NodeState, keys: list[bytes], owners: tuple[NodeId, ...]
     ) -> bool:
         """Whether this node is an owner, and enough owners are up."""
-        up, groups = state.peers.up - state.peers.withdrawn, state.needs(self.request.level, owners)
+        up = state.peers.up - state.peers.withdrawn
+        groups = state.needs(self.request.level, owners)
         is_able = state.node_id in owners and not why_not_here(state, keys)
         return is_able and all(len(up.intersection(it)) >= needed for it, needed in groups)
 
     def _with_owners(self, state: NodeState) -> list[Effect]:
         """Run a round of an ordinary put."""
-        self.spreads, self.turn = False, self.deadline
+        self.spreads = False
+        self.turn = self.deadline
         effects = super().start(state)
         self.impatient_at = silent_at(state, self.deadline, self.quorum.owners)
         self.turn = min(self.turn, self.impatient_at)
@@ -168,21 +172,27 @@ class SloppyPut(PutOp):
 
     def _spread(self, state: NodeState) -> list[Effect]:
         """Write locally, and to the first reachable members that were not passed over."""
-        owner_sets, level = state.ring.owner_sets(self.writes.keys), self.request.level
+        owner_sets = state.ring.owner_sets(self.writes.keys)
+        level = self.request.level
         if len(owner_sets) > 1:
             # The keys have moved apart, and have no common preference list any more.
             return self._with_owners(state)
         if self.stage is not CREATE:
             self.id = state.new_id()  # Answers to the earlier round must not count.
-        self.epoch, self.owner_sets = state.ring.epoch, owner_sets
+        self.epoch = state.ring.epoch
+        self.owner_sets = owner_sets
         self.quorum = quorum = first_reachable(state, level, owner_sets[0], self.passed_over)
-        self.spreads, self.fallbacks, self.stored, self.abstains = True, NO_FALLBACKS, False, False
+        self.spreads = True
+        self.fallbacks = NO_FALLBACKS
+        self.stored = False
+        self.abstains = False
         self.writes.split(state.ring, ())
         others = [it for it in replicas_of(owner_sets[0]) if it != state.node_id]
         away = [it for it in others if it in quorum.failed]
         rows = self._local_rows(state, away)
         if rows is None:  # This fallback member takes no more hints: it is full, or is leaving.
-            self.cause, is_sent = m.NO_ROOM, self.stage is not CREATE
+            self.cause = m.NO_ROOM
+            is_sent = self.stage is not CREATE
             code = FailedCode.INDETERMINATE if is_sent else FailedCode.UNAVAILABLE
             if state.node_id in state.ring.departing:
                 self.cause = m.NO_CAUSE
@@ -208,8 +218,11 @@ class SloppyPut(PutOp):
     def _local_rows(self, state: NodeState, away: list[NodeId]) -> list[Row] | None:
         """This node's own copy, and a hint for each owner that is away, so that whichever returns
         first gets the write. ``None`` if there is no room for a copy."""
-        owners, writes, hints = self.owner_sets[0], self.writes, state.hints
-        is_owner, rows = state.node_id in owners, list[Row]()
+        owners = self.owner_sets[0]
+        writes = self.writes
+        hints = state.hints
+        is_owner = state.node_id in owners
+        rows = list[Row]()
         if is_owner and self.stage is CREATE:
             rows += zip(writes.keys, writes.records, strict=True)
         elif is_owner:

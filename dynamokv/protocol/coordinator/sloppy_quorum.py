@@ -49,7 +49,9 @@ class Fallbacks:
     def __init__(
         self, unreachable: dict[NodeId, NotAsked], owner_of: dict[NodeId, NodeId], *, count: bool
     ) -> None:
-        self.unreachable, self.owner_of, self.count = unreachable, owner_of, count
+        self.unreachable = unreachable
+        self.owner_of = owner_of
+        self.count = count
         self.hinted: list[bytes] = []
         self._deferred: list[Effect] = []
 
@@ -107,7 +109,8 @@ class Fallbacks:
 
     def take_deferred(self) -> list[Effect]:
         """The hints that ``send_hints`` has held back, for when another owner fails or is late."""
-        hints, self._deferred = self._deferred, []
+        hints = self._deferred
+        self._deferred = []
         return hints
 
     def why_owner_failed(self, reason: str) -> str:
@@ -150,7 +153,8 @@ def first_reachable(
     """The sloppy quorum of a key with these owners: among the first N members of its preference
     list that can be asked. ``passed_over`` has those that have failed the request, and why.
     ``extra`` is how many further members are asked."""
-    listed, replicas = state.preference_list(level, owners), replicas_of(owners)
+    listed = state.preference_list(level, owners)
+    replicas = replicas_of(owners)
     # A member that has yet to name its release might not know what a fallback member is asked.
     # ``features.awaited`` are the members whose feature level is not known yet.
     unfit = {*passed_over, *state.features.awaited.difference(replicas)}

@@ -62,8 +62,10 @@ class TouchWrite(PutOp):
     stage = REPLICATE
 
     def __init__(self, state: NodeState, touch: TouchOp, record: bytes) -> None:
-        now, key = state.clock.monotonic(), state.ring.locate(touch.request.name)[0]
-        request, budget_ms = touch.request, max(1, round((touch.deadline - now) * 1000))
+        now = state.clock.monotonic()
+        key = state.ring.locate(touch.request.name)[0]
+        request = touch.request
+        budget_ms = max(1, round((touch.deadline - now) * 1000))
         # After the level: sloppy=False, delete=False, ttl_ms=0. The value is a placeholder, since
         # the record exists. The flag ``sloppy`` is off, so that at a strict level no hint counts
         # towards W: the next read might find the old expiry. ``SloppyTouchWrite`` turns to fallback
@@ -80,7 +82,8 @@ class TouchWrite(PutOp):
 
     def _receipt(self, writes: WriteSet) -> Message:
         """The reply once W owners have acknowledged: the touched record, without its values."""
-        quorum, shown = self.quorum, [records.without_values(writes.records[0])]
+        quorum = self.quorum
+        shown = [records.without_values(writes.records[0])]
         return GetDone(self.origin.id, self.epoch, quorum.needed, quorum.replicas(), shown, [])
 
 
@@ -139,13 +142,17 @@ class TouchOp(PendingOperation[NodeState]):
                 assert type(effect.message) is Failed
                 passed += self._end(effect.message)
         part = self._part
-        self.id, self.turn, self.epoch = part.id, part.turn, part.epoch
+        self.id = part.id
+        self.turn = part.turn
+        self.epoch = part.epoch
         if not is_reading:
-            self.done, self.has_failed = part.done, part.has_failed
+            self.done = part.done
+            self.has_failed = part.has_failed
         return passed
 
     def _extend(self, state: NodeState, read: GetDone) -> list[Effect]:
-        request, wall_ms = self.request, state.clock.wall_ms()
+        request = self.request
+        wall_ms = state.clock.wall_ms()
         (found,) = read.records
         # ``extended`` returns the same object if no live value expires before the new time.
         touched = records.extended(found, wall_ms, wall_ms + request.ttl_ms)

@@ -41,7 +41,8 @@ def marked(
 ) -> dict[bytes, bytes]:
     """The atomic rows of a merged page that one of their owners has answered otherwise, each with
     the mark. ``merged`` has the page's records by key, and ``answers`` what each member sent."""
-    atomic, undecided = [*filter(is_atomic_row, merged)], set[bytes]()
+    atomic = [*filter(is_atomic_row, merged)]
+    undecided = set[bytes]()
     for member, answer in answers.items():
         copies = dict(zip(answer.keys, answer.records, strict=True))
         undecided.update(

@@ -29,7 +29,8 @@ class UpgradedForward(ForwardOp):
         return self._end(state, FailedCode.UNSUPPORTED, LATER_REQUESTS[type(self.request)][1])
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
-        members, feature = state.ring.member_ids, LATER_REQUESTS[type(self.request)][0]
+        members = state.ring.member_ids
+        feature = LATER_REQUESTS[type(self.request)][0]
         if not state.peers.up:
             return members  # No release is known. It waits for a link, or fails for lack of one.
         return tuple([it for it in members if state.features.supports(it, feature)])

@@ -34,7 +34,9 @@ def start_in_turn(
 
     Paxos passes ``on_turn``, to forget the request before it comes again.
     """
-    state, origin, request = pending.state, operation.origin, operation.request
+    state = pending.state
+    origin = operation.origin
+    request = operation.request
     large = state.load.large_records
     # It has waited already, or is one of the member's own background requests.
     operation.is_paced = origin in large.turns or origin.id < BACKGROUND_TICKETS
@@ -69,7 +71,8 @@ class _ForMemory(WaitCondition):
     ) -> None:
         self.resource = self._large = large
         self._origin = origin
-        self._size_bytes, self._on_turn = size_bytes, on_turn
+        self._size_bytes = size_bytes
+        self._on_turn = on_turn
         large.add_waiting(1)
 
     def may_go(self) -> bool:

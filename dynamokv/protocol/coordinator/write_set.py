@@ -72,9 +72,11 @@ class WriteSet:
     def __init__(
         self, keys: list[bytes], made: Sequence[NewVersion | PutError], given: list[bytes] | None
     ) -> None:
-        self.keys, self._given = keys, given
+        self.keys = keys
+        self._given = given
         self._positions: Sequence[int] = range(len(keys))  # of the records, in the request
-        self.records, self.contexts = list[bytes](), list[bytes]()
+        self.records = list[bytes]()
+        self.contexts = list[bytes]()
         for version in made:
             self.records.append(version.record if type(version) is NewVersion else b"")
             self.contexts.append(version.token if type(version) is NewVersion else b"")
@@ -184,13 +186,17 @@ class WriteSet:
         Both replies have an entry for every key. Those of the other reply have the code
         ``ELSEWHERE``, at which the runtime, which answers each call, lets that call wait on.
         """
-        finished, missed, count = copy(self), self.missed, len(self.contexts)
+        finished = copy(self)
+        missed = self.missed
+        count = len(self.contexts)
         finished._keep([at for at in range(len(self.keys)) if at not in missed])
         self._keep(missed)
         self.missed = dict(enumerate(missed.values()))
-        finished.errors, self.errors = self.errors or [0] * count, [PutError.ELSEWHERE] * count
+        finished.errors = self.errors or [0] * count
+        self.errors = [PutError.ELSEWHERE] * count
         for position in self._positions:
-            finished.errors[position], self.errors[position] = PutError.ELSEWHERE, 0
+            finished.errors[position] = PutError.ELSEWHERE
+            self.errors[position] = 0
         return finished
 
     def why_not_reissue(self, state: NodeState) -> str | None:
@@ -214,7 +220,8 @@ class WriteSet:
         rows: list[Row] = []
         self.records = [*self.records]  # Messages under way share the old list.
         for at, missed in self.missed.items():
-            key, position = self.keys[at], self._positions[at]
+            key = self.keys[at]
+            position = self._positions[at]
             first = NewVersion(self.records[at], self.contexts[position])
             if key in self.counters:
                 # Merge the owners' reports into the local copy, and correct the expiry there.
@@ -225,5 +232,7 @@ class WriteSet:
             rows.append((key, self.records[at]))
         state.counters["puts_made_again"] += len(rows)
         # Once is enough: from here on, only concurrent writes can be siblings.
-        self.missed, self.counters, self._given = {}, {}, None
+        self.missed = {}
+        self.counters = {}
+        self._given = None
         return rows

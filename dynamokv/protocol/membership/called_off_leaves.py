@@ -37,7 +37,8 @@ class CalledOffLeaves:
 
     def refuses(self, origin: Origin, request: ChangeRequest) -> bool:
         """Note a request. Returns whether it asks for a leave that is called off."""
-        member, is_member = request.node_id, self._ring.is_member
+        member = request.node_id
+        is_member = self._ring.is_member
         self._heard = {it: heard for it, heard in self._heard.items() if is_member(it)}
         self._restarted = set(filter(is_member, self._restarted))
         self._stayed_in = {it: epoch for it, epoch in self._stayed_in.items() if is_member(it)}

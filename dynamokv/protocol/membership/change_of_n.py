@@ -71,7 +71,8 @@ class ChangeOfN:
 
     def __init__(self, state: NodeState, changes: Changes) -> None:
         self.due = math.inf
-        self._state, self._changes = state, changes
+        self._state = state
+        self._changes = changes
         self._waiting = RpcCaller(state.calls, self._on_answer)
         self._until: dict[Origin, float] = {}  # when the caller of each call stops waiting
         self._seen: RingRecord | None = None
@@ -83,10 +84,12 @@ class ChangeOfN:
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         """Begin a call. It is answered at once, or by a later ``tick``."""
-        state, numbers = self._state, request.members
+        state = self._state
+        numbers = request.members
         if len(numbers) != 2 or not all(it.isdecimal() and len(it) < 20 for it in numbers):
             return refused(origin, "a change of n takes a number of copies, and an epoch")
-        now, want = state.clock.monotonic(), WantN(state.new_id(), *map(int, numbers))
+        now = state.clock.monotonic()
+        want = WantN(state.new_id(), *map(int, numbers))
         if why := self._why_no_room(want.n):
             return refused(origin, f"cannot raise n to {want.n}, because {why}")
         self._waiting.send(origin, ANY_LEADER, want)
@@ -108,7 +111,8 @@ class ChangeOfN:
         self._waiting.cancel(origin)
 
     def on_topology_changed(self) -> None:
-        before, record = self._seen, self._state.ring.topology
+        before = self._seen
+        record = self._state.ring.topology
         self._seen = record
         if record is not None and _may_be_verdict(before, record):
             self._verdict_epoch = record.epoch
@@ -134,7 +138,8 @@ class ChangeOfN:
 
     def _ending(self, origin: Origin, want: WantN) -> list[Effect]:
         """The answer to a call; none while it has to wait."""
-        state, record = self._state, self._state.ring.topology
+        state = self._state
+        record = self._state.ring.topology
         if record is not None and record.epoch >= want.since:
             is_granted = self._granted.get(origin, False)
             if record.n == want.n:
@@ -154,7 +159,8 @@ class ChangeOfN:
         return give_up(origin) if cannot_serve(state, origin) else []
 
     def _ask_leader(self, want: WantN) -> list[Effect]:
-        state, leader = self._state, self._state.leader()
+        state = self._state
+        leader = self._state.leader()
         if leader is None or not GroupService(state.ring.record, state.peers.up).can_decide():
             return []
         if self._verdict_epoch <= want.since < state.ring.epoch:
@@ -165,7 +171,8 @@ class ChangeOfN:
 
     def on_request(self, peer: bytes, want: WantN) -> list[Effect]:
         """As the leader: have the voters agree on a verdict for this ``n``."""
-        state, origin = self._state, Origin(peer, want.id)
+        state = self._state
+        origin = Origin(peer, want.id)
         is_leader = state.ring.is_member(peer) and state.leader() == state.node_id
         if is_leader and state.ring.epoch >= want.since:
             steps = (partial(self._verdict, origin, want),)

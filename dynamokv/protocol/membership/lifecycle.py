@@ -153,7 +153,8 @@ class IdentityRows:
     def raise_ceiling(self) -> e.Write:
         """Write the identity row for the sake of its clock ceiling. That happens several times a
         second under load, so it seldom forces a sync that the setting ``durability`` does not."""
-        state, period = self.state, time_at(CLOCK_CEILING_SYNC_MS)
+        state = self.state
+        period = time_at(CLOCK_CEILING_SYNC_MS)
         is_same_period = state.dots.next_ceiling() // period == state.hybrid.ceiling // period
         is_routine = is_same_period and self.is_durable and not self.is_due
         return self.write()._replace(synced=not is_routine)
@@ -369,7 +370,8 @@ class Lifecycle(Mechanism):
 
     def _meet(self, now: float) -> list[Effect]:
         """Let the meetings ask again. Their outcome may end the check, or lift a refusal."""
-        was_refusing, is_checking = self.state.health.refusal, self.phase is Phase.CHECKING
+        was_refusing = self.state.health.refusal
+        is_checking = self.phase is Phase.CHECKING
         effects = self.meetings.tick(now, is_starting=is_checking)
         return self._after_meeting(effects) if is_checking or was_refusing else effects
 
@@ -463,7 +465,8 @@ class Lifecycle(Mechanism):
         entered = "founded" if self._has_founded else "joined"
         how = "restarted in" if self.phase is Phase.RETURNING else entered
         report = own_event(self.state, f"{how} the ring {self.state.ring.record.cluster!r}")
-        self.phase, self.profile.has_served = Phase.SERVING, True
+        self.phase = Phase.SERVING
+        self.profile.has_served = True
         return [report, *self.reach.begin(), e.Ready()]
 
     def awaits_share(self) -> bool:
@@ -483,7 +486,8 @@ class Lifecycle(Mechanism):
     def _moves(self) -> bool:
         """Whether partitions are still moving to this node for the first time, or will when others
         have moved."""
-        topology, me = self.state.ring.record, self.state.node_id
+        topology = self.state.ring.record
+        me = self.state.node_id
         # ``newcomers`` counts the partitions that are moving to each member. ``has_share``: the
         # planner would give it some.
         if newcomers(topology)[me]:
@@ -502,7 +506,8 @@ class Lifecycle(Mechanism):
 
     def adopt(self, fields: list[Any], peer: bytes) -> list[Effect]:
         """Adopt a topology from a peer, if it is newer and of this ring."""
-        state, ring = self.state, self.state.ring
+        state = self.state
+        ring = self.state.ring
         # The usual case is a record that this member has already. That is not even decoded.
         is_repeat = ring.topology and is_known(fields, ring.topology) and has_secret(fields)
         if self.phase in ENDED or is_repeat:
@@ -552,7 +557,8 @@ class Lifecycle(Mechanism):
         - A member that has asked to leave ends as ``LEFT``.
         - Any other was removed, and ends as ``OUT``.
         """
-        state, before = self.state, self.state.ring.topology
+        state = self.state
+        before = self.state.ring.topology
         mine = before.member(state.node_id) if before is not None else None
         # ``left``: it has left on request, and was not removed against its will.
         # ``manager.stays``: it has taken its leave back since.
@@ -644,7 +650,8 @@ class Lifecycle(Mechanism):
         if event.founded is None:
             return []
         self._has_founded = True
-        effects, message = self._enter(event.founded), m.Announce(encode(event.founded))
+        effects = self._enter(event.founded)
+        message = m.Announce(encode(event.founded))
         others = [peer for peer in self.state.ring.member_ids if peer != self.state.node_id]
         return effects + [Send(peer, message) for peer in others]
 
@@ -709,7 +716,8 @@ class Lifecycle(Mechanism):
 
     def decided(self, topology: list[Any]) -> list[Effect]:
         """This node has the next topology, encoded: adopt and announce it."""
-        before, message = self.state.ring.member_ids, m.Announce(topology)
+        before = self.state.ring.member_ids
+        message = m.Announce(topology)
         effects = self.adopt(topology, self.state.node_id)
         told = dict.fromkeys((*before, *self.state.ring.member_ids))
         return effects + [Send(peer, message) for peer in told if peer != self.state.node_id]

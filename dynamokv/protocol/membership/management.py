@@ -204,7 +204,8 @@ class Manager:
 
     def _change(self, origin: Origin, request: m.ManageRequest, member: RingMember) -> list[Effect]:
         """Begin to ask for another state of a member."""
-        action, since = request.action, request.newcomers
+        action = request.action
+        since = request.newcomers
         if action == m.Management.REMOVE and member.node_id in self.state.peers.up:
             text = (
                 f"cannot remove member {member.address}, because it is up: call leave() on it, so "
@@ -224,7 +225,8 @@ class Manager:
         return self.tick(self.state.clock.monotonic(), anyway=True)
 
     def _hand_over(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
-        me, for_good = self.state.node_id, request.action != m.Management.STEP_ASIDE
+        me = self.state.node_id
+        for_good = request.action != m.Management.STEP_ASIDE
         if request.members not in ([me.hex()], [self.state.settings.address]):
             return refused(origin, "only a member's own host can say that it stops: see leave()")
         if for_good:
@@ -273,7 +275,9 @@ class Manager:
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """A member may be gone now, or this one may learn that it is still leaving."""
-        state, ring, now = self.state, self.state.ring, self.state.clock.monotonic()
+        state = self.state
+        ring = self.state.ring
+        now = self.state.clock.monotonic()
         self.hand_over.on_topology_changed(changed)
         self.change_of_n.on_topology_changed()
         mine = ring.topology.member(state.node_id) if ring.topology is not None else None
@@ -319,12 +323,14 @@ class Manager:
     @property
     def _may_have_restarted_beside_earlier_leader(self) -> bool:
         """Such a leader cannot say whether a restart has undone a leave, or an operator."""
-        state, leader = self.state, self.state.leader() or b""
+        state = self.state
+        leader = self.state.leader() or b""
         return state.settings.leave_on_exit and state.features.lacks(leader, Feature.RELEASE_0_8)
 
     def _pursue_stay(self, origin: Origin, request: m.ChangeRequest) -> list[Effect]:
         """Answer the caller if the member stays, or cannot; or else ask the leader again."""
-        state, member = self.state, self._member(request)
+        state = self.state
+        member = self._member(request)
         if member is None or member.state is MemberState.LOST:
             ending = refused(origin, _TOO_LATE_TO_STAY)
         elif member.node_id in self._join_server.changes.attendance.presence().exiting:
@@ -352,14 +358,16 @@ class Manager:
 
     def _has_left_writes_behind(self, request: m.ChangeRequest) -> bool:
         """Whether this member's own leave has ended early, and the ring may lack writes."""
-        state, reports = self.state, self._join_server.changes.hint_reports
+        state = self.state
+        reports = self._join_server.changes.hint_reports
         is_own = (request.node_id, request.state) == (state.node_id, MemberState.LEAVING)
         # ``custody.is_empty`` means that the ring is known to have all of this member's store.
         is_early = reports.was_dropped_early(self._last_epoch_as_member)
         return is_own and is_early and not state.custody.is_empty
 
     def _pursue_in_background(self, request: m.ChangeRequest) -> list[Effect]:
-        state, member = self.state, self._member(request)
+        state = self.state
+        member = self._member(request)
         is_back = request.state == MemberState.LOST and request.node_id in state.peers.up
         is_over = member is None or _is_granted(request, member) or is_back
         if is_over or not state.ring.is_member(state.node_id):

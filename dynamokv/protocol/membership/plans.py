@@ -46,7 +46,8 @@ ACTIONS: Final = (Management.PLAN, Management.PLAN_IN_REGION, Management.PLAN_WI
 
 def options_of(request: ManageRequest) -> tuple[list[str], PlanOptions]:
     """The names of the members that would leave, and the options. Raises ``ValueError``."""
-    names, count = request.members, len(PlanOptions._fields)
+    names = request.members
+    count = len(PlanOptions._fields)
     if request.action == Management.PLAN_WITH_OPTIONS:
         region, zone, n = (word[1:] if word else None for word in names[-count:])
         return names[:-count], PlanOptions(region, zone, None if n is None else int(n))
@@ -80,7 +81,8 @@ def plan_of(
         after = after.with_region(name)
     changed = _outcome(after, rooms.known)
     result = _copies_moved(record, changed, names)
-    size, lacks = partition_bytes(rooms.known), lacking(changed, rooms.known)
+    size = partition_bytes(rooms.known)
+    lacks = lacking(changed, rooms.known)
     staying = [it for it in record.members if it.state is MemberState.UP]
     down = sorted(it.address for it in staying if it.node_id not in state.member_ids_up())
     result |= {

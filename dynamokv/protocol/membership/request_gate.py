@@ -149,7 +149,8 @@ def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Ef
         return []
     budget = getattr(message, "budget_ms", 0) / 1000 or limits.FOUND_GRACE_SECONDS
     # Only a member is named by a node id.
-    is_client, version = len(peer) != NODE_ID_BYTES, version_of(message)
+    is_client = len(peer) != NODE_ID_BYTES
+    version = version_of(message)
     needs_no_fetch = state.ring.epoch >= version or any(
         (is_client or entry[0] == peer) and version_of(entry[1]) >= version for entry in parked
     )

@@ -82,7 +82,8 @@ class RecentAnswers:
     def __init__(self, listener: Callable[[list[float]], None] | None = None) -> None:
         self.samples: deque[float] = deque(maxlen=SAMPLES)
         self.usual = self.late = self.outlier = inf
-        self.tail, self.due = 0.0, FIRST_SAMPLES
+        self.tail = 0.0
+        self.due = FIRST_SAMPLES
         self._listener = listener
 
     def recompute(self) -> None:
@@ -114,7 +115,9 @@ class AnswerTimes:
 
     def __init__(self, on_reads: Callable[[list[float]], None], trips: RoundTrips) -> None:
         self._round_trips = trips
-        self.reads, self.gets, writes = RecentAnswers(on_reads), RecentAnswers(), RecentAnswers()
+        self.reads = RecentAnswers(on_reads)
+        self.gets = RecentAnswers()
+        writes = RecentAnswers()
         self.lags: dict[bytes, tuple[float, float]] = {}
         self.heard_at: dict[bytes, float] = {}
         self._by_answer: dict[type[Any], RecentAnswers] = {
@@ -162,7 +165,8 @@ class AnswerTimes:
         """Those of the peers that lag over twice as much as the best of them, plus ``tolerance``
         seconds, each with its lag. The routing of puts passes a tolerance: it leaves a key's first
         owner only for a clear gain, because puts at two coordinators may become siblings."""
-        current, queueing = {}, 0
+        current = {}
+        queueing = 0
         for peer in peers:
             lag, expires = self.lags.get(peer, (0.0, inf))
             current[peer] = lag if now < expires else 0.0

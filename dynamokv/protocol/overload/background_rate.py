@@ -143,10 +143,12 @@ class BackgroundRate:
         self._calm = math.inf
         self._is_serving = False  # requests were answered between the last two decisions
         # The sum and the number of the latencies since the last decision.
-        self._total, self._count = 0.0, 0
+        self._total = 0.0
+        self._count = 0
         # The latencies that distance explains, and the sum and number of those since the decision.
         self._distant_from = self._distant_until = math.inf
-        self._distant_total, self._distant_count = 0.0, 0
+        self._distant_total = 0.0
+        self._distant_count = 0
         self._before = (0, 0.0)  # ``answers()`` at the last decision
         self._usual_latency: float | None = None
         self._lag = 0.0  # of the event loop, at the last decision
@@ -224,9 +226,13 @@ class BackgroundRate:
         share = self._next_share(used, is_hindered=is_hindered)
         self.share = max(self.floor, min(self._share_max, share))
         self._before = self.answers()
-        self._decided_at, self._lag = now, lag
-        self._total, self._count, self._spent = 0.0, 0, 0
-        self._distant_total, self._distant_count = 0.0, 0
+        self._decided_at = now
+        self._lag = lag
+        self._total = 0.0
+        self._count = 0
+        self._spent = 0
+        self._distant_total = 0.0
+        self._distant_count = 0
         self.hinders_peer = False
         return is_hindered
 

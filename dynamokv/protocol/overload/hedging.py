@@ -40,7 +40,8 @@ class Hedging:
     """
 
     def __init__(self, hedge_after: float) -> None:
-        self.delay, self.percentile = hedge_after, 0.0
+        self.delay = hedge_after
+        self.percentile = 0.0
         self.budget = RetryBudget(limits.HEDGE_SHARE, limits.HEDGE_BURST)
         self._longest = hedge_after
 

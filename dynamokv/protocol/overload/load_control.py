@@ -61,7 +61,8 @@ class LoadControl:
 
     def hedge_delay(self, asked: Collection[bytes]) -> float:
         """Seconds after which a read that has asked these replicas is hedged."""
-        delay, answer_times = self.hedging.delay, self.answer_times
+        delay = self.hedging.delay
+        answer_times = self.answer_times
         if answer_times.lags and not answer_times.lags.keys().isdisjoint(asked):
             # One of them lags. While hedges are to spare, shorten the delay to ``outlier`` seconds,
             # a multiple of the usual answer time.

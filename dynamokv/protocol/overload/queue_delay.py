@@ -65,20 +65,25 @@ class _Sender:
     def __init__(self, life: int, difference_ms: float, now: float) -> None:
         self.life = life
         self.offset_ms = self.least_ms = difference_ms
-        self.ends, self.age_ms = now + WINDOW_SECONDS, 0.0
+        self.ends = now + WINDOW_SECONDS
+        self.age_ms = 0.0
         self.steady: tuple[float, float, float] | None = None
 
     def is_queued(self, difference_ms: float, now: float) -> bool:
         """Whether a late frame has waited. Otherwise the clock offset has changed."""
         least_ms, most_ms, since = self.steady or (difference_ms, difference_ms, now)
-        least_ms, most_ms = min(least_ms, difference_ms), max(most_ms, difference_ms)
+        least_ms = min(least_ms, difference_ms)
+        most_ms = max(most_ms, difference_ms)
         if most_ms - least_ms > STEADY_MS:
-            least_ms, most_ms, since = difference_ms, difference_ms, now
+            least_ms = difference_ms
+            most_ms = difference_ms
+            since = now
         self.steady = least_ms, most_ms, since
         if now - since < STEADY_SECONDS:
             return True
         self.offset_ms = self.least_ms = least_ms
-        self.ends, self.age_ms = now + WINDOW_SECONDS, difference_ms - least_ms
+        self.ends = now + WINDOW_SECONDS
+        self.age_ms = difference_ms - least_ms
         return False
 
 

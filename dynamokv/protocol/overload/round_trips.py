@@ -62,7 +62,8 @@ class RoundTrips:
     def __init__(self) -> None:
         self.seconds: dict[bytes, float] = {}
         self.distances: dict[bytes, float] = {}
-        self.farthest, self.forward_late = 0.0, limits.FORWARD_LATE_SECONDS
+        self.farthest = 0.0
+        self.forward_late = limits.FORWARD_LATE_SECONDS
         self.rising: dict[bytes, list[float]] = {}
         self._samples: dict[bytes, int] = {}  # how often each member has been measured
 
@@ -71,7 +72,8 @@ class RoundTrips:
         because a pause may have made a new member seem far."""
         if seconds > ROUND_TRIP_SECONDS_MAX:
             return False
-        known, slower = self.seconds.get(peer, inf), self.rising.pop(peer, [])
+        known = self.seconds.get(peer, inf)
+        slower = self.rising.pop(peer, [])
         self._set(peer, min(seconds, known))
         if seconds > _alike(known):
             slower = [*slower, seconds][-SAMPLES:]

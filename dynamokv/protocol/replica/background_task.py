@@ -40,7 +40,9 @@ class BorrowedPage:
     """
 
     def __init__(self, page: RowPage) -> None:
-        self.rows, self.following, self.cost = page.rows, page.following, page.cost
+        self.rows = page.rows
+        self.following = page.following
+        self.cost = page.cost
 
 
 class BackgroundTask(Mechanism, ABC):
@@ -60,7 +62,8 @@ class BackgroundTask(Mechanism, ABC):
     retry_seconds = limits.TREE_RETRY_SECONDS, limits.TREE_RETRY_SECONDS_MAX
 
     def __init__(self, state: NodeState) -> None:
-        self.state, self.due = state, inf
+        self.state = state
+        self.due = inf
         self.failed: dict[int, tuple[int, float]] = {}
         self._pages: list[BorrowedPage] = []
         # What ``on_damage`` has returned during this step.
@@ -96,7 +99,8 @@ class BackgroundTask(Mechanism, ABC):
                 # A task that has kept the list finds it empty. One that has kept the page fails.
                 page.rows.clear()
                 del page.rows
-            self._pages, self._reports = [], []
+            self._pages = []
+            self._reports = []
 
     def has_turn(self, now: float) -> bool:
         """Whether the background rate allows a read. If not, the next step waits for it."""
@@ -116,7 +120,8 @@ class BackgroundTask(Mechanism, ABC):
     def look_up(self, partition: int, keys: list[bytes], *, heads: bool) -> BorrowedPage | None:
         """Like ``scan``, for the newest records of these keys, or only their ``heads``: the parts
         without the values."""
-        reader, look_up = self.state.reader, self.state.read_budget.look_up
+        reader = self.state.reader
+        look_up = self.state.read_budget.look_up
         read = reader.newest_head if heads else reader.newest
         return self._borrow(partition, lambda: look_up(self.name, read, keys, heads=heads))
 
@@ -135,7 +140,8 @@ class BackgroundTask(Mechanism, ABC):
 
     def back_off(self, partition: int) -> int:
         """Postpone a partition, so that the others go on. Returns its consecutive failures."""
-        (first, longest), (failures, _) = self.retry_seconds, self.failed.get(partition, (0, 0))
+        (first, longest) = self.retry_seconds
+        (failures, _) = self.failed.get(partition, (0, 0))
         pause = first * min(1 << failures, longest / first)
         self.failed[partition] = failures + 1, self.state.clock.monotonic() + pause
         return failures + 1

@@ -91,7 +91,9 @@ class Custody:
     """
 
     def __init__(self, reader: Reader, ring: RingMap, hints: HintStore) -> None:
-        self._reader, self._ring, self._hints = reader, ring, hints
+        self._reader = reader
+        self._ring = ring
+        self._hints = hints
         # The partitions whose writes this member takes; ``None`` before it has a topology.
         self._replicated: set[int] | None = None
         self.proofs: dict[int, MoveProof] = {}
@@ -172,7 +174,8 @@ class Custody:
     def _uncopied_keys(self, partition: int) -> set[bytes] | None:
         """The keys whose rows the owners may lack, if a present owner has copied all other rows.
         ``None`` if they may lack any row."""
-        proof, ring = self.proofs.get(partition, MoveProof()), self._ring
+        proof = self.proofs.get(partition, MoveProof())
+        ring = self._ring
         successors = proof.successors.intersection(ring.owners[partition], ring.member_ids)
         return proof.written if successors else None
 
@@ -180,9 +183,12 @@ class Custody:
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """Begin a proof for each of these partitions that leaves this member, or is about to."""
-        ring, before = self._ring, self._replicated
+        ring = self._ring
+        before = self._replicated
         if ring.topology is None:
-            self._replicated, self.proofs, self._noted = None, {}, 0
+            self._replicated = None
+            self.proofs = {}
+            self._noted = 0
             return
         # ``replicas`` are the members that take a partition's writes, in a joint move also its next
         # owners.

@@ -29,7 +29,10 @@ class DotSource:
     """
 
     def __init__(self, actor: Actor, hybrid: HybridClock, clock: Clock, rng: Rng) -> None:
-        self.actor, self.hybrid, self.clock, self._rng = actor, hybrid, clock, rng
+        self.actor = actor
+        self.hybrid = hybrid
+        self.clock = clock
+        self._rng = rng
         self.has_new_actor = self.lacks_writes = False
 
     def mint(self, *contexts: Context) -> int:
@@ -74,5 +77,7 @@ class DotSource:
     def on_actor_written(self) -> bool:
         """Note that the write of the new actor id is issued; it need not be durable yet. Returns
         whether a lost write caused the change."""
-        lacked_writes, self.has_new_actor, self.lacks_writes = self.lacks_writes, False, False
+        lacked_writes = self.lacks_writes
+        self.has_new_actor = False
+        self.lacks_writes = False
         return lacked_writes

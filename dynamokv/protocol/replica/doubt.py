@@ -68,7 +68,8 @@ class PartitionsInDoubt:
     def begin(self, partitions: Iterable[int], cause: DoubtCause) -> None:
         """Put partitions in doubt. Earlier comparisons do not count for them."""
         self.partitions.update({partition: set() for partition in partitions})
-        self.cause, self.has_news = cause, True
+        self.cause = cause
+        self.has_news = True
 
     def on_equal(self, peer: NodeId, partition: int) -> None:
         """This member has all that the owner ``peer`` holds of a partition."""

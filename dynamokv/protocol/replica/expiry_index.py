@@ -138,7 +138,9 @@ class ExpiryIndex:
 
     def cut_to(self, size_bytes: float) -> None:
         """Move the rows with the highest horizons into spans, until the list has this size."""
-        listed, cut, size = self.listed, list[bytes](), self._size_bytes
+        listed = self.listed
+        cut = list[bytes]()
+        size = self._size_bytes
         for key in sorted(listed, key=listed.__getitem__, reverse=True):
             if size <= size_bytes:
                 break
@@ -155,7 +157,8 @@ class ExpiryIndex:
 
     def cover(self, span: KeySpan, rows: Sequence[tuple[int, int]] = ()) -> None:
         """Add a span, or widen that of its bucket. ``rows``: its keys' hashes and horizons."""
-        spans, name = self._spans, bucket_prefix(span.first)
+        spans = self._spans
+        name = bucket_prefix(span.first)
         # The span reaches beyond one bucket, or there are too many buckets.
         if not span.end.startswith(name) or (name not in spans and len(spans) >= SPANS_MAX):
             name = _SHARED
@@ -179,7 +182,9 @@ class ExpiryIndex:
     def is_worth_sweeping(self, horizon: int, grace: float) -> bool:
         """Whether the scans at this horizon are short, overdue, or find enough dead rows, as far as
         the samples tell. ``grace`` is ``tombstone_grace``, in seconds."""
-        overdue, rows, dead = horizon - time_at(round(DEADLINE_GRACES * grace * 1000)), 0.0, 0.0
+        overdue = horizon - time_at(round(DEADLINE_GRACES * grace * 1000))
+        rows = 0.0
+        dead = 0.0
         for name in [name for name, it in self._spans.items() if it.at <= horizon]:
             if not (sample := self._samples.get(name)) or self._spans[name].at <= overdue:
                 return True
@@ -245,7 +250,8 @@ class ExpiryIndex:
         while offset + _ENTRY.size <= len(data):
             at, first_bytes, end_bytes = _ENTRY.unpack_from(data, offset)
             middle = offset + _ENTRY.size + first_bytes
-            first, offset = data[middle - first_bytes : middle], middle + end_bytes
+            first = data[middle - first_bytes : middle]
+            offset = middle + end_bytes
             if end_bytes:
                 self.cover(KeySpan(at, first, data[middle:offset]))
             else:

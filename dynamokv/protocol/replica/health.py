@@ -72,8 +72,12 @@ class ReplicaHealth:
         trees: MerkleTrees,
         on_damage: Callable[[set[int], bool], None],
     ) -> None:
-        self._reader, self._ring, self._trees, self._on_damage = reader, ring, trees, on_damage
-        self.doubt, self.refusal = PartitionsInDoubt(reader), ""
+        self._reader = reader
+        self._ring = ring
+        self._trees = trees
+        self._on_damage = on_damage
+        self.doubt = PartitionsInDoubt(reader)
+        self.refusal = ""
         self.is_fully_eligible = self.writable = self._takes_writes = self.was_clean = True
         self.stalled = self.holds_off_writes = False
         self.in_grace = self.closing = self.store_forgot = self.store_damaged = False
@@ -105,7 +109,8 @@ class ReplicaHealth:
         return None
 
     def _why_not_these(self, use: Use, partitions: tuple[int, ...]) -> Condition | None:
-        ring, unreadable = self._ring, self._trees.unreadable
+        ring = self._ring
+        unreadable = self._trees.unreadable
         for condition, affected in (
             (eligibility.UNPREPARED, ring.unprepared),
             (eligibility.IN_DOUBT, self.doubt.partitions.keys()),
@@ -122,7 +127,8 @@ class ReplicaHealth:
 
     def status(self) -> dict[str, str]:
         """The uses for which some partition of this member is not fit, each with the reason."""
-        ring, uses = self._ring, eligibility.USES.items()
+        ring = self._ring
+        uses = eligibility.USES.items()
         own = [it for it in range(len(ring.owners)) if ring.node_id in ring.replicas(it)]
         return {name: why for name, use in uses if (why := self.why_not(use, own))}
 
@@ -130,7 +136,9 @@ class ReplicaHealth:
 
     def on_opened(self, *, was_clean: bool, forgot: bool, damaged: bool) -> None:
         """The store is open. See ``was_clean``, ``store_forgot`` and ``store_damaged``."""
-        self.was_clean, self.store_forgot, self.store_damaged = was_clean, forgot, damaged
+        self.was_clean = was_clean
+        self.store_forgot = forgot
+        self.store_damaged = damaged
 
     def watch_clock(self, why_no_time: Callable[[], str]) -> None:
         self.why_no_time = why_no_time
@@ -158,7 +166,8 @@ class ReplicaHealth:
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """These partitions have other owners, so those in doubt are compared with all owners again:
         a write may have moved to an owner that was compared before."""
-        doubt, count = self.doubt, len(self._ring.owners)
+        doubt = self.doubt
+        count = len(self._ring.owners)
         if count and doubt.partitions:
             # A member that started without a topology has doubted every possible partition number.
             doubt.partitions = {p: peers for p, peers in doubt.partitions.items() if p < count}
@@ -180,7 +189,8 @@ class ReplicaHealth:
     def on_stall(self, *, withdraws: bool, is_backlogged: bool) -> None:
         """The disk has stalled, or answers again. ``withdraws``: the other owners go on without
         this member. ``is_backlogged``: too many writes wait."""
-        self.stalled, self.holds_off_writes = withdraws, withdraws or is_backlogged
+        self.stalled = withdraws
+        self.holds_off_writes = withdraws or is_backlogged
         self.on_disk(takes_writes=self._takes_writes)
         self._update_eligibility()
 
@@ -191,7 +201,8 @@ class ReplicaHealth:
 
     def _name_cure(self) -> None:
         """Word the refusal for the present ring; again if another thread has changed it."""
-        ring, worded = self._ring, object()
+        ring = self._ring
+        worded = object()
         while (full := self._at_bound) is not worded:
             worded = full
             self.memory_full = full and full._replace(

@@ -216,13 +216,17 @@ class HintStore:
         self.missed_ms: dict[NodeId, int] = {}
         self.arriving_until = -math.inf
         self.actors: dict[int, Actor] = {}
-        self._reader, self._budget = reader, budget
+        self._reader = reader
+        self._budget = budget
         self._working_set = reader.working_set
         # ``_had_none``: the store was known to have no hints when the present count began.
         self._had_none = self.is_cold = self.was_refused = False
-        self._clock, self._counters = clock, counters
-        self._target_bytes, self._all_bytes = target_bytes, all_bytes
-        self._owns, self._is_departing = owns, is_departing
+        self._clock = clock
+        self._counters = counters
+        self._target_bytes = target_bytes
+        self._all_bytes = all_bytes
+        self._owns = owns
+        self._is_departing = is_departing
         # The totals include all rows before this key, except unreadable ones (``doubtful``).
         self._cursor = row_keys.HINTS
         self.doubtful: set[int] = set()
@@ -263,7 +267,8 @@ class HintStore:
         """Whether a read of this hint can be saved: its row is cold, but the totals prove that it
         does not exist."""
         target, key = row_keys.split_hint_row(hint_key)
-        stats, partition = self.by_target.get(target), row_keys.partition_of(key)
+        stats = self.by_target.get(target)
+        partition = row_keys.partition_of(key)
         is_exact = self.counted and not (self.doubtful or self._unreadable_targets)
         is_proved = self._has_none or (is_exact and not (stats and stats.partitions[partition]))
         return is_proved and not self._working_set.has([hint_key])
@@ -429,7 +434,8 @@ class HintStore:
             since_ms = held.since_ms
             if kind is HintKind.DATA or held.kind is HintKind.DATA:
                 # Keep both writes. If the kinds differ, the row's owners changed between the two.
-                kind, stood_for = HintKind.DATA, self.record_of(held)
+                kind = HintKind.DATA
+                stood_for = self.record_of(held)
                 record = records.join_records(stood_for, record)
         content = record
         if kind is HintKind.REFERENCE:
@@ -565,7 +571,8 @@ class HintStore:
         hints whose target does not own the row, or that refer to a row which has moved away. The
         caller reassigns them. ``owners`` has the owners of each partition."""
         strays: list[tuple[bytes, bytes]] = []
-        end, self.is_cold = after_window(self._cursor, len(owners)), False
+        end = after_window(self._cursor, len(owners))
+        self.is_cold = False
         try:
             try:
                 if self._count(self._reader.scan(self._cursor, end), owners, strays, items):

@@ -314,7 +314,8 @@ def has_ended(horizons: HorizonTable, key: bytes, held: bytes) -> KeptOut | None
     """Why the expiry of a stored record must not be extended; ``None`` if it may. If it was dead
     below the horizon or a fence, other owners may have dropped it already."""
     # ``ended``: the time from which the whole record is dead; ``None`` if it never expires.
-    partition, ended = row_keys.partition_of(key), horizon_rules.collectable_at(held)
+    partition = row_keys.partition_of(key)
+    ended = horizon_rules.collectable_at(held)
     if ended is None:
         return None
     fence = horizons._fence(partition)

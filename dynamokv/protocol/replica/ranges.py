@@ -63,9 +63,12 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
     end = prefix + wanted.stop if wanted.stop else end_of_prefix(prefix)
     found: list[bytes] = []
     doubtful: list[bytes] = []
-    monotonic, is_atomic = state.clock.monotonic, is_atomic_row(prefix)
+    monotonic = state.clock.monotonic
+    is_atomic = is_atomic_row(prefix)
     prefix_bytes = len(prefix)
-    rows_left, bytes_left, ends_at = limits.RANGE_ROWS_MAX, STEP_BYTES, inf
+    rows_left = limits.RANGE_ROWS_MAX
+    bytes_left = STEP_BYTES
+    ends_at = inf
     try:
         # Only the *head* of each record is read: its versions, without their values.
         for key, record in state.reader.walk_heads(start, end, reverse=wanted.reverse):

@@ -189,7 +189,9 @@ def direct_times(
 def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) -> list[Effect]:
     """Merge the records that have no direct time by their vector clocks, and take the others as
     they are. One invalid record refuses the message."""
-    ring, store, is_new = state.ring, state.store, message.purpose is not REPAIR
+    ring = state.ring
+    store = state.store
+    is_new = message.purpose is not REPAIR
     rows: list[tuple[bytes, bytes]] = []
     kept_out: set[KeptOut] = set()  # why records are too old to be stored
     siblings: dict[int, bytes] = {}  # for the answer ``Siblings``, by index in the message
@@ -197,7 +199,8 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
     # ``first``: the first record that no earlier step has merged. ``room``: the bytes that this
     # step may still write or send. ``resume_at``: where the next step goes on, if there is one.
     first = message.keys.merged if type(message.keys) is _ResumedKeys else 0
-    room, resume_at = MERGE_STEP_BYTES, 0
+    room = MERGE_STEP_BYTES
+    resume_at = 0
     try:
         for at, (key, incoming) in enumerate(zip(message.keys, message.records, strict=True)):
             # A Paxos Accept is one step, because a higher ballot may be promised between two.
@@ -345,7 +348,9 @@ def _has_replaced(held: bytes, incoming: bytes) -> bool:
 
 def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
     """Return the records that differ from the coordinator's digests, or else ``DigestMatch``."""
-    keys, theirs, read = message.keys, message.digests, state.reader.visible
+    keys = message.keys
+    theirs = message.digests
+    read = state.reader.visible
     try:
         # ``theirs`` is empty if the sender wants the records in any case.
         if message.purpose is REPAIR and not theirs:
@@ -369,7 +374,8 @@ def _differing(
     read: Callable[[bytes], bytes | None], keys: list[bytes], differs: list[bool]
 ) -> list[bytes]:
     """The records of the keys that differ, as many as fit, and ``SAME`` for those between them."""
-    found, shown = records.fitting(map(read, compress(keys, differs))), [records.SAME] * len(keys)
+    found = records.fitting(map(read, compress(keys, differs)))
+    shown = [records.SAME] * len(keys)
     for at, record in zip_longest(compress(count(), differs), found):
         if record is None:
             return shown[:at]
@@ -440,15 +446,23 @@ def read_partitions(
         skips_deleted: leave out the rows that have no value, whatever the reader's clock says.
         task: who is charged in the read budget.
     """
-    ring, monotonic = state.ring, state.clock.monotonic
+    ring = state.ring
+    monotonic = state.clock.monotonic
     scan = state.reader.scan_visible if with_values else state.reader.scan_heads
     shown = bytes if with_values else records.without_values
     # The budgets of this answer: ``left`` in rows, and ``room`` in bytes.
-    left, room = 2 * pages * state.settings.scan_page_items, pages * limits.SCAN_PAGE_BYTES
-    keys, found = list[bytes](), list[bytes]()
+    left = 2 * pages * state.settings.scan_page_items
+    room = pages * limits.SCAN_PAGE_BYTES
+    keys = list[bytes]()
+    found = list[bytes]()
     # ``ReadBudget.page``, inlined: this loop sets the speed of listings and backups.
-    began, ends_at, all_rows, all_bytes = state.read_budget.begin(), inf, left, room
-    skipped, following, seconds = 0, b"", STEP_SECONDS * max(1, pages / 2)
+    began = state.read_budget.begin()
+    ends_at = inf
+    all_rows = left
+    all_bytes = room
+    skipped = 0
+    following = b""
+    seconds = STEP_SECONDS * max(1, pages / 2)
     for partition in (rest := iter(partitions)):
         if following or left <= 0 or room < 0 or monotonic() >= ends_at:
             following = following or partition_range(partition)[0]

@@ -125,8 +125,11 @@ class SavedTrees:
         is_durable: bool = True,
         is_damaged: bool = False,
     ) -> None:
-        self._trees, self._reader, self._rng = trees, reader, rng
-        self._bounded, self._is_durable = bounded, is_durable
+        self._trees = trees
+        self._reader = reader
+        self._rng = rng
+        self._bounded = bounded
+        self._is_durable = is_durable
         # The key ranges that may have lost rows. They are noted at once, because a quarantine may
         # end before the trees are loaded.
         self._lost = [(b"", END_OF_TREES)] if is_damaged else list(reader.quarantined())
@@ -219,7 +222,9 @@ class SavedTrees:
             before, after = changes
             if rows or IDENTITY_ROW in after:
                 rows += self._seal(journal, after.get(IDENTITY_ROW))
-            saved, behind, logged = self._saved, self._behind, list[bytes]()
+            saved = self._saved
+            behind = self._behind
+            logged = list[bytes]()
             for key, head in before.items():
                 # ``partition_of``, inlined: this runs for each row of each write.
                 partition = key[0] << 8 | key[1]
@@ -228,7 +233,8 @@ class SavedTrees:
                         self._discard(partition)
                         continue
                     behind[partition] = journal.end
-                old, new = head or b"", after[key] or b""
+                old = head or b""
+                new = after[key] or b""
                 logged += CHANGE_HEADER.pack(len(key), len(old), len(new)), key, old, new
             if logged:
                 data = b"".join(logged)
@@ -248,7 +254,8 @@ class SavedTrees:
     def on_refused(self) -> None:
         """The store has refused the last batch, so it lacks rows that later ones would build on."""
         self._obsolete |= self._deleting
-        self._was_refused, self._pause = True, REFUSED_UPKEEPS
+        self._was_refused = True
+        self._pause = REFUSED_UPKEEPS
         self._give_up()
 
     def rows_before_bypass(self, ranges: Sequence[Range]) -> list[Row]:
@@ -267,7 +274,8 @@ class SavedTrees:
     def _save(self) -> list[Row]:
         """The rows of the trees that are furthest behind, and of the wanted ones."""
         count, self._credit = divmod(self._credit, JOURNAL_BYTES)
-        known, due = self._trees.by_partition, dict.fromkeys(islice(self._behind, count))
+        known = self._trees.by_partition
+        due = dict.fromkeys(islice(self._behind, count))
         partitions = [*due, *(it for it in self._wanted if it in known and it not in due)]
         self._wanted = []
         rows: dict[bytes, bytes | None] = {}
@@ -276,7 +284,8 @@ class SavedTrees:
             # A new generation begins by deleting (``None``) what is left of earlier ones.
             rows = dict.fromkeys([*self._keys_in_store(), TREE_SEAL_ROW])
         header = self._journal.prefix + self._journal.end.to_bytes(POSITION_BYTES)
-        large, room = set(self._large(partitions)), STOP_BYTES if self._is_stopping else STEP_BYTES
+        large = set(self._large(partitions))
+        room = STOP_BYTES if self._is_stopping else STEP_BYTES
         for partition in partitions:
             # The due ones are saved in any case, because they bound the journal.
             if room <= 0 and partition not in due:
@@ -320,8 +329,11 @@ class SavedTrees:
         """End this generation. ``upkeep`` begins the next."""
         if self._journal is not None:
             self._obsolete.update(map(tree_row, self._saved), [TREE_SEAL_ROW])
-        self._journal, self._saved, self._behind = None, {}, {}
-        self._wanted, self._credit = [], 0
+        self._journal = None
+        self._saved = {}
+        self._behind = {}
+        self._wanted = []
+        self._credit = 0
 
     # --- loading ----------------------------------------------------------------------------------
 
@@ -339,7 +351,8 @@ class SavedTrees:
                 self._replay(self._journal, found, positions)
         except (StorageError, ValueError):
             # Saved trees only save time: without them, all trees are built.
-            found, positions = {}, {}
+            found = {}
+            positions = {}
             self._give_up()
             self._obsolete.update(map(tree_row, range(partitions)), [TREE_SEAL_ROW])
         for partition, tree in found.items():
@@ -362,10 +375,13 @@ class SavedTrees:
 
     def _read_trees(self, actor: Actor) -> tuple[dict[int, PartitionTree], dict[int, int]]:
         """The usable trees, and the journal's positions at which they were saved."""
-        trees, journal = self._trees, self._journal
-        found, positions = dict[int, PartitionTree](), dict[int, int]()
+        trees = self._trees
+        journal = self._journal
+        found = dict[int, PartitionTree]()
+        positions = dict[int, int]()
         for key, data in self._reader.scan_visible(TREE_ROWS, TREE_SEAL_ROW):
-            partition, prefix = _partition(key), data[:_PREFIX_BYTES]
+            partition = _partition(key)
+            prefix = data[:_PREFIX_BYTES]
             is_sealed = journal is not None and prefix == journal.prefix
             # Formats 1 and 2 have no journal. They were written at a clean stop, with the actor id
             # in place of a generation. Any other stop changes that id.
@@ -408,7 +424,8 @@ def _position_in(data: bytes) -> int:
 
 
 def _encode(tree: PartitionTree) -> bytes:
-    hashes, index = tree.encode(), tree.expiry_index().encode()
+    hashes = tree.encode()
+    index = tree.expiry_index().encode()
     counts = _COUNTS.pack(tree.rows, tree.passing)
     return b"".join((counts, len(index).to_bytes(_LENGTH_BYTES), index, hashes))
 

@@ -74,8 +74,13 @@ class ReplicaStore:
         counters: Counter[str],
         bounded: Bounded | None,
     ) -> None:
-        self._reader, self._ring, self._dots, self._horizons = reader, ring, dots, horizons
-        self._health, self._counters, self.bounded = health, counters, bounded
+        self._reader = reader
+        self._ring = ring
+        self._dots = dots
+        self._horizons = horizons
+        self._health = health
+        self._counters = counters
+        self.bounded = bounded
         self.room: HasRoom | None = bounded
         self.note_reads: Callable[[Sequence[bytes]], None] | None = None
         self.watched: dict[bytes, dict[Any, None]] = {}
@@ -180,12 +185,14 @@ class ReplicaStore:
             is older than the partition's *horizon*, below which tombstones have been collected:
             it could bring a deleted value back.
         """
-        held, adds_nothing = head or self.read_for_write(key, head=True), False
+        held = head or self.read_for_write(key, head=True)
+        adds_nothing = False
         # Read the own values only if neither record makes the other superfluous.
         if held and len(held) == ROW_HEAD_BYTES and not records.replaces(incoming, theirs, held):
             adds_nothing = records.adds_nothing(incoming, theirs, held)
             held = held if adds_nothing else self.read_for_write(key)
-        horizons, actor = self._horizons, self._dots.actor
+        horizons = self._horizons
+        actor = self._dots.actor
         ours = records.context_of(held) if held else {}
         # Leave out the unknown versions below the horizon, which were deleted.
         admitted = horizons.admit(key, incoming, ours)

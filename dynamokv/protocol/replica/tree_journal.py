@@ -59,14 +59,16 @@ class TreeJournal:
 
     def append(self, changes: bytes) -> Row:
         """The row that adds these encoded changes."""
-        position, number = self.end, self._tail_rows
+        position = self.end
+        number = self._tail_rows
         self.end += len(changes)
         self._tail += changes
         if len(self._tail) < PAGE_BYTES:
             self._tail_rows += 1
             key = JOURNAL_TAIL + number.to_bytes(2)
         else:
-            position, changes = self.end - len(self._tail), bytes(self._tail)
+            position = self.end - len(self._tail)
+            changes = bytes(self._tail)
             self._page_ends.append(self.end)
             self._end_tail()
             key = _page_key(self.end)
@@ -74,7 +76,8 @@ class TreeJournal:
 
     def _end_tail(self) -> None:
         self._tail_rows_max = max(self._tail_rows_max, self._tail_rows)
-        self._tail, self._tail_rows = bytearray(), 0
+        self._tail = bytearray()
+        self._tail_rows = 0
 
     def truncate(self, position: int) -> list[bytes]:
         """Give up the changes before a position, in whole rows. Returns the keys to delete."""
@@ -86,7 +89,8 @@ class TreeJournal:
         if position == self.end:
             self._end_tail()
             keys += [JOURNAL_TAIL + number.to_bytes(2) for number in range(self._tail_rows_max)]
-            self.start, self._tail_rows_max = position, 0
+            self.start = position
+            self._tail_rows_max = 0
         return keys
 
     def replay(self, reader: Reader) -> Iterator[LoggedChange]:
@@ -101,7 +105,8 @@ class TreeJournal:
             if not data.startswith(self.prefix):
                 continue
             position = int.from_bytes(data[len(self.prefix) : header_bytes])
-            changes, is_tail = data[header_bytes:], key >= JOURNAL_TAIL
+            changes = data[header_bytes:]
+            is_tail = key >= JOURNAL_TAIL
             self._tail_rows_max += is_tail
             if position < self.end:
                 continue  # The row is left from a longer tail, which has become a page.
@@ -121,7 +126,8 @@ def _page_key(end: int) -> bytes:
 
 
 def _decode(data: bytes, position: int) -> Iterator[LoggedChange]:
-    at, size = 0, len(data)
+    at = 0
+    size = len(data)
     while (key := at + CHANGE_HEADER.size) <= size:
         key_bytes, old_bytes, new_bytes = CHANGE_HEADER.unpack_from(data, at)
         old = key + key_bytes

@@ -105,7 +105,8 @@ class PartitionTree:
 
     def change(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
         """Queue the change of a record from the head ``old`` to the head ``new``."""
-        after, self._more_passing = self.after, None
+        after = self.after
+        self._more_passing = None
         if key not in after:
             self._before[key] = old
         after[key] = new
@@ -131,10 +132,13 @@ class PartitionTree:
 
     def _apply_pending(self) -> Tree:
         """Hash the queued changes, and record their keys for a stream and for the notes."""
-        before, after = self._before, self.after
+        before = self._before
+        after = self.after
         if not after:
             return self._tree
-        self._before, self.after, self._more_passing = {}, {}, 0
+        self._before = {}
+        self.after = {}
+        self._more_passing = 0
         if self.written is not None:
             self.written.update(after)
             if len(self.written) > WRITTEN_MAX:
@@ -188,7 +192,8 @@ class PartitionTree:
 
     @property
     def rows(self) -> int:
-        before, rows = self._before, self.hashed_rows
+        before = self._before
+        rows = self.hashed_rows
         for key, new in self.after.items():
             rows += (new is not None) - (before[key] is not None)
         return rows
@@ -197,7 +202,8 @@ class PartitionTree:
     def passing(self) -> int:
         """Number of rows that are tombstones, or hold only values that expire."""
         if self._more_passing is None:
-            before, self._more_passing = self._before, 0
+            before = self._before
+            self._more_passing = 0
             # A loop, because ``sum`` with a generator takes longer for so few.
             for key, new in self.after.items():
                 self._more_passing += _is_passing(new) - _is_passing(before[key])
@@ -295,7 +301,8 @@ class MerkleTrees:
         self.unreadable = DamagedPartitions(reader, self.fresh)
         self.checked_at: float | None = None
         self.compared_at: float | None = None
-        self.was_written, self.rows_changed = False, 0
+        self.was_written = False
+        self.rows_changed = 0
         self.on_dropped: Callable[[int], None] = lambda _: None
         self.custody: Custody | None = None
         self._reader = reader
@@ -332,7 +339,9 @@ class MerkleTrees:
         if seed != self.seed:
             for partition in self.by_partition:
                 self.on_dropped(partition)
-            self.by_partition, self.unknown, self.build = {}, {}, None
+            self.by_partition = {}
+            self.unknown = {}
+            self.build = None
         self.seed = seed
         wanted = set(owned)
         for partition in [*self.by_partition, *self.unknown]:
@@ -473,7 +482,8 @@ class MerkleTrees:
     def finish(self) -> PartitionTree | None:
         """Replace the known tree with the one that was built. Returns the old one."""
         assert self.build is not None
-        partition, tree = self.build.partition, self.build.tree
+        partition = self.build.partition
+        tree = self.build.tree
         self.build = None
         self.unknown.pop(partition, None)
         self.unreadable.pop(partition, None)

@@ -148,7 +148,8 @@ class Batcher:
         answer: Callable[[int, Message], None],
         flush_within: Callable[[float], object],
     ) -> None:
-        self._state, self._calls = state, calls
+        self._state = state
+        self._calls = calls
         self._begin = begin
         self._answer = answer
         self._flush_within = flush_within
@@ -169,28 +170,37 @@ class Batcher:
         """Add a call to a batch, which ``flush`` sends. Returns whether a request was started at
         once."""
         route: Any
-        verb, begun = type(request), False
+        verb = type(request)
+        begun = False
         if verb is m.GetRequest:
-            options, size = _GET_OPTIONS(request), self._read_bytes
+            options = _GET_OPTIONS(request)
+            size = self._read_bytes
         elif verb is m.PutRequest and not (request.contexts and counters.is_change(request)):
-            options, size = _PUT_OPTIONS(request), len(request.values[0])
+            options = _PUT_OPTIONS(request)
+            size = len(request.values[0])
         elif verb is m.AtomicRequest and not request.again:  # a second attempt travels alone
             # An owner serves its own reads. All else goes to the first owner.
             if request.action != Action.READ or not self._state.ring.owns(request.names[0]):
                 return self._add_atomic(ticket, request)
-            options, size = (verb, request.budget_ms), self._read_bytes
+            options = (verb, request.budget_ms)
+            size = self._read_bytes
         elif verb is m.PutRequest and request.contexts == _INCREMENT:
-            options, size = (counters.INCREMENT, _PUT_OPTIONS(request)), counters.AMOUNT_BYTES
+            options = (counters.INCREMENT, _PUT_OPTIONS(request))
+            size = counters.AMOUNT_BYTES
         else:
             return self._add_alone(ticket, request)
-        names, writes = request.names, verb is m.PutRequest
+        names = request.names
+        writes = verb is m.PutRequest
         if len(names) != 1:
             return self._add_alone(ticket, request)
-        name, route = names[0], verb
+        name = names[0]
+        route = verb
         if not self._state.ring.owns_all:  # otherwise this member coordinates every key
             route = verb, common_owners(self._state, name, request.level if writes else None)
         if self.held and self.is_cold(name, writes):  # it must not delay calls for cached keys
-            route, options, size = (route, "cold"), (options, "cold"), max(size, LARGE_BYTES)
+            route = (route, "cold")
+            options = (options, "cold")
+            size = max(size, LARGE_BYTES)
         kind = route, options
         earlier = self._written.get(name) if writes else None
         if earlier and not self._may_follow(earlier, kind, request):
@@ -207,7 +217,8 @@ class Batcher:
             if writes and not (self._state.ring.owns_all or self._state.ring.owns(name)):
                 batch.lane = kind  # these puts are forwarded to an owner
         if writes:
-            self._written[name], batch.written[name] = batch, request
+            self._written[name] = batch
+            batch.written[name] = request
         batch.calls.append((ticket, request))
         batch.bytes += size
         if len(batch.calls) < CALLS_MAX:
@@ -232,7 +243,8 @@ class Batcher:
         batch = self._open.get(kind)
         if batch is None:
             batch = self._open[kind] = _Batch(kind)
-            batch.lane, batch.is_atomic = owner, True
+            batch.lane = owner
+            batch.is_atomic = True
         batch.calls.append((ticket, request))
         batch.bytes += len(request.content)
         if len(batch.calls) < ATOMIC_CALLS_MAX and batch.bytes < BYTES_MAX:
@@ -258,7 +270,9 @@ class Batcher:
             and batch.bytes < len(batch.calls) * LARGE_BYTES
             and not self._state.round_trips.distances
         )
-        pacing, kind, now = self._pacing, batch.kind, self._state.clock.monotonic()
+        pacing = self._pacing
+        kind = batch.kind
+        now = self._state.clock.monotonic()
         batch.since = since = min(batch.since, now)
         if is_bound_by_cpu:
             return pacing.due_under_load(kind, since, batch.calls[0][1].budget_ms) - now
@@ -267,11 +281,13 @@ class Batcher:
 
     def flush(self) -> None:
         """Send the batches that need not wait, at the end of a round."""
-        followers, now = self._followers, self._state.clock.monotonic
+        followers = self._followers
+        now = self._state.clock.monotonic
         if followers.names and followers.due <= now():
             followers.on_due()
         # All waits are decided first, or the batches would wait for each other.
-        batches, soonest = [*self._open.values()], inf
+        batches = [*self._open.values()]
+        soonest = inf
         waits = [*map(self._wait_seconds, batches)] if self.kind_of else repeat(0.0)
         for batch, seconds in zip(batches, waits, strict=False):
             if seconds <= 0:
@@ -351,7 +367,8 @@ class Batcher:
             self._pacing.on_sent(calls[0][0], batch.kind, now)
             self._begin(*calls[0])
             return
-        request, requests = calls[0][1], dict(calls).values()
+        request = calls[0][1]
+        requests = dict(calls).values()
         names = [*chain.from_iterable(map(_NAMES, requests))]
         # A small batch of puts does not occupy its lane, so that a light load never waits.
         if batch.lane and (len(calls) >= LARGE_CALLS or type(request) is m.AtomicRequest):

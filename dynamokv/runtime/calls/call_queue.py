@@ -90,7 +90,9 @@ class _CallLane:
     __slots__ = ("in_flight", "is_large", "is_local", "level", "places", "turns")
 
     def __init__(self, level: int, *, is_large: bool, is_local: bool) -> None:
-        self.level, self.is_large, self.is_local = level, is_large, is_local
+        self.level = level
+        self.is_large = is_large
+        self.is_local = is_local
         self.turns: tuple[list[_Turn], ...] = ([], [], [])
         self.places = self.in_flight = 0
 
@@ -132,9 +134,13 @@ class _Place:
     def __init__(
         self, lane: _CallLane, number: int, since: float, written: Sequence[bytes]
     ) -> None:
-        self.lane, self.number, self.since, self.written = lane, number, since, written
+        self.lane = lane
+        self.number = number
+        self.since = since
+        self.written = written
         self.calls: dict[int, _Call] = {}
-        self.ahead, self.is_blind = 0, False
+        self.ahead = 0
+        self.is_blind = False
         self.behind: list[_Place] | None = None
 
 
@@ -179,7 +185,8 @@ class CallQueue:
 
     def clear(self) -> None:
         """Drop all calls, without answers. There are none, or the process closes."""
-        self.room, self.bytes = self._window, 0
+        self.room = self._window
+        self.bytes = 0
         self._lanes: dict[object, _CallLane] = {}
         # By ticket, the oldest first: the place of each call. For a replaced put whose successor
         # has started, all the puts that wait for that answer.
@@ -205,7 +212,8 @@ class CallQueue:
 
     def add(self, ticket: int, request: Any) -> None:
         """Start a call, or queue it until its turn."""
-        now, budget = self._state.clock.monotonic(), request.budget_ms / 1000
+        now = self._state.clock.monotonic()
+        budget = request.budget_ms / 1000
         if self.room:  # the queue comes into use
             self.room, self._counted_from, self._order = 0, now, QueueOrder(now)
         self._order.arrived += 1
@@ -264,7 +272,8 @@ class CallQueue:
     def take_replaced(self, ticket: int) -> list[tuple[int, Any]]:
         """Remove the puts that this call has replaced. Returns their tickets and requests."""
         replaced = [*self._started[ticket][1].items()] if ticket in self._started else []
-        now, taken = self._state.clock.monotonic(), []
+        now = self._state.clock.monotonic()
+        taken = []
         for other, (put, _, until) in replaced:
             self.remove(other)
             taken.append((other, put._replace(budget_ms=coarse_ms(until - now))))
@@ -300,11 +309,13 @@ class CallQueue:
         call there, so gathered calls would pass for a spike, and the first would wait for the rest.
         """
         self._scheduled = False
-        now, deadlines = self._state.clock.monotonic(), self._deadlines
+        now = self._state.clock.monotonic()
+        deadlines = self._deadlines
         # Little's law: a call lasts the time in which as many calls end as are in flight.
         if self._ended and self._ended >= len(self._calls) - len(self):
             self._call_seconds = now - self._counted_from
-            self._ended, self._counted_from = 0, now
+            self._ended = 0
+            self._counted_from = now
         while deadlines and (deadlines[0][0] <= now or deadlines[0][1] not in self._waiting):
             if (ticket := heappop(deadlines)[1]) in self._waiting:
                 self._too_late(ticket)
@@ -338,7 +349,8 @@ class CallQueue:
     def _start_turns(self, now: float) -> bool:
         """Start calls in the order of their turns, over all lanes. Returns whether one has left."""
         # ``new_first`` is true in a spike, when new calls overtake older ones.
-        waiting, new_first = len(self), self._order.new_first
+        waiting = len(self)
+        new_first = self._order.new_first
         for need in [need for need, it in self._lanes.items() if not (it.places or it.in_flight)]:
             del self._lanes[need]
         found = (lane.next_turn(now, new_first=new_first) for lane in self._lanes.values())
@@ -362,7 +374,8 @@ class CallQueue:
         if until - now < min(self._call_seconds, request.budget_ms / 1000 * SHARE_LEFT):
             self._too_late(ticket)  # it cannot finish in time, and would delay a call that can
             return True
-        replaced, place.calls = place.calls, {}
+        replaced = place.calls
+        place.calls = {}
         del replaced[ticket], self._waiting[ticket]
         self.bytes -= weight
         for other in replaced:
@@ -378,7 +391,9 @@ class CallQueue:
         self, request: Any, names: Sequence[bytes], *, writes: bool, is_large: bool
     ) -> _CallLane:
         """The lane of a call, found by all that decides whom it waits for (its ``need``)."""
-        state, kind, owners = self._state, type(request), None
+        state = self._state
+        kind = type(request)
+        owners = None
         if names and state.ring.topology is not None:
             owners = common_owners(state, names[0])
             is_forwarded = writes and not (state.ring.owns_all or state.ring.owns(names[0]))
@@ -408,7 +423,8 @@ class CallQueue:
         if not under_way:
             return True
         if under_way >= self._window:
-            local, lane_share = self._local_in_flight, max(1, self._window // 2 // len(self._lanes))
+            local = self._local_in_flight
+            lane_share = max(1, self._window // 2 // len(self._lanes))
             # Local lanes have a window of their own, which slow calls to far members cannot fill.
             is_full = (local if lane.is_local else under_way - local) >= self._window
             if under_way >= self._state.settings.in_flight_max or (
@@ -426,7 +442,8 @@ class CallQueue:
             if held and held + weight > limits.CALLS_AT_ONCE_BYTES:
                 return False
         # Only admission control can estimate the size of the answers to reads.
-        admission, reads = self._state.load.admission, type(request) is m.GetRequest
+        admission = self._state.load.admission
+        reads = type(request) is m.GetRequest
         if not admission.refusal(weight, reads=reads):
             return True
         # It is at its limit. But it may *give way*: stop waiting for late answers to reads. And it

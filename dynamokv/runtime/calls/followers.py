@@ -30,7 +30,8 @@ class Followers:
     """
 
     def __init__(self, clock: Clock, add: Callable[[int, PutRequest], object]) -> None:
-        self._clock, self._add = clock, add
+        self._clock = clock
+        self._add = add
         self.names: set[bytes] = set()
         self.due = inf
         self._ahead: dict[int, list[bytes]] = {}  # by ticket, the names of each batch
@@ -65,7 +66,9 @@ class Followers:
         self._release()
 
     def _release(self) -> None:
-        waiting, self._waiting, self.due = self._waiting, {}, inf
+        waiting = self._waiting
+        self._waiting = {}
+        self.due = inf
         self.names, now = set[bytes]().union(*self._ahead.values()), self._clock.monotonic()
         for ticket, put in waiting.items():
             waited_ms = round((now - self._since.get(ticket, now)) * 1000)

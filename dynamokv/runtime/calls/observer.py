@@ -56,7 +56,8 @@ class CallObserver:
         self._process = f"{os.uname().nodename}/{os.getpid()}"
         self._unreported: deque[SlowCall] = deque(maxlen=SLOW_CALLS_MAX)
         self._noted_at = 0.0
-        self._local_reads, self._taps = KeySample(), Taps()
+        self._local_reads = KeySample()
+        self._taps = Taps()
 
     def note_slow(self, requests: Sequence[Any], began: float, cpu_seconds: float = 0.0) -> None:
         """A slow call, which began at this monotonic time, has just ended. Any thread may call.
@@ -107,9 +108,12 @@ class _TimedReply:
         self, observer: CallObserver, latencies: Latencies, request: Any, waiter: ReplyFuture
     ) -> None:
         self._latencies = latencies
-        self._observer, self._request, self._waiter = observer, request, waiter
+        self._observer = observer
+        self._request = request
+        self._waiter = waiter
         self._began = monotonic()
-        self.done, self.set_exception = waiter.done, waiter.set_exception
+        self.done = waiter.done
+        self.set_exception = waiter.set_exception
 
     def set_result(self, result: m.Message, /) -> None:
         self._latencies.add(self._request, seconds := monotonic() - self._began)

@@ -28,13 +28,17 @@ class SharedPut:
     __slots__ = ("_senders", "_waiting", "request")
 
     def __init__(self, calls: list[Call]) -> None:
-        names, values, contexts = list[bytes](), list[bytes](), list[bytes]()
+        names = list[bytes]()
+        values = list[bytes]()
+        contexts = list[bytes]()
         positions: dict[bytes, int] = {}
         self._waiting: list[tuple[int, Call]] = []  # each with the position of its write
         self._senders: dict[int, int] = {}  # by position, the ticket of its last call
         for call in calls:
             ticket, put = call
-            [name], [value], [context] = put.names, put.values, put.contexts or (b"",)
+            [name] = put.names
+            [value] = put.values
+            [context] = put.contexts or (b"",)
             at = positions.get(name)
             if at is None or (context and context != counters.INCREMENT):
                 at = positions[name] = len(names)
@@ -52,9 +56,13 @@ class SharedPut:
         """The replies of single calls, whose ids are their tickets, and the calls that this reply
         does not answer."""
         _, epoch, needed, replicas, sloppy, hinted, contexts, errors = reply
-        waiting, self._waiting, answered, left = self._waiting, [], [], []
+        waiting = self._waiting
+        self._waiting = []
+        answered = []
+        left = []
         for at, call in waiting:
-            ticket, error = call[0], errors[at] if errors else 0
+            ticket = call[0]
+            error = errors[at] if errors else 0
             if error and error == PutError.ELSEWHERE:
                 self._waiting.append((at, call))
                 left.append(call)

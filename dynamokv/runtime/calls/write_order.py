@@ -75,7 +75,9 @@ class _OrderedWrite:
     sent: _SentWrites | None = None
 
     def __init__(self, ticket: int, request: Any, waiter: ReplyFuture, now: float) -> None:
-        self.ticket, self.request, self.waiter = ticket, request, waiter
+        self.ticket = ticket
+        self.request = request
+        self.waiter = waiter
         self.deadline = now + request.budget_ms / 1000
         self.is_alone = request.again  # a batch has only first attempts
 
@@ -100,7 +102,9 @@ class _SentWrites:
     def __init__(
         self, writes: list[_OrderedWrite], began: float, on_end: Callable[[_SentWrites, Any], None]
     ) -> None:
-        self.writes, self.began, self._on_end = writes, began, on_end
+        self.writes = writes
+        self.began = began
+        self._on_end = on_end
         for write in writes:
             write.sent = self
 
@@ -130,8 +134,12 @@ class WriteOrder:
         is_unsent: Callable[[int], bool],
         forget: Callable[[int], None],
     ) -> None:
-        self._loop, self._state, self._now = loop, state, state.clock.monotonic
-        self._submit, self._is_unsent, self._forget = submit, is_unsent, forget
+        self._loop = loop
+        self._state = state
+        self._now = state.clock.monotonic
+        self._submit = submit
+        self._is_unsent = is_unsent
+        self._forget = forget
         self._lines: dict[bytes, _KeyLine] = {}
         self._writes: dict[int, _OrderedWrite] = {}
         self._waiting_bytes = 0
@@ -139,7 +147,8 @@ class WriteOrder:
 
     def add(self, ticket: int, request: m.AtomicRequest, waiter: ReplyFuture) -> None:
         """Send a write, or let it wait for the earlier ones of its key."""
-        name, now = request.names[0], self._now()
+        name = request.names[0]
+        now = self._now()
         self._writes[ticket] = write = _OrderedWrite(ticket, request, waiter, now)
         if name not in self._lines:
             self._lines[name] = line = _KeyLine()
@@ -226,9 +235,12 @@ class WriteOrder:
 
     def _take(self, line: _KeyLine, most: int) -> list[_OrderedWrite]:
         """Remove the first writes that can share a request."""
-        writes, size, now = list[_OrderedWrite](), 0, self._now()
+        writes = list[_OrderedWrite]()
+        size = 0
+        now = self._now()
         while line and len(writes) < most:
-            write, request = line[0], line[0].request
+            write = line[0]
+            request = line[0].request
             if write.timer is None:  # it was cancelled or refused
                 line.popleft()
             elif write.deadline - now < min(line.seconds, request.budget_ms / 1000 * SHARE_LEFT):
@@ -244,7 +256,8 @@ class WriteOrder:
         return writes
 
     def _send(self, writes: list[_OrderedWrite]) -> None:
-        now, first = self._now(), writes[0].request
+        now = self._now()
+        first = writes[0].request
         budget_ms = coarse_ms(min(it.deadline for it in writes) - now)
         if len(writes) == 1:
             request = first._replace(budget_ms=budget_ms)
@@ -271,7 +284,8 @@ class WriteOrder:
     # --- answers ----------------------------------------------------------------------------------
 
     def _on_end(self, sent: _SentWrites, reply: Any) -> None:
-        writes, sent.writes = sent.writes, []
+        writes = sent.writes
+        sent.writes = []
         name = writes[0].request.names[0]
         line = self._lines[name]
         if type(reply) is m.AtomicDone:
@@ -292,7 +306,8 @@ class WriteOrder:
 
     def _answer_or_repeat(self, writes: list[_OrderedWrite], reply: Any) -> list[_OrderedWrite]:
         """Answer the writes that have ended with this reply, and return the others."""
-        repeated, now = [], self._now()
+        repeated = []
+        now = self._now()
         if type(reply) is m.AtomicBatchDone:
             # An empty or missing outcome says that this write has to be sent again, alone.
             outcomes = chain(reply.outcomes, repeat(atomic.ALONE))
@@ -310,7 +325,8 @@ class WriteOrder:
             if may_repeat and write.deadline - now >= 0.001:
                 repeated.append(write)
                 if reply.code in _UNCERTAIN:
-                    write.request, write.is_alone = write.request._replace(again=True), True
+                    write.request = write.request._replace(again=True)
+                    write.is_alone = True
             else:
                 self._answer(write, reply)
         return repeated

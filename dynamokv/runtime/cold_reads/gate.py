@@ -25,7 +25,8 @@ class _ForRow(e.WaitCondition):
     """The wait for the fetch of a row."""
 
     def __init__(self, state: NodeState, *, is_fetching: bool) -> None:
-        self._state, self.is_fetching = state, is_fetching
+        self._state = state
+        self.is_fetching = is_fetching
 
     def may_go(self) -> bool:
         return not (self.is_fetching and needs.core_reads(self._state))
@@ -37,12 +38,17 @@ class ColdReadGate:
     def __init__(
         self, state: NodeState, executor: Executor, line: WaitingLine, rows: DiskWorkingSet
     ) -> None:
-        self._state, self._line, self._rows = state, line, rows
+        self._state = state
+        self._line = line
+        self._rows = rows
         self._expires_at = 0.0
-        line.disk, executor.rows = self, rows
-        executor.checked, executor.retried = needs.CHECKED, needs.RETRIED
+        line.disk = self
+        executor.rows = rows
+        executor.checked = needs.CHECKED
+        executor.retried = needs.RETRIED
         executor.watched = {*executor.watched, e.Tick}
-        rows.pinned, rows.on_wait = self._pinned, partial(state.counters.update, ["blocking_reads"])
+        rows.pinned = self._pinned
+        rows.on_wait = partial(state.counters.update, ["blocking_reads"])
 
     def is_cold(self, name: bytes, writes: bool) -> bool:
         """Whether a call for this name would wait for the disk. If so, its fetch begins."""

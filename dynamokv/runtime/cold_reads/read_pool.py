@@ -35,7 +35,8 @@ class ReadPool:
     end_round: _Action
 
     def __init__(self, loop: asyncio.AbstractEventLoop, threads_max: int = THREADS_MAX) -> None:
-        self._loop, self._threads_max = loop, threads_max
+        self._loop = loop
+        self._threads_max = threads_max
         self._jobs: queue.SimpleQueue[tuple[_Action, _Action] | None] = queue.SimpleQueue()
         self._due: deque[_Action] = deque()
         self._is_scheduled = False  # a race may add a round, but never loses one
@@ -114,7 +115,8 @@ class ReadPool:
                 self._loop.call_soon_threadsafe(self._run_due)
 
     def _run_due(self) -> None:
-        due, until = self._due, perf_counter() + ROUND_SECONDS
+        due = self._due
+        until = perf_counter() + ROUND_SECONDS
         if self._is_closed:
             due.clear()
             return

@@ -139,9 +139,12 @@ class CommitQueue(StoreView):
             cache.trim()  # here, because no step of the core is using its rows
         if not self._queue or self._busy or self._closed or (self.images and self.is_paused()):
             return
-        writes, self._queue = self._queue, []
-        rows, self._next_rows = self._next_rows, []
-        synced, self._sync_wanted = self._sync_wanted, self.synced_always
+        writes = self._queue
+        self._queue = []
+        rows = self._next_rows
+        self._next_rows = []
+        synced = self._sync_wanted
+        self._sync_wanted = self.synced_always
         self._has_unsynced |= not synced
         try:
             self._note_changes(rows, self._stored.__getitem__)
@@ -247,7 +250,8 @@ class CommitQueue(StoreView):
             self._tell_listener()
         # Before the release, which may start the next batch.
         if self._at_rest or self._tasks:
-            actions, self._at_rest = self._at_rest, []
+            actions = self._at_rest
+            self._at_rest = []
             for action in actions:
                 action()
             self._run_task()
@@ -265,7 +269,8 @@ class CommitQueue(StoreView):
             self._gaps.split(self.staged)
         if self._cache is not None:
             self._cache.on_batch(is_applied=not error)
-        changes, self._changes = self._changes, None
+        changes = self._changes
+        self._changes = None
         if error:
             return self._on_refused(writes, error)
         self.last_error = ""
@@ -299,7 +304,8 @@ class CommitQueue(StoreView):
         ]
 
     def _tell_listener(self) -> None:
-        changes, self._applied = self._applied, None
+        changes = self._applied
+        self._applied = None
         if self.change_listener is not None and changes is not None:
             self.change_listener.changed(changes)
             while self._unreadable:
@@ -318,7 +324,8 @@ class CommitQueue(StoreView):
         """Find out whether an idle disk hangs: run ``look`` as a job, which ``disk_waits`` shows.
         It counts as no commit, and leaves ``last_error`` as it is."""
         if self.idle and not self._closed:
-            self._busy, self._probes = True, self._probes + 1
+            self._busy = True
+            self._probes = self._probes + 1
             self._start((partial(_failure, look), partial(self._end_job, None)))
 
     def flush_soon(self) -> None:
@@ -464,7 +471,8 @@ def text_of(error: Exception) -> EngineFailure:
     text = f"{type(error).__name__}: {error}"[:ERROR_TEXT_MAX]
     failure = EngineFailure(text.encode(errors="replace").decode())  # a path may be no valid UTF-8
     if isinstance(error, DiskFull):
-        failure.no_room, failure.at_bound = True, error.at_bound
+        failure.no_room = True
+        failure.at_bound = error.at_bound
     return failure
 
 

@@ -94,7 +94,8 @@ class Committer(CommitQueue):
     def _start_batch(self, job: Job, *, waits: bool, is_lone: bool) -> None:
         """``waits``: the batch needs an fsync, or room. ``is_lone``: it is one small write."""
         work, self._on_result = job
-        shared, loop = self._shared, self._own_loop
+        shared = self._shared
+        loop = self._own_loop
         # The member answers nothing during an inline sync. So recent syncs must have been quick,
         # and the disk must have rested for as long, which it does not under load.
         is_quick = not waits or (
@@ -127,7 +128,8 @@ class Committer(CommitQueue):
                 gil.read(self._shared.readable, 1)  # by this byte the commit thread wakes the loop
             except BlockingIOError:
                 return  # the work goes on, or ``poll`` has ended the job before the loop could
-        on_result, self._on_result = self._on_result, None
+        on_result = self._on_result
+        self._on_result = None
         assert on_result is not None, "there is one answer to each job"
         on_result(self._shared.result)
         self.on_job_done()
@@ -210,7 +212,8 @@ class _CommitThreadState:
         os.set_blocking(self.readable, False)
         self.sync_seconds, self.ended = 2 * QUICK_SECONDS, 0.0  # an unknown disk counts as slow
         self.watched: MayBlock | None = None
-        self._writing, self._is_closed = threading.Lock(), False
+        self._writing = threading.Lock()
+        self._is_closed = False
 
     def write(self, work: Callable[[], str], waits: bool) -> str:
         """Write a batch, on either thread, and time it."""
@@ -239,7 +242,8 @@ class _CommitThreadState:
     def _next_job(self) -> Callable[[], str] | None:
         """Wait for work, and be the watchdog meanwhile."""
         while True:
-            loop, ended = self.watched, self.ended
+            loop = self.watched
+            ended = self.ended
             inline_job = loop and loop.job
             try:
                 if (work := self.jobs.get(timeout=STUCK_SECONDS if loop else None)) is not _WATCH:
@@ -258,7 +262,8 @@ class _CommitThreadState:
     def close_pipe(self) -> None:
         """Only after the thread has ended, or it might write to another file that has got the same
         descriptor. A second call does nothing."""
-        ends, self.pipe = self.pipe, ()
+        ends = self.pipe
+        self.pipe = ()
         for end in ends:
             os.close(end)
 

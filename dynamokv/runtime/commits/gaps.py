@@ -53,7 +53,8 @@ class Gaps:
             if low >= high:
                 continue
             # From here on, ``low`` or ``high`` follows the walk, to where the next gap may begin.
-            cost, since = 0.0, timer() if timer else 0.0
+            cost = 0.0
+            since = timer() if timer else 0.0
             for key, row in read(low, high, reverse=reverse):
                 cost += (timer() - since) / MARKER_SECONDS if timer else row is None
                 after = key + b"\0"
@@ -94,7 +95,9 @@ class Gaps:
         for low in self._starts[max(at - 1, 0) : at + 1]:
             if low <= end and start <= self.known[low][0]:
                 high, more = self._pop(low)
-                start, end, cost = min(start, low), max(end, high), cost + more
+                start = min(start, low)
+                end = max(end, high)
+                cost = cost + more
         return self._add(start, end, cost)
 
     def _add(self, start: bytes, end: bytes, cost: float) -> bool:

@@ -39,7 +39,8 @@ class CutRows:
     """For an engine that can cut rows (``ports.ReadsHeads``)."""
 
     def __init__(self, engine: StorageEngine) -> None:
-        self._engine, self._heads = engine, cast("ReadsHeads", engine)
+        self._engine = engine
+        self._heads = cast("ReadsHeads", engine)
 
     def get(self, key: bytes) -> bytes | None:
         row = self._heads.head(key)

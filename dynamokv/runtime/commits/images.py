@@ -68,8 +68,10 @@ class PageBudget:
     """The work that is left for one read."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
-        self._clock, self._until = clock, clock() + PAGE_SECONDS
-        self._rows, self._bytes = PAGE_ROWS, PAGE_BYTES
+        self._clock = clock
+        self._until = clock() + PAGE_SECONDS
+        self._rows = PAGE_ROWS
+        self._bytes = PAGE_BYTES
 
     def add(self, key: bytes, row: bytes | None) -> None:
         self._rows -= 1
@@ -114,14 +116,19 @@ class Images:
         clock: Callable[[], float],
     ) -> None:
         self.prefix = row_keys.IMAGES + id
-        self.is_cut, self.size_bytes, self.loss = False, 0, SnapshotLoss.NONE
+        self.is_cut = False
+        self.size_bytes = 0
+        self.loss = SnapshotLoss.NONE
         self._ranges = [
             *map(row_keys.partition_range, partitions),
             (self.prefix, row_keys.end_of_prefix(self.prefix)),
         ]
-        self._engine, self._heads = engine, heads_of(engine)
+        self._engine = engine
+        self._heads = heads_of(engine)
         self._bounded = engine if isinstance(engine, Bounded) else None
-        self._clears, self._directory, self._clock = clears, directory, clock
+        self._clears = clears
+        self._directory = directory
+        self._clock = clock
 
     def lose(self, loss: SnapshotLoss) -> None:
         """End the snapshot. The first reason stays."""
@@ -149,7 +156,8 @@ class Images:
 
     def _keep(self, batch: Sequence[Row]) -> None:
         images: list[Row] = []
-        size_bytes, until = 0, self._clock() + READ_SECONDS_MAX
+        size_bytes = 0
+        until = self._clock() + READ_SECONDS_MAX
         for key in filter(row_keys.is_atomic_row, dict(batch)):
             if self._clock() > until:
                 raise StorageError(f"the reads for one batch take over {READ_SECONDS_MAX:g} s")
@@ -160,7 +168,9 @@ class Images:
             if size_bytes >= PAGE_BYTES:  # a batch of deletes may replace gigabytes
                 left = until - self._clock()  # a write stall would hold the batch up anyway
                 self._store(images, size_bytes, batch)
-                images, size_bytes, until = [], 0, self._clock() + left
+                images = []
+                size_bytes = 0
+                until = self._clock() + left
                 if self.loss:
                     return
         if images or self.size_bytes:  # other rows may need the room of the images too
@@ -188,7 +198,8 @@ class Images:
 
     def records(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """The records of the first of these keys at the cut. That of a missing row is empty."""
-        page, found = PageBudget(self._clock), dict[bytes, bytes]()
+        page = PageBudget(self._clock)
+        found = dict[bytes, bytes]()
         for key, row in self._present(keys):
             image = self._engine.get(self.prefix + key) if self.size_bytes else None
             record = (row or b"") if image is None else image
@@ -209,7 +220,8 @@ class Images:
                 for key, row in engine.scan(run[0], run[-1] + b"\0"):
                     skipped += 1
                     while left and left[0] <= key:
-                        wanted, skipped = left.popleft(), 0
+                        wanted = left.popleft()
+                        skipped = 0
                         yield wanted, row if wanted == key else None
                     if skipped >= SKIPPED_ROWS_MAX:
                         break
@@ -218,8 +230,10 @@ class Images:
     def heads(self, partitions: Sequence[int], start: bytes) -> tuple[dict[bytes, bytes], bytes]:
         """The first atomic rows of these partitions at the cut, from ``start`` on and without their
         values; and the start of the next page, which is empty after the last."""
-        prefix, found = self.prefix, dict[bytes, bytes]()
-        of_rows, of_images = PageBudget(self._clock), PageBudget(self._clock)
+        prefix = self.prefix
+        found = dict[bytes, bytes]()
+        of_rows = PageBudget(self._clock)
+        of_images = PageBudget(self._clock)
         # Only the value of a row says whether a clear has deleted it.
         read = partial(rows_in, self._engine, whole=bool(self._clears))
         for partition in partitions:

@@ -80,7 +80,8 @@ class Snapshot:
         self, state: NodeState, engine: StorageEngine, directory: Path | None, paused_until: float
     ) -> None:
         ring = state.ring
-        self.id, self.ring_version = state.rng.randbytes(SNAPSHOT_ID_BYTES), ring.version
+        self.id = state.rng.randbytes(SNAPSHOT_ID_BYTES)
+        self.ring_version = ring.version
         self.partitions = [
             it for it in range(len(ring.owners)) if ring.node_id in ring.replicas(it)
         ]
@@ -108,7 +109,10 @@ class Snapshots:
         later: Later,
     ) -> None:
         self.directory: Path | None = None
-        self._state, self._queue, self._perform, self._later = state, queue, perform, later
+        self._state = state
+        self._queue = queue
+        self._perform = perform
+        self._later = later
         self._now = state.clock.monotonic
         self._open: dict[bytes, Snapshot] = {}
         self._losses: dict[bytes, SnapshotLoss] = {}
@@ -144,7 +148,9 @@ class Snapshots:
     # --- the pause --------------------------------------------------------------------------------
 
     def _pause(self, request: SnapshotRequest) -> Snapshot:
-        state, queue, now = self._state, self._queue, self._now()
+        state = self._state
+        queue = self._queue
+        now = self._now()
         if not self._is_paused():
             self._pauses_end = now + PAUSE_MS_MAX / 1000
         until = min(now + request.pause_ms / 1000, self._pauses_end)
@@ -177,7 +183,8 @@ class Snapshots:
 
     def _cut(self, snapshot: Snapshot) -> None:
         """No batch is under way, so the Merkle trees describe the rows of the snapshot."""
-        state, snapshot.images.is_cut = self._state, True
+        state = self._state
+        snapshot.images.is_cut = True
         if not (snapshot.images.loss or snapshot.has_clears):
             for partition in snapshot.partitions:
                 for found in Comparison(state, roots_of(state, [partition])).fingerprints():
@@ -194,7 +201,8 @@ class Snapshots:
         if request.step == SnapshotStep.FINGERPRINTS or snapshot.images.loss:
             self._answer(origin, snapshot, snapshot.fingerprints)
             return
-        rows, following = dict[bytes, bytes](), b""
+        rows = dict[bytes, bytes]()
+        following = b""
 
         def read() -> None:
             nonlocal rows, following
@@ -247,7 +255,8 @@ class Snapshots:
 
     def _review(self, snapshot: Snapshot) -> bool:
         """End a snapshot that is in trouble. Returns whether it is still open."""
-        health, images = self._state.health, snapshot.images
+        health = self._state.health
+        images = snapshot.images
         if health.why_not(_FIT, snapshot.partitions):
             images.lose(SnapshotLoss.UNFIT)
         if health.memory_full and images.size_bytes:
@@ -291,7 +300,8 @@ class Snapshots:
 
     def _sweep(self, start: bytes, end: bytes, on_done: Callable[[], None]) -> None:
         """Delete a page of the images of ended snapshots between two batches, and go on."""
-        queue, following = self._queue, start
+        queue = self._queue
+        following = start
 
         def delete() -> None:
             nonlocal following

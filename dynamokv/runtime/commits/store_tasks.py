@@ -33,7 +33,8 @@ class StoreTasks:
     """The handlers of these effects, for one member."""
 
     def __init__(self, queue: CommitQueue) -> None:
-        self._queue, self._engine = queue, queue.engine
+        self._queue = queue
+        self._engine = queue.engine
         if isinstance(queue.engine, LSMEngine):  # the core asks no other engine for a stream
             self._streams = queue.engine.streams
         self._prepared: Prepared | None = None  # the table that is built, and not yet installed
@@ -126,6 +127,7 @@ class StoreTasks:
         queue.add_task(install, effect.ranges, lambda error: queue.at_rest(partial(report, error)))
 
     def _discard(self, _: e.DiscardTable) -> None:
-        prepared, self._prepared = self._prepared, None
+        prepared = self._prepared
+        self._prepared = None
         assert prepared is not None
         self._streams.discard(prepared)

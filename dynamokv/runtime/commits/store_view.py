@@ -89,7 +89,9 @@ class StoreView:
         and the core's step is repeated."""
         if rows is not None:
             self.working_set = self._cache = rows
-            self.visible, self.cached, self._walk = rows.get, rows.cached, rows.walk_heads
+            self.visible = rows.get
+            self.cached = rows.cached
+            self._walk = rows.walk_heads
             self.visible_head = partial(rows.get, head=True)
             # Within ``attempt``, a row that is only on the disk raises ``WouldBlock``.
             self._stored = _StoredRows(partial(rows.attempt, self.visible_head))

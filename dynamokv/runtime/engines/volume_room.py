@@ -29,8 +29,10 @@ class VolumeRoom:
     bound = space.DISK
 
     def __init__(self, engine: StorageEngine, directory: Path) -> None:
-        self.limit_bytes, self.lasting_bytes = inf, 0.0
-        self._engine, self._directory = engine, directory
+        self.limit_bytes = inf
+        self.lasting_bytes = 0.0
+        self._engine = engine
+        self._directory = directory
         self._size_bytes, self._free_bytes = 0.0, -inf  # when the engine was last asked
 
     def measure(self) -> None:

@@ -43,7 +43,8 @@ class _Asker:
     """What one ``top`` has not been told yet. ``slow_calls``: how many were logged before those."""
 
     def __init__(self, until: float, slow_calls: int) -> None:
-        self.until, self.slow_calls = until, slow_calls
+        self.until = until
+        self.slow_calls = slow_calls
         self.counts = {kind: KeyCounts() for kind in ("local", "reads", "writes")}
 
 
@@ -125,7 +126,8 @@ class MemberObserver(CallObserver):
 
     def _blame(self, call: wire.SlowCall) -> Blame:
         """The cause of a call of this host. What the member has not seen was in the caller."""
-        since, until = call.since_ms / 1000, (call.since_ms + call.duration_ms) / 1000
+        since = call.since_ms / 1000
+        until = (call.since_ms + call.duration_ms) / 1000
         return self._waits.blame(call.name, since, until) or Blame(cause_in_caller(call), ())
 
     def _log(self, call: wire.SlowCall, blame: Blame) -> None:
@@ -133,7 +135,8 @@ class MemberObserver(CallObserver):
         self._logged += 1
 
     def _waited_for(self, request: wire.Inspect) -> dict[str, Any]:
-        since, until = request.since_ms / 1000, request.until_ms / 1000
+        since = request.since_ms / 1000
+        until = request.until_ms / 1000
         return {"blame": self._waits.blame(request.subject, since, until)}
 
     # --- hot keys ---------------------------------------------------------------------------------

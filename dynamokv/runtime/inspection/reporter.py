@@ -35,7 +35,8 @@ class CallReporter(CallObserver):
 
     def __init__(self, runtime: Runtime, members: Callable[[], Collection[bytes]]) -> None:
         super().__init__(runtime.hooks.local_copies)
-        self._runtime, self._members = runtime, members
+        self._runtime = runtime
+        self._members = members
         self._member = b""
         self._greets_at = self._samples_until = -inf
         runtime.executor.handle(Observe, self._on_asked)
@@ -57,7 +58,8 @@ class CallReporter(CallObserver):
             self._taps.remove()
             self._local_reads.take()
         if self._member not in self._members():
-            self._member, self._greets_at = self._choose_member(), -inf
+            self._member = self._choose_member()
+            self._greets_at = -inf
         if self._member and (self._unreported or now >= self._greets_at):
             self._greets_at = now + GREETING_SECONDS
             self._send([ReadSample(0, [], []), *self._take_slow()])

@@ -96,13 +96,12 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
         raise ValueError("the question names no key")
     state = core.state
     key, owners = state.ring.locate(request.subject)
-    partition, record = row_keys.partition_of(key), state.reader.visible(key) or b""
+    partition = row_keys.partition_of(key)
+    record = state.reader.visible(key) or b""
     versions = _versions(state, key, record) if record else []
     unfit = state.health.why_not(eligibility.COUNT, (partition,))
-    read, held = (
-        local_read_of(core, request.subject),
-        versions[0]["state"] if versions else "missing",
-    )
+    read = local_read_of(core, request.subject)
+    held = versions[0]["state"] if versions else "missing"
     if versions and _key_kind(key) is KeyKind.COUNTER:
         held = _counter_state(record, state.clock.wall_ms())
     if held in ("expired", "cleared") and row_keys.is_atomic_row(key) and len(owners) > 1:
@@ -130,7 +129,8 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
 
 def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any]]:
     """The siblings of a record, newest first. Of an atomic key, only one counts."""
-    versions, now_ms = records.newest_first(record), state.clock.wall_ms()
+    versions = records.newest_first(record)
+    now_ms = state.clock.wall_ms()
     if _key_kind(key) is KeyKind.COUNTER:
         return [
             _described(it, now_ms) | {"part": _COUNTER_PARTS.get(it.value[:2], "other")}
@@ -139,7 +139,8 @@ def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any
     register = latest(record) if row_keys.is_atomic_row(key) else None
     if register is None:
         return [_described(it, now_ms) for it in versions]
-    content, dot = register.content, versions[0].dot
+    content = register.content
+    dot = versions[0].dot
     dot = dot._replace(time=register.version or dot.time)
     found = _described(Version(dot, content[1:], not content, register.expires_ms), now_ms)
     if intent := intent_in(content):
@@ -158,7 +159,8 @@ def _counter_state(record: bytes, now_ms: int) -> str:
 
 
 def _described(version: Version, now_ms: int) -> dict[str, Any]:
-    is_alive, is_deleted = version.alive(now_ms), version.tombstone
+    is_alive = version.alive(now_ms)
+    is_deleted = version.tombstone
     return {
         "state": "value" if is_alive else "deleted" if is_deleted else "expired",
         "written": wall_ms_of(version.dot.time) / 1000,
@@ -183,8 +185,10 @@ def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
         raise ValueError("does not own the partition any more")
     if unfit := state.health.why_not(eligibility.LIST, (partition,)):
         raise ValueError(unfit)
-    rows, now_ms = list[tuple[bytes, int, int]](), state.clock.wall_ms()
-    start, items_only = max(first, request.subject), request.topic == InspectTopic.ITEM_SIZES
+    rows = list[tuple[bytes, int, int]]()
+    now_ms = state.clock.wall_ms()
+    start = max(first, request.subject)
+    items_only = request.topic == InspectTopic.ITEM_SIZES
     scan = _item_rows(state, start) if items_only else _rows(state, start, end)
     count = ITEM_PAGE_ROWS if items_only else PAGE_ROWS
     page = state.read_budget.page(InspectTopic(request.topic), scan, count, PAGE_BYTES)

@@ -81,19 +81,25 @@ class WaitLog:
         self._stalls: deque[_WaitSpan] = deque(maxlen=SPANS_MAX)
         self._seen: dict[Hashable, _WaitSpan | None] = {}
         self._started = self._sampled = self._worked = time.time()
-        self._work, self._commit_level, self._interval = (0, 0), 0.0, SAMPLE_SECONDS
+        self._work = (0, 0)
+        self._commit_level = 0.0
+        self._interval = SAMPLE_SECONDS
         self._cpu = _cpu_of_others()
 
     def sample(self) -> float:
         """Note the present waits. Returns the seconds until the next sample is due."""
-        now, cpu, last = time.time(), _cpu_of_others(), self._sampled
+        now = time.time()
+        cpu = _cpu_of_others()
+        last = self._sampled
         if (late := now - last - self._interval) > LATE_SECONDS:
             cause = "gil" if HAS_GIL and cpu - self._cpu > late * SHARE_MIN else "stall"
             # It has begun before the timer was due.
             since = max(last, now - 2 * late)
             self._stalls.append(_WaitSpan(Blame(cause, (self._runtime.node_id,)), since, now))
-        self._sampled, self._cpu = now, cpu
-        before, self._seen = self._seen, {}
+        self._sampled = now
+        self._cpu = cpu
+        before = self._seen
+        self._seen = {}
         for identity, blame, message in _waits(self._runtime):
             span = before.get(key := (identity, blame))
             if span is None and key in before:
@@ -111,7 +117,9 @@ class WaitLog:
         """Work is a call of this host other than a watch's poll, a wait, or commits that overflow a
         leaky bucket. Those of the disk count from the last write, so that collecting tombstones a
         minute later is no work."""
-        (made, commits), committer, calls = self._work, self._runtime.committer, self._runtime.calls
+        (made, commits) = self._work
+        committer = self._runtime.committer
+        calls = self._runtime.calls
         self._work = calls.last_ticket - calls.polls_made, committer.commits
         level = max(0.0, self._commit_level - seconds) + self._work[1] - commits
         self._commit_level = min(level, IDLE_COMMITS)
@@ -143,11 +151,13 @@ def _durations(
     waits: Iterable[_WaitSpan], stalls: list[_WaitSpan], since: float, until: float
 ) -> dict[Blame, float]:
     """Waits that overlap, as those of two requests for one key, count once."""
-    seconds, counted = defaultdict[Blame, float](float), dict[Blame, float]()
+    seconds = defaultdict[Blame, float](float)
+    counted = dict[Blame, float]()
     for stall in stalls:
         seconds[stall.blame] += stall.within(since, until)
     for wait in waits:
-        start, end = max(wait.since, counted.get(wait.blame, since)), min(wait.until, until)
+        start = max(wait.since, counted.get(wait.blame, since))
+        end = min(wait.until, until)
         if start < end:
             counted[wait.blame] = end
             seconds[wait.blame] += end - start - sum(it.within(start, end) for it in stalls)
@@ -164,7 +174,8 @@ def _checksums(message: Any) -> Sequence[int]:
 
 
 def _waits(runtime: MemberRuntime) -> Iterator[_Sighting]:
-    core, state = runtime.core, runtime.core.state
+    core = runtime.core
+    state = runtime.core.state
     here = (state.node_id,)
     for id, operation in islice(core.pending.operations.items(), REQUESTS_MAX):
         if names_of(operation.request) and (awaited := _awaited(state, operation)):

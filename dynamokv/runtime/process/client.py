@@ -67,9 +67,11 @@ class ClientRuntime(DirectRuntime):
 
     async def catch_up(self) -> None:
         """Ask a member for the topology. Only a call that goes to a former owner shows a change."""
-        core, state = self.core, self.state
+        core = self.core
+        state = self.state
         if state.peers.up:
-            heard, request = core.topologies_heard, state.features.topology_request
+            heard = core.topologies_heard
+            request = state.features.topology_request
             self.executor.perform([Send(min(state.peers.up), request)])
             self.flush()
             for _ in range(CATCH_UP_POLLS):
@@ -147,7 +149,8 @@ class ClientRuntime(DirectRuntime):
         if not isinstance(unfinished, Sent):
             super().resume(unfinished, future)
             return
-        attempt, line = unfinished.attempt, unfinished.line
+        attempt = unfinished.attempt
+        line = unfinished.line
         future.ticket = self.calls.expect(future)  # the number by which the reply finds it
         if not future.ticket:  # the client is closed, and the future has that error
             line.close()
@@ -155,7 +158,8 @@ class ClientRuntime(DirectRuntime):
         self.core.take_over(future.ticket, attempt)
         # Read on after the call has ended: only an answer shows that the owner responds again.
         seconds = attempt.request.budget_ms / 1000 + limits.ANSWER_LOST_SECONDS
-        on_frame, on_lost = partial(self._on_late, attempt, line), partial(self._on_lost, attempt)
+        on_frame = partial(self._on_late, attempt, line)
+        on_lost = partial(self._on_lost, attempt)
         LineReader(self.transport, line, seconds, on_frame, on_lost).read(unfinished.frame)
         if attempt.owners[0] not in self.state.peers.up:
             on_lost()  # the owner went down before the core knew of the attempt

@@ -55,7 +55,8 @@ class ProcessKeys:
 
     def __init__(self, config: NodeConfig | ClientConfig) -> None:
         self._config = config
-        self.error, self._remind_at = "", 0.0
+        self.error = ""
+        self._remind_at = 0.0
         self._reloading: asyncio.Task[None] | None = None
         self._found = self._read()
         secrets, authorized = self._found

@@ -78,7 +78,9 @@ class LinkCheck:
     """Detects the pauses of a client or a member, and tests its links after each."""
 
     def __init__(self, runtime: CheckedProcess) -> None:
-        self._runtime, self._state, self._calls = runtime, runtime.state, runtime.calls
+        self._runtime = runtime
+        self._state = runtime.state
+        self._calls = runtime.calls
         self._timer = DeadlineTimer(runtime.transport.loop, self._poll)
         self._beat_at = self._paused_at = self._state.clock.monotonic()
         # When the check ends at the latest, and when a call needs it to; inf without a check.
@@ -88,9 +90,11 @@ class LinkCheck:
         self._epochs: dict[NodeId, int] = {}  # for each answer, the epoch from which it counts
         self._were_up: set[NodeId] = set()  # those whose links worked before the pause
         # The members that can be used, and the silent ones that a call may not pass over.
-        self._usable, self._awaited = set[NodeId](), set[NodeId]()
+        self._usable = set[NodeId]()
+        self._awaited = set[NodeId]()
         self._answered_at = inf  # since when any link is known to work
-        self._wall_at, self.watchdog = time(), Watchdog(PAUSE_SECONDS)
+        self._wall_at = time()
+        self.watchdog = Watchdog(PAUSE_SECONDS)
         self._calls.beat, self._calls.must_wait = self.beat, self._must_wait
         self._calls.awake_until = self._wall_at + PAUSE_SECONDS
 
@@ -98,8 +102,10 @@ class LinkCheck:
         """Begin a check if the process or its loop has paused since the last beat."""
         if not self._calls.has_paused():
             self._hurries = inf  # A call that waits no more must not end the check for later ones.
-        before, self._beat_at = self._beat_at, self._state.clock.monotonic()
-        wall_before, self._wall_at = self._wall_at, time()
+        before = self._beat_at
+        self._beat_at = self._state.clock.monotonic()
+        wall_before = self._wall_at
+        self._wall_at = time()
         gap = self._beat_at - before
         was_suspended = self._wall_at - wall_before - gap > HEARTBEAT_TIMEOUT_MS / 1000
         was_frozen = self.watchdog.was_frozen() or was_suspended
@@ -117,7 +123,9 @@ class LinkCheck:
         return True
 
     def _has_links_for(self, request: Any) -> bool:
-        state, usable, awaited = self._state, self._usable, self._awaited
+        state = self._state
+        usable = self._usable
+        awaited = self._awaited
         if not (names := names_of(request)):  # it may go to any member
             return bool(usable) and not awaited
         owners = state.ring.locate(names[0])[1]  # the same for all its names
@@ -135,7 +143,8 @@ class LinkCheck:
 
     def _coordinator(self, request: Any, owners: tuple[NodeId, ...]) -> NodeId | None:
         """The member that a request depends on; None if all its owners are down."""
-        state, is_atomic = self._state, type(request) in ATOMIC
+        state = self._state
+        is_atomic = type(request) in ATOMIC
         is_read = not (is_atomic or is_write(request))
         if state.node_id and (is_read or (state.node_id in owners and not is_atomic)):
             return state.node_id
@@ -146,23 +155,28 @@ class LinkCheck:
 
     def _review(self) -> None:
         """Note what is known of the links now, and start the calls that have theirs."""
-        state, silent = self._state, self._silent
-        usable, awaited = state.peers.up - silent, state.peers.up & silent
+        state = self._state
+        silent = self._silent
+        usable = state.peers.up - silent
+        awaited = state.peers.up & silent
         if state.node_id:
             usable.add(state.node_id)
         if self._beat_at < self._answered_at + RETURN_SECONDS:
             awaited.update(filterfalse(self._runtime.transport.has_failed, self._were_up & silent))
         if (usable, awaited) != (self._usable, self._awaited):
-            self._usable, self._awaited = usable, awaited
+            self._usable = usable
+            self._awaited = awaited
             self._calls.resume()
 
     # --- the probes -------------------------------------------------------------------------------
 
     def _begin(self, paused_at: float, *, was_frozen: bool) -> None:
-        runtime, state = self._runtime, self._state
+        runtime = self._runtime
+        state = self._state
         peers = set(state.ring.member_ids) - {state.node_id}
         if was_frozen or not self._silent:
-            self._probe, self._epochs = m.Identify(state.new_id()), {}
+            self._probe = m.Identify(state.new_id())
+            self._epochs = {}
         self._silent = {
             it
             for it in peers
@@ -171,14 +185,16 @@ class LinkCheck:
         if not self._silent:
             self._end()
             return
-        self._paused_at, self._ends = paused_at, self._beat_at + CHECK_SECONDS
+        self._paused_at = paused_at
+        self._ends = self._beat_at + CHECK_SECONDS
         self._answered_at = inf if self._silent == peers else paused_at
         # A link that worked before the pause still seems to, or has broken since.
         changed_at = state.peers.changed_at
         self._were_up = {
             it for it in peers if it in state.peers.up or changed_at.get(it, -inf) > paused_at
         }
-        self._calls.awake_until, runtime.transport.listener = -inf, self
+        self._calls.awake_until = -inf
+        runtime.transport.listener = self
         runtime.transport.reconnect()
         self._send_probes(filter(runtime.transport.is_up, self._silent))
         self._timer.within(POLL_SECONDS)
@@ -232,7 +248,8 @@ class LinkCheck:
         if not self._silent:
             return
         has_answer = self._answered_at < inf
-        now, have_failed = self._beat_at, all(map(self._runtime.transport.has_failed, self._silent))
+        now = self._beat_at
+        have_failed = all(map(self._runtime.transport.has_failed, self._silent))
         # If all links are gone, the network itself may need a moment after a suspend.
         is_settled = have_failed and (has_answer or not self._were_up)
         if not is_settled and now < min(self._ends, self._hurries):
@@ -247,7 +264,10 @@ class LinkCheck:
 
     def _end(self) -> None:
         in_vain = bool(self._silent)
-        self._silent, self._epochs, self._ends, self._hurries = set(), {}, inf, inf
+        self._silent = set()
+        self._epochs = {}
+        self._ends = inf
+        self._hurries = inf
         self._runtime.transport.listener = self._runtime
         # Counted from the last beat, because the process may have frozen again since.
         self._calls.awake_until = self._wall_at + PAUSE_SECONDS

@@ -110,8 +110,11 @@ class Runtime(ServedInLongRounds):
         writes: CommitQueue | None = None,
     ) -> None:
         super().__init__(loop)
-        self.core, self.transport = core, transport
-        self.hooks, self.keys, self.table = hooks, keys, table
+        self.core = core
+        self.transport = transport
+        self.hooks = hooks
+        self.keys = keys
+        self.table = table
         self.state = core.state
         self.closed = False
         self._held_since: float | None = None
@@ -332,7 +335,8 @@ class Runtime(ServedInLongRounds):
             now = self.loop.time()
             if (held := now - self._held_since) > HOLD_SECONDS:
                 self._holds_from = now + held / LONG_HOLDS_SHARE
-        self.calls.round_ends, self._held_since = False, None
+        self.calls.round_ends = False
+        self._held_since = None
         self.calls.end_round()
         self.flush()
 

@@ -113,7 +113,8 @@ class RingView(NamedTuple):
         for node_id in wanted or self.changes:
             if node_id not in self.members:
                 continue
-            name, progress = self.members[node_id]["address"], self.changes.get(node_id)
+            name = self.members[node_id]["address"]
+            progress = self.changes.get(node_id)
             if progress is None:
                 lines.append(f"the voters have not accepted the change of {name} yet")
             elif progress["blocked_by"]:
@@ -268,7 +269,8 @@ def _error_of(refusal: m.Failed, *, may_have_begun: bool) -> Exception:
 def _epoch_before_change(caller: Caller, n: int | None) -> Steps[int | None]:
     """The ring's epoch, which an idle client has to ask for. None if the ring has this ``n`` beside
     members of an earlier release, which would not understand the call, or allow a change."""
-    view, ring = (yield from _view(caller)), caller.state.ring
+    view = yield from _view(caller)
+    ring = caller.state.ring
     if not view.members:
         raise Unavailable(1, 0, (), "no member answers, so n was not changed")
     if earlier := view.earlier_member():
@@ -283,7 +285,8 @@ def _plan_with(
 ) -> Steps[tuple[m.Management, list[str]]]:
     """The action for a plan, and the words that follow its members. Any member may answer a client,
     so that names its own region and zone, as far as all members understand it."""
-    state, ring = caller.state, caller.state.ring
+    state = caller.state
+    ring = caller.state.ring
     may_be_unknown = (zone is not None or n is not None) and not ring.is_member(state.node_id)
     if ring.topology is not None and ring.topology.level >= Feature.RELEASE_0_8:
         zone = _own_zone(state) if zone is None else zone
@@ -409,7 +412,8 @@ class _LoopCaller:
         return self._runtime.loop.time()
 
     def send(self, request: m.Message) -> int:
-        calls, reply = self._runtime.calls, self._runtime.loop.create_future()
+        calls = self._runtime.calls
+        reply = self._runtime.loop.create_future()
         if type(request) is m.ManageRequest:
             ticket = Context().run(calls.manage, request, reply)
         else:

@@ -82,14 +82,18 @@ class MemberRuntime(Runtime):
     ) -> None:
         table = member_table.table and member_table.table.reader()
         super().__init__(loop, core, transport, hooks, make_observer, keys, table, committer)
-        self.committer, self._read_pool, self.member_table = committer, read_pool, member_table
-        self._describe, self._make_client = describe, make_client
+        self.committer = committer
+        self._read_pool = read_pool
+        self.member_table = member_table
+        self._describe = describe
+        self._make_client = make_client
         self._client: Runtime | None = None
         self.needs_successor: asyncio.Future[None] = loop.create_future()
         # A finished write releases the answers that waited for it, and updates the Merkle trees.
         committer.release = self.executor.release
         # ``answers_first``: ``flush`` sends those answers before the trees are updated.
-        committer.on_job_done, committer.answers_first = self._after_job, True
+        committer.on_job_done = self._after_job
+        committer.answers_first = True
         committer.change_listener = core.state.trees
         committer.watched = core.state.store.watched  # keys whose writes it reports to watches
         core.state.peers.link_has_failed = transport.has_failed

@@ -85,7 +85,8 @@ class Allowance:
 
     def wait(self, now: float, *wanted: int) -> float:
         """Seconds until this many calls and bytes are allowed; 0 if they are now."""
-        passed, self._at = max(0.0, now - self._at), now
+        passed = max(0.0, now - self._at)
+        self._at = now
         longest = 0.0
         for at, rate in enumerate(self.limit[:2]):
             if rate is not None:
@@ -119,7 +120,8 @@ class RateLimits:
         self._buckets: dict[bytes, Allowance] = {}
         # Answers that are still to come, and what their bytes are taken from.
         self._under_way: dict[tuple[bytes, int], list[Allowance]] = {}
-        self.state, self.start = core.state, core.start
+        self.state = core.state
+        self.start = core.start
         self.next_deadline = core.next_deadline
 
     def limit(
@@ -172,7 +174,8 @@ class RateLimits:
         message = _limited_part(message)
         if message is None:
             return 0.0
-        now, names = self._clock.monotonic(), _names_of(message)
+        now = self._clock.monotonic()
+        names = _names_of(message)
         used = len(names), message_bytes(message)
         # Each limit that applies, with the calls and bytes that it is asked for.
         asked = [(it, used) for it in (self._member, self._client(peer, now)) if it is not None]
@@ -219,7 +222,8 @@ class RateLimits:
             for effect in effects:
                 message: Any = None
                 if type(effect) is e.Reply:
-                    peer, message = e.LOCAL, effect.message
+                    peer = e.LOCAL
+                    message = effect.message
                 elif type(effect) is e.Send:
                     peer, message = effect
                 if type(message) in _ENDS:
@@ -286,7 +290,8 @@ def changed(
 
 def apply_limits(runtime: MemberRuntime, config: NodeConfig) -> None:
     """Limit a running member as its configuration says."""
-    guard, queue_delay = runtime.transport.guard, runtime.state.load.queue_delay
+    guard = runtime.transport.guard
+    queue_delay = runtime.state.load.queue_delay
 
     def client_of(route: bytes) -> bytes:
         """Its authorized key; else the number in its frames (``life``); else its connection."""
@@ -310,7 +315,8 @@ def limit_core(
     limits = config.rate_limit, config.client_rate_limit, dict(config.bucket_rate_limits)
     core.state.load.has_rate_limits = any(limits)
     if not any(limits):
-        executor.core, executor.count_answers = core, list
+        executor.core = core
+        executor.count_answers = list
         return
     if not isinstance(executor.core, RateLimits):
         executor.core = RateLimits(core, client_of)

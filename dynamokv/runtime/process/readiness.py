@@ -122,7 +122,8 @@ class Startup:
     async def _until_ready(self, timeout: float, progress: Callable[[], object]) -> None:
         """Wait until the core is ready, as long as its copy makes progress."""
         began = progress_at = self.loop.time()
-        remind_at, reached = began + WARN_AFTER_SECONDS, progress()
+        remind_at = began + WARN_AFTER_SECONDS
+        reached = progress()
         while (left := progress_at + timeout - self.loop.time()) > 0:
             pause = min(left, POLL_SECONDS, max(0.0, remind_at - self.loop.time()))
             await asyncio.wait([self._ready], timeout=pause)
@@ -134,7 +135,8 @@ class Startup:
                 progress_at = now
             if min(now, progress_at + timeout) >= remind_at:  # also if the loop wakes late
                 remind_at = now + REMIND_SECONDS
-                seconds, reason = round(now - began, 1), self.core.why_not_ready()
+                seconds = round(now - began, 1)
+                reason = self.core.why_not_ready()
                 if progress_at > began and now - progress_at < WARN_AFTER_SECONDS:
                     log.info("not ready after %g s, but making progress: %s", seconds, reason)
                 else:

@@ -61,7 +61,8 @@ class SeedLookUps:
             background.every("seeds", SEEKING_SECONDS, self._look_up)
 
     def _look_up(self) -> None:
-        state, now = self._state, self._state.clock.monotonic()
+        state = self._state
+        now = self._state.clock.monotonic()
         # Checked at every turn: once the last member is lost, only DNS knows where the ring is.
         is_settled = bool(state.peers.up - {state.node_id}) and not self._is_only
         if is_settled and now < self._due:

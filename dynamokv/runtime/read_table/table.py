@@ -135,7 +135,8 @@ class TableReader:
         if slot < 0:
             return None
         checksum, start, end = _unpack_slot(memory, slot)
-        entry, length = memory[start:end], len(name)
+        entry = memory[start:end]
+        length = len(name)
         if xxh3_64_intdigest(entry, tag ^ length) != checksum or entry[:length] != name:
             return None
         self._counter[0] += 1
@@ -172,7 +173,8 @@ class ReadTable(TableReader):
         # Random, so that nobody can choose keys of one bucket.
         self._seed = int.from_bytes(os.urandom(7))
         self._until = -inf, 0
-        self.is_limited, self._slots = False, 0
+        self.is_limited = False
+        self._slots = 0
         memory[_RUN_AT : _RUN_AT + len(run)] = run
 
     def reader(self) -> TableReader:
@@ -185,7 +187,8 @@ class ReadTable(TableReader):
 
     def has(self, name: bytes) -> bool:
         _, until, until_ns, seed, _ = self._read_gate()
-        memory, tag = self._memory, xxh3_64_intdigest(name, seed)
+        memory = self._memory
+        tag = xxh3_64_intdigest(name, seed)
         bucket = self._index_at + tag % self._buckets * _BUCKET_BYTES
         slot = memory.find(_pack_tag(tag), bucket, bucket + _BUCKET_BYTES)
         if slot < 0 or monotonic() >= until or time_ns() >= until_ns:
@@ -195,7 +198,8 @@ class ReadTable(TableReader):
 
     def put(self, name: bytes, copy: bytes) -> None:
         self.drop(name)
-        memory, entry = self._memory, name + copy
+        memory = self._memory
+        entry = name + copy
         if len(entry) > self._entry_bytes_max:
             return
         start = self._end if self._end + len(entry) <= len(memory) else self._log_at

@@ -56,7 +56,8 @@ def _too_few_voters(record: RingRecord) -> list[str]:
 
 def _to_raise_n(core: MemberNode, record: RingRecord) -> str:
     """What a larger ``n`` would gain and cost, and how to get it; empty if that would not pay."""
-    state, traffic = core.state, core.read_leases.recent_traffic()
+    state = core.state
+    traffic = core.read_leases.recent_traffic()
     rooms = core.life.changes.rooms.known
     if traffic.not_owned < SAVED_MIN or any(record.moves):
         return ""

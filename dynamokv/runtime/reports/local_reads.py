@@ -37,7 +37,8 @@ def read_counters(core: MemberNode) -> dict[str, int]:
 
 def local_reads(core: MemberNode) -> dict[str, Any]:
     """The reads of a member and its workers."""
-    leases, why_not = core.read_leases, _why_no_leases(core) or _why_no_loans(core)
+    leases = core.read_leases
+    why_not = _why_no_leases(core) or _why_no_loans(core)
     hits = read_counters(core)["local_reads"]
     return _reads(hits, leases.local.misses, leases.borrower, why_not)
 
@@ -46,16 +47,20 @@ def with_own_reads(document: Mapping[str, Any], process: RunningProcess) -> dict
     """A member's status or metrics, with the reads of this client instead. Any thread may call."""
     if not isinstance(core := process.core, ClientNode):
         return dict(document)
-    hits, misses, why_not = 0, dict.fromkeys(MISS_CAUSES, 0), f"this client {NO_LOANS}"
+    hits = 0
+    misses = dict.fromkeys(MISS_CAUSES, 0)
+    why_not = f"this client {NO_LOANS}"
     if borrower := core.borrower:
-        hits, why_not = borrower.table_hits, borrower.why_not
+        hits = borrower.table_hits
+        why_not = borrower.why_not
         misses["not_borrowed"] = borrower.demand.misses
     return {**document, "local_reads": _reads(hits, misses, borrower, why_not)}
 
 
 def local_read_of(core: MemberNode, name: bytes) -> dict[str, Any]:
     """Whether a quorum read of one key is ``local`` at this member now, and ``why``."""
-    state, copies = core.state, core.state.leases.copies
+    state = core.state
+    copies = core.state.leases.copies
     key, owners = state.ring.locate(name)
     if [*owners] == [state.node_id]:
         return {"local": True, "why": "this member is the only owner"}
@@ -109,8 +114,11 @@ def _borrowed(borrower: Borrower | None) -> dict[str, int]:
 def read_leases(core: MemberNode) -> dict[str, Any]:
     """The leases and loans of this member, and what they have saved and cost since its start.
     ``paused`` has the seconds for which each slow holder is still refused."""
-    state, holder = core.state, core.read_leases.holder
-    now, grants, counted = state.clock.monotonic(), state.leases.grants, read_counters(core)
+    state = core.state
+    holder = core.read_leases.holder
+    now = state.clock.monotonic()
+    grants = state.leases.grants
+    counted = read_counters(core)
     waits, waited_us = (state.counters.get(name, 0) for name in ("held_answers", "held_answers_us"))
     loans = [
         it for it in state.leases.loans.running.values() if it.run != NEWCOMERS and it.until > now

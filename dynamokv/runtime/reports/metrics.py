@@ -130,7 +130,8 @@ def metrics_of(
 def _hit_rate(state: ExtendedState, storage: Mapping[str, Stat]) -> float:
     """The share of reads that needed no file: those of the store, and the local reads of this
     member's process and its workers. 0 if the engine reports no hits."""
-    reads, disk_reads = storage.get("reads"), storage.get("disk_reads")
+    reads = storage.get("reads")
+    disk_reads = storage.get("disk_reads")
     if not (isinstance(reads, int) and isinstance(disk_reads, int)):
         rate = storage.get("cache_hit_rate")
         return float(rate) if isinstance(rate, int | float) else 0.0
@@ -144,7 +145,8 @@ def _hit_rate(state: ExtendedState, storage: Mapping[str, Stat]) -> float:
 def _replication_lag(core: MemberNode) -> float:
     """Seconds by which a copy is behind, as far as this member knows: the age of recent writes when
     they arrived here, or of the oldest write that another owner still lacks."""
-    state, now_ms = core.state, core.state.clock.wall_ms()
+    state = core.state
+    now_ms = core.state.clock.wall_ms()
     recent = [age for at, age in state.store.lags_ms if abs(now_ms - at) <= LAG_SECONDS * 1000]
     return max(percentile(recent, 0.99) / 1000, core.anti_entropy.lag_of())
 
@@ -163,7 +165,8 @@ def _peer(state: ExtendedState, key: str, member: StatusOfMember) -> dict[str, A
 
 def counters(runtime: MemberRuntime) -> dict[str, int]:
     """All event counters of this process, by name."""
-    transport, committer = runtime.transport, runtime.committer
+    transport = runtime.transport
+    committer = runtime.committer
     merged = {
         **dict.fromkeys(WATCHED, 0),
         **runtime.state.load.counters(),

@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
 def regions(core: MemberNode) -> dict[str, StatusOfRegion]:
     """Each region by its name, as this member sees it. Empty in a ring without regions."""
-    state, found = core.state, dict[str, StatusOfRegion]()
+    state = core.state
+    found = dict[str, StatusOfRegion]()
     for region in region_healths(state):
         trips = [state.round_trip(peer) for peer in region.up - {state.node_id}]
         found[region.name] = {
@@ -37,7 +38,8 @@ def _lag(core: MemberNode, region: RegionHealth) -> float:
     if not region.is_cut_off or region.stage is Stage.WAITING:
         return lag
     # Writes from before the cut was noticed have left no hint, and a restart forgets them.
-    now, missing_since = core.state.clock.monotonic(), core.life.reach.missing_since
+    now = core.state.clock.monotonic()
+    missing_since = core.life.reach.missing_since
     return max(lag, now - max(missing_since.get(member, now) for member in region.members))
 
 

@@ -46,7 +46,8 @@ def copies_wanted(status: Status) -> int:
 
 def copies_now(status: Status) -> str:
     """The copies of a key in one region, such as ``3`` or ``3 to 6``."""
-    fewest, most = status["replicas"], status.get("replicas_max", 0)
+    fewest = status["replicas"]
+    most = status.get("replicas_max", 0)
     return f"{fewest} to {most}" if most > fewest else str(fewest)
 
 

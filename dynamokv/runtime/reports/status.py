@@ -82,11 +82,15 @@ def _member(
     core: MemberNode, member: RingMember, moving: Collection[NodeId], joining: Collection[NodeId]
 ) -> StatusOfMember:
     """A member's state in this one's failure detector, and what it has reported about itself."""
-    state, reach, vitals = core.state, core.reach, core.reach.vitals
-    node_id, is_self = member.node_id, member.node_id == state.node_id
+    state = core.state
+    reach = core.reach
+    vitals = core.reach.vitals
+    node_id = member.node_id
+    is_self = member.node_id == state.node_id
     verdict, why, since = reach.member_status(node_id)
     if node_id in state.peers.displaced:
-        verdict, why = MemberVerdict.DOWN, "another process has answered at its address"
+        verdict = MemberVerdict.DOWN
+        why = "another process has answered at its address"
     in_doubt = bool(state.health.doubt.partitions) if is_self else node_id in state.peers.in_doubt
     is_full = state.health.memory_full is not None if is_self else vitals.full.get(node_id, False)
     return {
@@ -119,8 +123,10 @@ def tree_status(state: NodeState) -> dict[str, Any]:
     """Progress of the Merkle trees: how many partitions have one (``known``) or still need one
     (``unknown``), and their rows. ``checked_ago`` and ``compared_ago`` are the seconds since the
     last full round of checks against the store, and of comparisons with other owners."""
-    trees, now = state.trees, state.clock.monotonic()
-    checked, compared = trees.checked_at, trees.compared_at
+    trees = state.trees
+    now = state.clock.monotonic()
+    checked = trees.checked_at
+    compared = trees.compared_at
     return {
         "known": len(trees.by_partition),
         "unknown": len(trees.unknown),
@@ -163,7 +169,8 @@ def node_status(runtime: MemberRuntime, config: NodeConfig) -> Status:
 
 def status_and_levels(runtime: MemberRuntime, config: NodeConfig) -> tuple[Status, list[int]]:
     """The status, and the consistency levels that this member can reach now."""
-    core, keys_error = runtime.core, runtime.keys.error if runtime.keys else ""
+    core = runtime.core
+    keys_error = runtime.keys.error if runtime.keys else ""
     found, levels = status_of(
         core,
         config,
@@ -220,14 +227,16 @@ def status_of(
     storage: Mapping[str, Stat],
 ) -> tuple[Status, list[int]]:
     """A member's status, and the levels that it reaches now, for clients with another default."""
-    level, faults = config.consistency, _store_faults(core.state, disk_error)
+    level = config.consistency
+    faults = _store_faults(core.state, disk_error)
     verdict = _CLOSED if phase == "closed" else _judge(core, level, sound, faults[1], storage)
     found = _document(core, config, phase, _Findings(verdict, *faults, storage))
     return with_degraded(found), list(verdict.healthy_at)
 
 
 def _document(core: MemberNode, config: NodeConfig, phase: str, found: _Findings) -> Status:
-    state, topology = core.state, core.state.ring.topology
+    state = core.state
+    topology = core.state.ring.topology
     verdict, full, disk_error, storage = found
     return {
         "node_id": state.node_id.hex(),
@@ -320,7 +329,8 @@ def with_degraded(status: Status) -> Status:
 
 def why_degraded(status: Status) -> str:
     """Why the ring keeps fewer copies than it should, and how many; empty if it keeps all."""
-    faults, copies = member_faults(status), status.get("write_copies")
+    faults = member_faults(status)
+    copies = status.get("write_copies")
     wanted = copies_wanted(status)
     if copies is None or copies >= wanted or not (faults or status["lacks_copies"]):
         return faults

@@ -45,7 +45,8 @@ class Program:
     stops_to_reload = False
 
     def __init__(self, name: str, role: Role = Role.SERVER) -> None:
-        self.name, self.role = name, role
+        self.name = name
+        self.role = role
         self.master: int | None = None
 
     def observe(self) -> None:

@@ -128,7 +128,8 @@ def _await_end_of_loading() -> None:
     outermost = sys._getframe()
     while outermost.f_back is not None:
         outermost = outermost.f_back
-    outermost.f_trace, outermost.f_trace_lines = _trace_outermost, False
+    outermost.f_trace = _trace_outermost
+    outermost.f_trace_lines = False
     if sys.gettrace() is None:
         sys.settrace(_trace_nothing)  # without one, Python calls no frame's own trace function
 

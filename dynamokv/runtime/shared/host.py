@@ -124,7 +124,8 @@ class Host:
 
     async def _start(self, member: MemberRuntime, timeout: float) -> None:
         """Start the member, and publish its progress to the other processes at each poll."""
-        last, changed_at = member.progress(), ""
+        last = member.progress()
+        changed_at = ""
 
         def progress() -> object:
             nonlocal last, changed_at
@@ -140,7 +141,8 @@ class Host:
         """A member that has left does not join again just because another process runs it."""
         life = member.core.life
         stored = life.stored_topology
-        directory, self._returns_at = self._directory, None
+        directory = self._directory
+        self._returns_at = None
         if stored is None or stored.member(member.node_id):
             return
         mark = directory.drained
@@ -155,7 +157,8 @@ class Host:
 
     def _note_leaving(self) -> None:
         """Pass on the knowledge that the member has left or is drained, from process to process."""
-        directory, workers = self._directory, self.workers
+        directory = self._directory
+        workers = self.workers
         if workers is not None:
             workers.announce_topology()
         if workers is not None and workers.hand_overs:
@@ -218,7 +221,8 @@ class Host:
                 await self._poll()
                 self.failure = None
             except DynamoKVError as error:
-                pause, self.failure = PAUSE_SECONDS, error
+                pause = PAUSE_SECONDS
+                self.failure = error
                 log.warning("the shared member cannot be opened, and will be retried: %s", error)
             except Exception:  # an internal error must not end the watch
                 pause = PAUSE_SECONDS
@@ -297,7 +301,8 @@ class Host:
 
     async def _end(self) -> None:
         """Close the member, if this process runs it."""
-        member, workers = self.member, self.workers
+        member = self.member
+        workers = self.workers
         if self._stepping_aside is not None:
             self._stepping_aside.cancel()
         if member is not None:

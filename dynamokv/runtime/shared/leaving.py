@@ -39,7 +39,8 @@ class SharedStop(MemberStop):
         self._directory = directory
 
     async def _application_ends(self) -> bool:
-        directory, program = self._directory, self._program
+        directory = self._directory
+        program = self._program
         if directory.is_closing:
             return False  # ``SharedExit`` decides
         if await program.goes_on():
@@ -60,7 +61,9 @@ class SharedExit:
     """The ``BeforeClose`` of a process that may run a shared member."""
 
     def __init__(self, worker: MemberLink, directory: SharedDirectory) -> None:
-        self._worker, self._directory, self._program = worker, directory, directory.program
+        self._worker = worker
+        self._directory = directory
+        self._program = directory.program
         self._for_good = directory.config.leave_on_exit
         self._has_begun = False
 
@@ -97,7 +100,8 @@ class SharedExit:
         return is_needed
 
     async def _is_last(self) -> bool:
-        directory, program = self._directory, self._program
+        directory = self._directory
+        program = self._program
         may_stop = program.master is not None and program.is_stopping() is not False
         with suppress(StorageError):  # the directory is gone, so no other process can find it
             if may_stop and directory.is_ours and self._is_needed():

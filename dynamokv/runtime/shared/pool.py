@@ -128,6 +128,7 @@ class UnixPool:
         self._stop_opening()
 
     def _stop_opening(self) -> None:
-        stream, self._ungreeted = self._ungreeted, None
+        stream = self._ungreeted
+        self._ungreeted = None
         if stream is not None and not self._loop.is_closed():
             self._loop.remove_reader(stream.descriptor)

@@ -97,7 +97,8 @@ class Workers(Watched):
         self._settings = described(directory.config)
         self._runtime = runtime
         self._announced = runtime.state.ring.topology
-        self._path, self._direct_path = directory.socket, directory.direct_socket
+        self._path = directory.socket
+        self._direct_path = directory.direct_socket
         self._reader = frames.FrameReader()
         assert runtime.state.ring.topology is not None, "a member that serves has one"
         tag = frames.tag_of(runtime.state.ring.topology.cluster_id)
@@ -238,7 +239,8 @@ class Workers(Watched):
         self._outbox[route].append(message)
 
     def _flush(self) -> None:
-        outbox, self._outbox = self._outbox, defaultdict(list)
+        outbox = self._outbox
+        self._outbox = defaultdict(list)
         for route, messages in outbox.items():
             try:
                 for chunk in chunks(messages):

@@ -62,7 +62,8 @@ class TableLink:
         """Give up the attempt that is under way."""
         if self._timer is not None:
             self._timer.cancel()
-        connection, self._connection = self._connection, None
+        connection = self._connection
+        self._connection = None
         if connection is not None:
             if not self._loop.is_closed():
                 self._loop.remove_reader(connection.fileno())

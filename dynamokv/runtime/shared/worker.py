@@ -117,7 +117,9 @@ class WorkerRuntime(DirectRuntime):
             hooks,
             partial(CallReporter, members=lambda: [MEMBER] * core.linked),
         )
-        self.host, self._config, self._directory = host, config, directory
+        self.host = host
+        self._config = config
+        self._directory = directory
         self.before_close = SharedExit(self, directory) if directory.may_hand_over else None
         self.document: dict[str, Any] = {}
         self._asking: asyncio.Task[None] | None = None
@@ -161,7 +163,8 @@ class WorkerRuntime(DirectRuntime):
 
     def _poll(self) -> None:
         """Also serve the member, if this process runs it: all workers of the host wait for it."""
-        member, workers = self.host.member, self.host.workers
+        member = self.host.member
+        workers = self.host.workers
         if member is not None and workers is not None:
             workers.drain()
             member.handle_due()
@@ -281,7 +284,8 @@ class WorkerRuntime(DirectRuntime):
             or is_patched()
         ):
             return Unfinished(request)
-        started, began_ms = monotonic(), self.state.clock.wall_ms()
+        started = monotonic()
+        began_ms = self.state.clock.wall_ms()
         reply = self._pool.exchange(request, started + request.budget_ms / 1000)
         if reply is NOT_SENT:
             return Unfinished(request)
@@ -339,7 +343,8 @@ class WorkerRuntime(DirectRuntime):
                 self._send_limit(request)
         else:
             self._table_link.stop()
-            lost, self._local = self._local, {}
+            lost = self._local
+            self._local = {}
             for future, call in lost.items():
                 self._give_lost(_unanswered(*call), future)
 
@@ -412,7 +417,8 @@ async def open_shared(config: NodeConfig, timeout: float, hooks: Hooks = NO_HOOK
     directory = await in_thread(
         "dynamokv-directory", lambda: SharedDirectory(config), SharedDirectory.leave
     )
-    loop, host = asyncio.get_running_loop(), Host(directory, timeout)
+    loop = asyncio.get_running_loop()
+    host = Host(directory, timeout)
     try:
         with resources.explained():
             resources.require(resources.START - resources.LOOP)

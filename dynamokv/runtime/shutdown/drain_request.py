@@ -84,13 +84,15 @@ class DrainRequest:
 
 async def _answer_in(descriptor: int, patience: float) -> str | None:
     clock = asyncio.get_running_loop().time
-    said, until = b"", clock() + patience
+    said = b""
+    until = clock() + patience
     while b"\n" not in said:
         if clock() > until:
             return None
         await asyncio.sleep(POLL_SECONDS)
         if more := os.read(descriptor, 4096):
-            said, until = said + more, clock() + patience
+            said = said + more
+            until = clock() + patience
     return said.partition(b"\n")[0].lstrip(b".?").decode(errors="replace")
 
 

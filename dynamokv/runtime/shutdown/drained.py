@@ -28,7 +28,8 @@ class DrainMark:
     """A file in the member's directory, which holds the id of the application."""
 
     def __init__(self, folder: Path, application: str, grace_period: float) -> None:
-        self._path, self._application = folder / DRAINED, application.encode()
+        self._path = folder / DRAINED
+        self._application = application.encode()
         self.seconds = GRACE_PERIODS * grace_period
         self._changes = FileChanges()
 

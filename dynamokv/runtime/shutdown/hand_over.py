@@ -21,7 +21,8 @@ IsGuess: TypeAlias = Callable[[], bool]
 def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
     """Whether ``hand_over`` may have something to do. The last member of a ring may have to wait
     for a host that has left by mistake."""
-    state, record = runtime.state, runtime.state.ring.topology
+    state = runtime.state
+    record = runtime.state.ring.topology
     if record is None or not state.ring.is_member(runtime.node_id):
         return False
     if for_good:

@@ -84,7 +84,9 @@ class MemberStop:
 
     def __init__(self, member: MemberRuntime, config: NodeConfig, program: Program) -> None:
         self.returns_at: float | None = None
-        self._member, self._config, self._program = member, config, program
+        self._member = member
+        self._config = config
+        self._program = program
         self._request = DrainRequest(config.data_dir)
         self._for_good = config.leave_on_exit
         stored = member.core.life.stored_topology
@@ -94,7 +96,8 @@ class MemberStop:
         self._task: asyncio.Task[None] | None = None
         self._call: asyncio.Task[bool] | None = None
         self._has_acted = self._is_closing = self._has_company = False
-        self._polled_at, self._weighed_at = monotonic(), -math.inf
+        self._polled_at = monotonic()
+        self._weighed_at = -math.inf
         self._mark = config.data_dir and config.data_dir.resolve() / CALLED_OFF
         self._was_called_off = self._mark is not None and owner_of(self._mark) is not None
         if self._was_called_off:
@@ -220,7 +223,8 @@ class MemberStop:
 
     def _note_company(self, _: frozenset[int]) -> None:
         """Remember that others have joined or left during this member's first join."""
-        member, record = self._member, self._member.state.ring.topology
+        member = self._member
+        record = self._member.state.ring.topology
         if record is not None and self._was_new and not member.startup.over:
             self._has_company |= is_joining_beside_others(record, member.node_id)
 
@@ -241,14 +245,16 @@ class MemberStop:
         self.returns_at = math.inf if self._for_good else None
         stopping.note_begin(self._member.loop)
         try:
-            member, for_good = self._member, self._for_good
+            member = self._member
+            for_good = self._for_good
             return await hand_over.hand_over(member, for_good=for_good, is_guess=is_guess)
         finally:
             if self._for_good:
                 self.returns_at = monotonic() + GRACE_PERIODS * self._config.grace_period
 
     def _call_off(self) -> None:
-        self._for_good, self._was_called_off = True, False
+        self._for_good = True
+        self._was_called_off = False
         if self._mark is not None:
             with suppress(OSError):  # the next start then asks for an empty directory
                 os.close(open_private(self._mark, os.O_WRONLY))

@@ -41,7 +41,8 @@ class Replacement(NamedTuple):
 
 def replacement_of(core: MemberNode) -> Replacement | None:
     """How this member is replaced; None if its peers cannot give its data back."""
-    state, ring = core.state, core.state.ring
+    state = core.state
+    ring = core.state.ring
     has_only_copy = any({*owners} & {*ring.member_ids} == {state.node_id} for owners in ring.owners)
     if has_only_copy or core.life.phase in ENDED:
         return None
@@ -52,7 +53,9 @@ class DirectoryWatch:
     """The background job that checks the directory of a member, and has the member replaced."""
 
     def __init__(self, runtime: MemberRuntime, data_dir: Path, guard: DirectoryGuard) -> None:
-        self._runtime, self._data_dir, self._guard = runtime, data_dir, guard
+        self._runtime = runtime
+        self._data_dir = data_dir
+        self._guard = guard
         self._was_lost = False
         self._error = ""
 
@@ -60,7 +63,8 @@ class DirectoryWatch:
         runtime = self._runtime
         # A loss is handled one turn later, so that the command that deletes the directory
         # can finish. The probe runs on the commit thread, because the disk may hang.
-        is_due, self._was_lost = self._was_lost, bool(self._guard.loss)
+        is_due = self._was_lost
+        self._was_lost = bool(self._guard.loss)
         runtime.committer.probe(self._guard.probe)
         if (
             not is_due

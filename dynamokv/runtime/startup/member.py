@@ -146,7 +146,8 @@ async def _make_room(lost: MemberRuntime, config: NodeConfig, timeout: float) ->
 def _as_returning(config: NodeConfig, own: own_address.OwnAddress) -> dict[str, Any]:
     """What differs for a new member whose directory held a removed one. It looks for that ring,
     and does not keep its application waiting while it copies."""
-    former, address = tuple(former_ring(config)), config.advertise or own.advertise or own.bind
+    former = tuple(former_ring(config))
+    address = config.advertise or own.advertise or own.bind
     if former and not claim_former_ring(config, address):
         former = (address,)  # it may be a copy, so it asks only its seeds, but founds no ring
     returning = {"former_ring": former, "replace": member_to_replace(config), "wait": False}
@@ -161,10 +162,14 @@ async def _member(
     in_memory: bool,
     follows_kill: bool,
 ) -> MemberRuntime:
-    loop, clock, rng = asyncio.get_running_loop(), MemberClock(), SystemRng()
-    keys, budget = await open_keys(config), memory_budget(config)
+    loop = asyncio.get_running_loop()
+    clock = MemberClock()
+    rng = SystemRng()
+    keys = await open_keys(config)
+    budget = memory_budget(config)
     engine = await _open_store(config, in_memory=in_memory)
-    copies, cold_reads = MemberCopyTable(), ColdReadSetup(engine, budget.read_threads)
+    copies = MemberCopyTable()
+    cold_reads = ColdReadSetup(engine, budget.read_threads)
     try:
         known = await in_thread("dynamokv-open", partial(cold_reads.load, rng))
         compare(config, known.topology)
@@ -280,11 +285,13 @@ def _follow_space(runtime: MemberRuntime, *, is_new: bool) -> None:
     """Let the engine say when it is full, and when it has garbage to purge, on any thread. Only a
     new member fails to start for lack of room: any other has to run, so that it can delete."""
     # The engine's threads must not keep a member alive whose handle was dropped.
-    reference, engine = weakref.ref(runtime), runtime.committer.engine
+    reference = weakref.ref(runtime)
+    engine = runtime.committer.engine
 
     def on_full(bound: Bound | None) -> None:
         if (member := reference()) is not None:
-            state, startup = member.core.state, member.startup
+            state = member.core.state
+            startup = member.startup
             state.health.on_bound(full := bound and memory_full(state.settings.address, bound))
             if full and is_new and not startup.done:
                 _soon(member, partial(startup.out_of_memory, full.text))
@@ -306,7 +313,8 @@ def _start_disk_jobs(runtime: MemberRuntime, committer: Committer, config: NodeC
     if config.durability is Durability.INTERVAL:
         runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)
     if config.data_dir is not None:
-        directory, clock = config.data_dir.resolve(), runtime.state.clock.monotonic
+        directory = config.data_dir.resolve()
+        clock = runtime.state.clock.monotonic
         runtime.snapshots.directory = directory
         committer.guard = DirectoryGuard(committer.engine, directory, clock)
         if isinstance(room := runtime.core.state.store.room, VolumeRoom):
@@ -349,7 +357,8 @@ def compare(config: NodeConfig, topology: RingRecord | None) -> None:
     if topology is None:
         return
     for name in ("cluster", *CLUSTER_WIDE):
-        here, there = getattr(config, name), getattr(topology, name)
+        here = getattr(config, name)
+        there = getattr(topology, name)
         if config.shared == "attach" and here == getattr(NodeConfig(), name):
             continue
         if not same_name(here, there):

@@ -57,10 +57,12 @@ class MemoryBudget(NamedTuple):
 
 def store_bound(config: NodeConfig) -> int | None:
     """The bound on the data in memory, or on the files; None if there is none."""
-    setting, limit = config.memory_bytes_max or config.data_bytes_max, container.memory_limit()
+    setting = config.memory_bytes_max or config.data_bytes_max
+    limit = container.memory_limit()
     if limit is None or (setting is not None and setting < limit):
         return setting
-    bound, directory = max(int(limit * DATA_SHARE), BOUND_BYTES_MIN), config.data_dir
+    bound = max(int(limit * DATA_SHARE), BOUND_BYTES_MIN)
+    directory = config.data_dir
     if directory is None or config.engine == MEMORY:
         return bound
     is_needed = container.is_in_memory(directory) and not 0 < volume_bytes_at(directory) <= bound
@@ -79,7 +81,8 @@ def container_bound(config: NodeConfig, what: str) -> Bound | None:
 
 def memory_budget(config: NodeConfig) -> MemoryBudget:
     """The sizes of this member's buffers."""
-    scale, data_bytes = 1.0, 0.0
+    scale = 1.0
+    data_bytes = 0.0
     if (limit := container.memory_limit()) is not None:
         data_bytes = _data_bytes(config)
         scale = min(max((limit - data_bytes) / AMPLE_BYTES, SCALE_MIN), 1.0)
@@ -106,7 +109,8 @@ def memory_budget(config: NodeConfig) -> MemoryBudget:
 
 def _data_bytes(config: NodeConfig) -> float:
     """The most memory that the data of a member in a container takes."""
-    bound, directory = store_bound(config) or inf, config.data_dir
+    bound = store_bound(config) or inf
+    directory = config.data_dir
     if directory is None or config.engine == MEMORY:
         return bound
     return min(bound, volume_bytes_at(directory) or inf) if container.is_in_memory(directory) else 0

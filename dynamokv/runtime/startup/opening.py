@@ -83,7 +83,8 @@ def _memory_engine(config: NodeConfig) -> MemoryEngine:
 
 
 def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSMEngine:
-    bound, budget = store_bound(config), memory_budget(config)
+    bound = store_bound(config)
+    budget = memory_budget(config)
     options = LSMOptions(memtable_bytes=budget.memtable_bytes, cache_bytes=budget.cache_bytes)
     room = Room(is_evictable=is_evictable, start_key=row_keys.IDENTITY_ROW)
     if in_memory or bound is not None or 0 < volume_bytes_at(directory) <= SMALL_DISK_BYTES:

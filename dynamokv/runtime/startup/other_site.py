@@ -109,7 +109,8 @@ def _advertised(config: NodeConfig, own: OwnAddress) -> str:
 
 async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
     """Whether a member answers at this address, from a directory of another path."""
-    address, mine = _advertised(config, own), data_dir_of(config)
+    address = _advertised(config, own)
+    mine = data_dir_of(config)
     try:
         client = await open_client(replace(client_of(config), nodes=(address,)), ANSWER_SECONDS)
     except JoinError:

@@ -38,13 +38,18 @@ class _BlockedTimer:
         self._switches = self._preemptions = 0
 
     def __call__(self) -> float:
-        off_cpu, switches, preemptions = monotonic() - thread_time(), 0, 0
+        off_cpu = monotonic() - thread_time()
+        switches = 0
+        preemptions = 0
         if (thread := getattr(resource, "RUSAGE_THREAD", None)) is not None:  # only on Linux
             usage = resource.getrusage(thread)
-            switches, preemptions = usage.ru_nvcsw + usage.ru_nivcsw, usage.ru_nivcsw
+            switches = usage.ru_nvcsw + usage.ru_nivcsw
+            preemptions = usage.ru_nivcsw
         preempted = (preemptions - self._preemptions) / max(1, switches - self._switches)
         self._seconds += (off_cpu - self._off_cpu) * (1 - min(1, max(0, preempted)))
-        self._off_cpu, self._switches, self._preemptions = off_cpu, switches, preemptions
+        self._off_cpu = off_cpu
+        self._switches = switches
+        self._preemptions = preemptions
         return self._seconds
 
 

@@ -55,7 +55,9 @@ class DirectoryGuard:
     ) -> None:
         self.loss = ""
         self.on_check: Callable[[], None] = lambda: None
-        self.directory, self._clock, self._identify = directory, clock, identify
+        self.directory = directory
+        self._clock = clock
+        self._identify = identify
         self._built_in = engine if isinstance(engine, LSMEngine) else None
         self._known: dict[Path, object] = {}
         self._trusted_until = -inf

@@ -56,7 +56,8 @@ def _drop_copies() -> None:
         bound, peers = endpoints(transport)
         listening.update(plain_address(*address) for address in bound)
         connected.update(plain_address(*address) for address in peers)
-    stores, locks = _stores(), _locks()
+    stores = _stores()
+    locks = _locks()
     if not listening and not connected and not stores and not locks:
         return
     null = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)

@@ -51,7 +51,8 @@ class MemberClock(SystemClock):
 
     def serve(self, state: NodeState) -> None:
         """Connect this clock to the core that reads it."""
-        weak, hybrid = ref(state), state.hybrid
+        weak = ref(state)
+        hybrid = state.hybrid
         self._of_process[state.node_id] = self
         self._members = lambda: it.ring.member_ids if (it := weak()) else ()
         if wall_ms_of(hybrid.ceiling) > self._highest_ms + hybrid.drift_max_ms:

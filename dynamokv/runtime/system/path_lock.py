@@ -26,7 +26,8 @@ from dynamokv.util import forks
 from dynamokv.util.system import fcntl
 
 _FLOCK: Final = Struct("hhqqi4x")
-_F_OFD_GETLK, _F_OFD_SETLK = 36, 37
+_F_OFD_GETLK = 36
+_F_OFD_SETLK = 37
 
 _descriptors: Final[dict[PathLock, int]] = {}
 

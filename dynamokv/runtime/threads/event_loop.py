@@ -162,7 +162,8 @@ if sys.platform == "linux" and KEEPS_GIL:
             return ready
 
         def close(self) -> None:
-            wakeup, self._wakeup.value = self._wakeup.value, -1
+            wakeup = self._wakeup.value
+            self._wakeup.value = -1
             if wakeup >= 0:
                 os.close(wakeup)
             super().close()
@@ -182,10 +183,12 @@ if sys.platform == "linux" and KEEPS_GIL:
             # The hook by which ``call_soon_threadsafe`` wakes the loop. If a later Python renames
             # it, asyncio's self-pipe does the job again.
             self._write_to_self = selector.wake
-            self._poll, self._keys = selector.poll, selector._keys
+            self._poll = selector.poll
+            self._keys = selector._keys
             self.job: Callable[[], asyncio.Handle] | None = None
             # Held by the thread that may run the loop.
-            self._turn, self._wants_turn = threading.Lock(), False
+            self._turn = threading.Lock()
+            self._wants_turn = False
             self._turn.acquire()
             try:
                 self._run_round: Callable[[], None] = super()._run_once  # type: ignore[misc]
@@ -199,7 +202,8 @@ if sys.platform == "linux" and KEEPS_GIL:
             if self.job is not job or not self._turn.acquire(blocking=False):
                 return
             # In its debug mode, asyncio refuses calls from any thread but this one.
-            owner, self._thread_id = self._thread_id, threading.get_ident()
+            owner = self._thread_id
+            self._thread_id = threading.get_ident()
             _set_running_loop(self)
             try:
                 while not (self._wants_turn or self._stopping):
@@ -217,7 +221,8 @@ if sys.platform == "linux" and KEEPS_GIL:
             self._wants_turn = False
 
         def _run_once(self) -> None:
-            ready, turn = self._ready, self._turn
+            ready = self._ready
+            turn = self._turn
             while not self._stopping:
                 if self.job is not None:
                     turn.release()

@@ -47,6 +47,7 @@ class FileChanges:
 
     def _take(self) -> Callable[[], object] | None:
         with self._lock:
-            change, self._next = self._next, None
+            change = self._next
+            self._next = None
             self._is_busy = change is not None
         return change

@@ -39,7 +39,8 @@ class DeadlineTimer:
 
     def within(self, seconds: float) -> None:
         """Fire in at most this many seconds."""
-        at, armed = self._loop.time() + max(seconds, FINEST_SECONDS), self._armed
+        at = self._loop.time() + max(seconds, FINEST_SECONDS)
+        armed = self._armed
         if armed:
             earliest, timer = armed[-1]
             if at > earliest - FINEST_SECONDS:
@@ -110,7 +111,8 @@ class Background:
         self._timers.clear()
 
     def _arm(self, name: str, job: Callable[[], None], rest: float) -> None:
-        now, seconds = self.loop.time(), self.intervals[name]
+        now = self.loop.time()
+        seconds = self.intervals[name]
         due = now + seconds if name in self._exact else next_beat(now + rest, seconds)
         self._timers[name] = real_time.call_at(self.loop, due, partial(self._run, name, job, due))
 

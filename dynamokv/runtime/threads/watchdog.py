@@ -29,8 +29,10 @@ class Watchdog:
     """Notices when the whole process stands still for longer than ``seconds``."""
 
     def __init__(self, seconds: float) -> None:
-        self._seconds, self._stopped = seconds, Event()
-        self._idle_seconds, self._has_frozen = _idle_seconds(), False
+        self._seconds = seconds
+        self._stopped = Event()
+        self._idle_seconds = _idle_seconds()
+        self._has_frozen = False
         # The reference is weak, so that the thread ends if a handle is dropped without a close.
         self._thread = OwnThread("dynamokv-watchdog", _watch, weakref.ref(self), self._stopped)
         if not on_own_thread():

@@ -154,7 +154,9 @@ class WaitingLine:
         executor: Executor,
         later: Callable[[float, Callable[[], None]], object],
     ) -> None:
-        self._state, self._executor, self._later = state, executor, later
+        self._state = state
+        self._executor = executor
+        self._later = later
         self.waiters: dict[int, WaitingMessage] = {}
         self._numbers = count()
         self._by_ticket: dict[int, WaitingMessage] = {}
@@ -372,7 +374,9 @@ class WaitingLine:
         self._executor.perform(effects)
 
     def _deliver(self, waiter: WaitingMessage) -> list[e.Effect]:
-        core, message, event = self._executor.core, waiter.message, waiter.event
+        core = self._executor.core
+        message = waiter.message
+        event = waiter.event
         if (left_ms := waiter.budget_ms - self._waited_ms(waiter)) < waiter.budget_ms:
             message = message._replace(budget_ms=left_ms)
         if type(message) in self._executor.checked:
@@ -422,7 +426,8 @@ class WaitingLine:
             # This member works, so its sender has no reason to prefer another one.
             self._executor.perform([e.Send(waiter.peer, m.Failed.because(message.id, code, text))])
         elif type(message) in _ANSWERED:
-            reason, cause = m.RefusedReason.NOT_READY, m.NO_CAUSE if why else m.Cause.CLOSING
+            reason = m.RefusedReason.NOT_READY
+            cause = m.NO_CAUSE if why else m.Cause.CLOSING
             self._executor.perform(e.refuse(waiter.peer, message.id, reason, text, cause))
 
     # --- timers -----------------------------------------------------------------------------------

@@ -61,7 +61,8 @@ def core_reads(state: NodeState) -> bool:
 
 def keys_of(state: NodeState, message: Any, *, owned: bool = False) -> Sequence[bytes]:
     """The row keys that a message names. ``owned``: without those of names that it forwards."""
-    kind, ring = type(message), state.ring
+    kind = type(message)
+    ring = state.ring
     if kind in _BY_KEYS or kind in ABOUT_KEYS:
         keys: Sequence[bytes] = message.keys
         return keys

@@ -29,7 +29,8 @@ class DiskFetch:
     outcome: Any
 
     def __init__(self, number: int, finish: Callable[[], object]) -> None:
-        self.number, self.waiters = number, [finish]
+        self.number = number
+        self.waiters = [finish]
         self.is_batch = self.is_done = False
 
 
@@ -37,7 +38,9 @@ class Fetches:
     """The fetches of one member. ``count`` is their number since the start."""
 
     def __init__(self, start: StartJob, soon: Soon) -> None:
-        self._start, self.soon, self.count = start, soon, 0
+        self._start = start
+        self.soon = soon
+        self.count = 0
         self._running: dict[int, None] = {}  # their numbers, the oldest first
 
     def begin(self, work: Callable[[], object], finish: Callable[[], object]) -> DiskFetch | None:
@@ -64,7 +67,9 @@ class Fetches:
             nonlocal threads
             if (threads := threads - 1) <= 0:
                 del self._running[fetch.number]
-                waiters, fetch.waiters, fetch.is_done = fetch.waiters, [], True
+                waiters = fetch.waiters
+                fetch.waiters = []
+                fetch.is_done = True
                 for waiter in waiters:
                     waiter()
 

@@ -61,8 +61,11 @@ class _FetchedRange:
     def between(self, start: bytes, end: bytes) -> list[Row]:
         assert self.rows is not None
         if self.written:
-            self.rows, self.written = sorted((dict(self.rows) | self.written).items()), {}
-        rows, start, end = self.rows, max(start, self.start), min(end, self.end)
+            self.rows = sorted((dict(self.rows) | self.written).items())
+            self.written = {}
+        rows = self.rows
+        start = max(start, self.start)
+        end = min(end, self.end)
         rows = rows[bisect_left(rows, start, key=_KEY) : bisect_left(rows, end, key=_KEY)]
         if self.kind == "reverse walk":
             return rows[::-1]
@@ -73,7 +76,8 @@ class FetchedRanges:
     """The fetched ranges of one member. ``may_wait`` is asked at each miss."""
 
     def __init__(self, fetches: Fetches, may_wait: Callable[[], bool]) -> None:
-        self._fetches, self._may_wait = fetches, may_wait
+        self._fetches = fetches
+        self._may_wait = may_wait
         self.fetched: list[_FetchedRange] = []
 
     def read(self, kind: ScanKind, scan: OpenScan, start: bytes, end: bytes) -> Iterator[Row]:
@@ -106,13 +110,15 @@ class FetchedRanges:
                 yield from scan(start, end)
                 return
             yield from known.between(start, end)
-            (start, end), rows = (start, known.start) if is_reverse else (known.end, end), None
+            (start, end) = (start, known.start) if is_reverse else (known.end, end)
+            rows = None
 
     def _find(self, kind: ScanKind, start: bytes, end: bytes) -> _FetchedRange | None:
         return next((it for it in self.fetched if it.kind == kind and it.serves(start, end)), None)
 
     def _fetch(self, kind: ScanKind, scan: OpenScan, start: bytes, end: bytes) -> _FetchedRange:
-        new, rows = _FetchedRange(kind, start, end), list[Row]()
+        new = _FetchedRange(kind, start, end)
+        rows = list[Row]()
         count = SCAN_ROWS if kind in ("values", "heads") else WALK_ROWS
         if sum(it.fetch is not None for it in self.fetched) < RANGES_MAX // 2:
             finish = partial(self._on_fetched, new, rows)
@@ -123,7 +129,9 @@ class FetchedRanges:
 
     def _on_fetched(self, it: _FetchedRange, rows: list[Row]) -> None:
         assert it.fetch is not None
-        outcome, it.fetch, it.is_old = it.fetch.outcome, None, False
+        outcome = it.fetch.outcome
+        it.fetch = None
+        it.is_old = False
         if isinstance(outcome, Exception) and not rows:
             it.error = outcome
             return
@@ -157,7 +165,8 @@ class FetchedRanges:
             it.is_old = True
 
     def _trim(self) -> None:
-        fetched, size_bytes = self.fetched, sum([it.size_bytes for it in self.fetched])
+        fetched = self.fetched
+        size_bytes = sum([it.size_bytes for it in self.fetched])
         while len(fetched) > RANGES_MAX or (size_bytes > RANGES_BYTES_MAX and len(fetched) > 1):
             size_bytes -= fetched.pop(0).size_bytes
 
@@ -168,7 +177,8 @@ class SnapshotScan:
     rest from the second."""
 
     def __init__(self, fetches: Fetches, first: Iterator[Row], second: Iterator[Row]) -> None:
-        self._fetches, self._second = fetches, second
+        self._fetches = fetches
+        self._second = second
         self._first: Iterator[Row] | None = without_waiting(first)
         self._to_skip = 0
         self._rows: deque[Row] = deque()
@@ -197,7 +207,8 @@ class SnapshotScan:
             raise WouldBlock(fetch)
         if isinstance(fetch.outcome, Exception):
             raise fetch.outcome
-        self._rows, self._arriving = deque(self._arriving), []
+        self._rows = deque(self._arriving)
+        self._arriving = []
         if not fetch.outcome:
             self._fetch = self._fetches.begin(self._read, self._on_read)
         elif not self._rows:

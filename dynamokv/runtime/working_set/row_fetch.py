@@ -36,7 +36,9 @@ class RowFetch:
     def __init__(
         self, fetches: Fetches, fetch: DiskFetch, read: Callable[[bytes], bytes | None]
     ) -> None:
-        self._fetches, self._fetch, self._read = fetches, fetch, read
+        self._fetches = fetches
+        self._fetch = fetch
+        self._read = read
         self._late: deque[bytes] = deque()
         self._polled = self._found_bytes = self._missed_bytes = self.misses = 0
         self.found: dict[bytes, Any] = {}

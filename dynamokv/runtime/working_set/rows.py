@@ -84,7 +84,9 @@ class DiskWorkingSet:
         self.writing: dict[bytes, bytes | None] = {}
         self.fetches = Fetches(start, soon)
         self.disk_waits = self.fetches.oldest
-        self._store, self._get, self._head = store, store.get, store.head
+        self._store = store
+        self._get = store.get
+        self._head = store.head
         self._ranges = FetchedRanges(self.fetches, self._may_wait)
         self._rows: dict[bytes, bytes | None] = {}
         self._heads: dict[bytes, bytes] = {}  # those that may be cut off
@@ -178,7 +180,9 @@ class DiskWorkingSet:
             this_thread.may_wait = could_wait
 
     def require(self, keys: Sequence[bytes], *, heads: bool = False) -> None:
-        could_retry, self.may_retry, room = self.may_retry, True, PINNED_BYTES_MAX // 2
+        could_retry = self.may_retry
+        self.may_retry = True
+        room = PINNED_BYTES_MAX // 2
         try:
             for key in keys:
                 try:
@@ -286,7 +290,8 @@ class DiskWorkingSet:
         return SnapshotScan(self.fetches, scan(start, end), scan(start, end))
 
     def attempt(self, step: Callable[..., T], *arguments: Any) -> T:
-        could_retry, self.may_retry = self.may_retry, True
+        could_retry = self.may_retry
+        self.may_retry = True
         try:
             return step(*arguments)
         finally:
@@ -308,7 +313,8 @@ class DiskWorkingSet:
 
     def on_batch(self, *, is_applied: bool) -> None:
         """The batch in ``writing`` has ended."""
-        rows, self.writing = self.writing, {}
+        rows = self.writing
+        self.writing = {}
         if not is_applied:
             return
         for key, row in rows.items():
@@ -361,8 +367,14 @@ class DiskWorkingSet:
 
     def trim(self) -> None:
         """Drop the entries that are not pinned. Call it between two steps."""
-        rows, heads, errors, room = self._rows, self._heads, self._errors, PINNED_BYTES_MAX
-        self._rows, self._heads, self._errors, self.added_bytes = {}, {}, {}, 0
+        rows = self._rows
+        heads = self._heads
+        errors = self._errors
+        room = PINNED_BYTES_MAX
+        self._rows = {}
+        self._heads = {}
+        self._errors = {}
+        self.added_bytes = 0
         for key in chain(self.pinned(), *self._wanted):
             if key in rows:
                 row = rows.pop(key)

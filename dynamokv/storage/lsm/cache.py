@@ -80,10 +80,13 @@ class _Generations(Generic[Key]):
             return
         young_bytes = self.young_bytes + size
         if young_bytes > half:
-            self.evicted, self.evicted_bytes = self.old, self.old_bytes
+            self.evicted = self.old
+            self.evicted_bytes = self.old_bytes
             self.has_evicted = bool(self.evicted)
-            self.old, self.old_bytes = self.young, self.young_bytes
-            self.young, young_bytes = {}, size
+            self.old = self.young
+            self.old_bytes = self.young_bytes
+            self.young = {}
+            young_bytes = size
         self.young[key] = value
         self.young_bytes = young_bytes
         # Free only as many evicted entries as the new one needs. Freeing a whole generation at once
@@ -106,11 +109,14 @@ class _Generations(Generic[Key]):
     def shrink(self, budget_bytes: int) -> None:
         """Remove whole generations, oldest first, until the rest is within the budget."""
         if self.young_bytes + self.old_bytes + self.evicted_bytes > budget_bytes:
-            self.evicted, self.evicted_bytes = {}, 0
+            self.evicted = {}
+            self.evicted_bytes = 0
         if self.young_bytes + self.old_bytes > budget_bytes:
-            self.old, self.old_bytes = {}, 0
+            self.old = {}
+            self.old_bytes = 0
         if self.young_bytes > budget_bytes:
-            self.young, self.young_bytes = {}, 0
+            self.young = {}
+            self.young_bytes = 0
 
 
 class Cache(Generic[Key]):

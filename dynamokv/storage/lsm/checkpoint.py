@@ -62,7 +62,8 @@ def write_checkpoint(
 
 
 def _link(store: TableStore, directory: Path, kind: FileType, number: int, size_bytes: int) -> None:
-    source, target = store.folder.path(kind, number), directory / file_name(kind, number)
+    source = store.folder.path(kind, number)
+    target = directory / file_name(kind, number)
     try:
         store.files.link(source, target)
     except OSError as error:

@@ -127,7 +127,8 @@ class LSMEngine:
         self.store = TableStore(self._files, directory, options, self.manifest, self.log.stop)
         self._get_cached = self.store.rows.get
         self._closed = self._fenced = False
-        self._start_key, self._fitted_bytes = room.start_key, 0
+        self._start_key = room.start_key
+        self._fitted_bytes = 0
         # Calls of ``get``, and those that read a block from a file. Exact while one thread reads.
         self.reads = self.disk_reads = 0
         # A simulated disk exists in this process only, so a child process could not read it.
@@ -267,7 +268,8 @@ class LSMEngine:
         if view.lost:
             view.check_lost(key, key + b"\0")
         blocks = self.store.blocks
-        hits, misses = blocks.hits, blocks.misses
+        hits = blocks.hits
+        misses = blocks.misses
         try:
             value = view.find(key, key_hash(key), head)
         except TableDamaged as error:
@@ -495,7 +497,8 @@ class LSMEngine:
         for lost in back:
             if not lost.mixed:
                 # What the tables still hold in this range is older than the lost rows.
-                a, b = lost.start, lost.end
+                a = lost.start
+                b = lost.end
                 written = {key for key, _ in view.memory_rows(a, b)}
                 rows = scan_view(view, a, b, self._damaged, LargeValues.HEADS)
                 self._delete([key for key, _ in rows if key not in written])
@@ -578,7 +581,9 @@ def _was_closed(directory: Path) -> StorageError:
 def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
     """Counters since opening, sizes in bytes, ratios as fractions. The Bloom filter counters cover
     the current tables only."""
-    store, log, background_jobs = engine.store, engine.log, engine.background_jobs
+    store = engine.store
+    log = engine.log
+    background_jobs = engine.background_jobs
     view = store.view
     metas = view.tree.tables()
     tables = list(view.tables.values())

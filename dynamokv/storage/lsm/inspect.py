@@ -197,7 +197,8 @@ def _blocks(file: TableFile, rows: bool) -> Iterator[str]:
     if heads := read_head_layout(file):
         yield f"heads of large values: {heads.end - file.footer().properties} bytes"
     for block in range(len(index.last_keys)):
-        offset, end = index.offsets[block], index.offsets[block + 1]
+        offset = index.offsets[block]
+        end = index.offsets[block + 1]
         try:
             found = decode_block(file.read_block(index, block))
         except TableDamaged as error:

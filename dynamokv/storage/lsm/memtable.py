@@ -93,7 +93,8 @@ class Memtable:
 
     def between(self, start: bytes, end: bytes) -> list[Row]:
         """Rows with start <= key < end in key order, as of this call. Includes deletion markers."""
-        rows, slices = self.rows, self._slices(start, end, reverse=False)
+        rows = self.rows
+        slices = self._slices(start, end, reverse=False)
         keys = sorted(chain(*slices, *self._overflow.slices(start, end)))
         return [(key, rows[key]) for key in keys if key in rows]
 
@@ -101,7 +102,8 @@ class Memtable:
         """The same rows, lazily and from either end. Later writes may show."""
         grouped = chain.from_iterable(self._slices(start, end, reverse=reverse))
         overflow = chain.from_iterable(self._overflow.slices(start, end, reverse=reverse))
-        rows, keys = self.rows, heapq.merge(grouped, overflow, reverse=reverse)
+        rows = self.rows
+        keys = heapq.merge(grouped, overflow, reverse=reverse)
         return ((key, rows[key]) for key in keys if key in rows)
 
     def _slices(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[list[bytes]]:

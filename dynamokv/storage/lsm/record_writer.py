@@ -145,7 +145,8 @@ class RecordWriter:
             self.failure = "a write was interrupted"
             raise
         if through is not None:
-            self._synced_bytes, self._synced_sequence = self.size_bytes, self.sequence
+            self._synced_bytes = self.size_bytes
+            self._synced_sequence = self.sequence
             self.syncs += 1
         elif synced:
             self.sync()
@@ -188,7 +189,8 @@ class RecordWriter:
                 return
             try:
                 self._file.sync()
-                self._synced_bytes, self._synced_sequence = self.size_bytes, self.sequence
+                self._synced_bytes = self.size_bytes
+                self._synced_sequence = self.sequence
                 self.syncs += 1
             except OSError as error:
                 raise self.fail("a sync", error) from error
@@ -201,7 +203,8 @@ class RecordWriter:
         is short. Any thread may call it. If it fails, the writer refuses writes, as after
         ``sync``."""
         with self._sync_lock:
-            file, reached = self._file, self.size_bytes
+            file = self._file
+            reached = self.size_bytes
             if file is None or self.failure is not None:
                 return
             if reached - self._synced_bytes < size_bytes:
@@ -246,7 +249,8 @@ class RecordWriter:
 
     def _close_file(self) -> None:
         """Close the current file. The caller holds the lock, so that no sync uses a closed file."""
-        file, self._file = self._file, None
+        file = self._file
+        self._file = None
         if file is not None:
             # Data that must be durable was synced before, so a failed close loses nothing.
             with suppress(OSError):

@@ -185,14 +185,20 @@ class Space:
         storage_bytes: Callable[[], int],
         clock: Callable[[], float],
     ) -> None:
-        self._store, self._log, self._jobs, self._room = store, log, jobs, room
-        self._storage_bytes, self._clock = storage_bytes, clock
+        self._store = store
+        self._log = log
+        self._jobs = jobs
+        self._room = room
+        self._storage_bytes = storage_bytes
+        self._clock = clock
         self.limit_bytes = room.bytes_max - room.headroom_bytes
-        self.headroom_bytes, self.bound = room.headroom_bytes, room.bound
+        self.headroom_bytes = room.headroom_bytes
+        self.bound = room.bound
         self.full: Bound | None = None
         self.cache_bound = CacheBound(self.limit_bytes)
         self.free_bytes = inf
-        self._capacity, self._crowding = Capacity(), Crowding()
+        self._capacity = Capacity()
+        self._crowding = Crowding()
         # The total and the capacity of the volume, unless a bound allows less.
         self._volume: tuple[float, float] | None = None
         self._total_bytes = 0.0
@@ -213,19 +219,23 @@ class Space:
         self._written_bytes = self._replaced_bytes = 0
         self._files_offset = self._used_offset = self._data_offset = 0.0
         # As of the last check for a pause.
-        self._checked_at, self._checked_bytes = -inf, 0
+        self._checked_at = -inf
+        self._checked_bytes = 0
         # The active memtable of the last tick, and the largest size that a tick has seen it have.
         self._memtable: Memtable | None = None
         self._peak_bytes = 0
         # As of the last estimate of the garbage, and of the last purge that one has led to.
         self._deletions = (0, 0)
         self._estimated: object = None
-        self._estimated_at, self._estimated_bytes = -inf, 0
+        self._estimated_at = -inf
+        self._estimated_bytes = 0
         self._purged_bytes = inf
-        self._moves, self._moved_at = 0, -inf
+        self._moves = 0
+        self._moved_at = -inf
         # As of the last sample of what lasts: the shares of data in the files, and of lasting data
         # in the data.
-        self._sampled_at, self._sampled_bytes = -inf, SAMPLED_BYTES_MIN
+        self._sampled_at = -inf
+        self._sampled_bytes = SAMPLED_BYTES_MIN
         self._data_share = self._lasting_share = 1.0
 
     @property
@@ -301,15 +311,18 @@ class Space:
     def tick(self) -> None:
         """Follow the volume and the store, and ask for a purge if one is due."""
         self._read_volume()
-        now, written_bytes = self._clock(), self._log.written_bytes
+        now = self._clock()
+        written_bytes = self._log.written_bytes
         if (active := self._store.view.active) is not self._memtable:
-            self._memtable, self._peak_bytes = active, 0
+            self._memtable = active
+            self._peak_bytes = 0
         self._peak_bytes = max(self._peak_bytes, active.size_bytes)
         if now - self._checked_at < QUIET_SECONDS:
             self.note_write()
         else:
             is_quiet = written_bytes - self._checked_bytes < QUIET_BYTES
-            self._checked_at, self._checked_bytes = now, written_bytes
+            self._checked_at = now
+            self._checked_bytes = written_bytes
             self.measure()
             self._follow_garbage(now, is_quiet=is_quiet)
             self._sample_lasting(now, is_quiet=is_quiet)
@@ -320,13 +333,16 @@ class Space:
         """Find out whether the store is full, and whether garbage takes its headroom, or the room
         for a write that needs these bytes."""
         with self._lock:
-            limit, headroom = self.limit_bytes, self.headroom_bytes
-            written, view = self._log.written_bytes, self._store.view
+            limit = self.limit_bytes
+            headroom = self.headroom_bytes
+            written = self._log.written_bytes
+            view = self._store.view
             state = (written, view.active.size_bytes, view.tree)
             files = self._storage_bytes()
             cache_bytes = self._cache_bytes(files)
             if files + needed_bytes < cache_bytes * NEAR and not always_estimates:
-                data, self._measured = float(files), None
+                data = float(files)
+                self._measured = None
             elif self._measured is not None and self._measured[0] == state and not needed_bytes:
                 data = self._measured[1]
             else:
@@ -338,8 +354,10 @@ class Space:
                         data, files, is_quick=self._room.is_enforced and not needed_bytes
                     )
             used = data if self._room.is_enforced else max(data, files - headroom / 2)
-            self._written_bytes, self._replaced_bytes = written, 0
-            self._files_offset, self._used_offset = files - written, used - written
+            self._written_bytes = written
+            self._replaced_bytes = 0
+            self._files_offset = files - written
+            self._used_offset = used - written
             self._data_offset = data - written
             total, capacity = self._volume or (1, 1)
             self.cache_bound = self._crowding.judge(data, cache_bytes, capacity / total)
@@ -356,7 +374,9 @@ class Space:
 
     def _cache_bytes(self, files_bytes: int) -> float:
         """The bound near which data is evicted."""
-        volume, view, limit = self._volume, self._store.view, self.limit_bytes
+        volume = self._volume
+        view = self._store.view
+        limit = self.limit_bytes
         if volume is None or self._room.bytes_max < inf:
             return limit
         least_bytes = default_bound(*volume, 0)
@@ -370,16 +390,19 @@ class Space:
 
     def _follow_garbage(self, now: float, *, is_quiet: bool) -> None:
         """Estimate the garbage if that is due, and if the store has changed."""
-        files, seconds = self._storage_bytes(), now - self._estimated_at
+        files = self._storage_bytes()
+        seconds = now - self._estimated_at
         interval = min(files // ESTIMATED_BYTES_PER_SECOND, ESTIMATE_SECONDS_MAX)
         if self._moves != self._store.moves:
-            self._moves, self._moved_at = self._store.moves, now
+            self._moves = self._store.moves
+            self._moved_at = now
         if not is_quiet:
             interval = max(interval, TRAFFIC_ESTIMATE_SECONDS)
         is_moving = not is_quiet and now < self._moved_at + MOVE_SECONDS
         if self._jobs.is_purging or is_moving or seconds < interval:
             return
-        view, written = self._store.view, self._log.written_bytes
+        view = self._store.view
+        written = self._log.written_bytes
         deletions = (
             sum(memtable.deletions for memtable in view.memtables()),
             sum(table.deletions + len(table.dropped) for table in view.tree.tables()),
@@ -391,13 +414,16 @@ class Space:
             found = files - self._data_bytes() if files >= least else 0
         elif state != self._estimated:
             rate = 0 if is_quiet else (written - self._estimated_bytes) / seconds
-            least, traffic = max(least, files * TRAFFIC_SHARE), rate * TRAFFIC_SECONDS
+            least = max(least, files * TRAFFIC_SHARE)
+            traffic = rate * TRAFFIC_SECONDS
             found = self._bytes_worth_purging(view) if files >= max(least, traffic) else 0
             if traffic > least:
                 least, state = traffic, None  # to be judged again when the traffic falls
         else:
             return
-        self._estimated, self._estimated_at, self._estimated_bytes = state, now, written
+        self._estimated = state
+        self._estimated_at = now
+        self._estimated_bytes = written
         if not any(deletions):
             self._deletions = deletions
         if found >= least:
@@ -406,17 +432,18 @@ class Space:
 
     def _sample_lasting(self, now: float, *, is_quiet: bool) -> None:
         """Estimate the shares for ``lasting_bytes``, if the store has changed enough."""
-        files, limit, view = self._storage_bytes(), self.limit_bytes, self._store.view
+        files = self._storage_bytes()
+        limit = self.limit_bytes
+        view = self._store.view
         interval = ROOMY_SAMPLE_SECONDS if files < limit * ROOMY_SHARE else TRAFFIC_ESTIMATE_SECONDS
         is_due = is_quiet or now - self._sampled_at >= interval
         size = max(files, SAMPLED_BYTES_MIN)
         if not is_due or not has_changed(self._sampled_bytes, size, limit):
             return
-        self._sampled_at, self._sampled_bytes = now, size
-        is_evictable, lasting = (
-            self._room.is_evictable,
-            float(self._store.manifest.writer.size_bytes),
-        )
+        self._sampled_at = now
+        self._sampled_bytes = size
+        is_evictable = self._room.is_evictable
+        lasting = float(self._store.manifest.writer.size_bytes)
         for memtable in view.memtables():
             rows = memtable.rows.copy()  # another thread writes to it
             sample = islice(rows.items(), 0, None, max(1, len(rows) // SAMPLE_ROWS))
@@ -443,7 +470,8 @@ class Space:
 
     def _data_bytes(self) -> float:
         """About the size of the files after a flush and a purge."""
-        view, share = self._store.view, 0.0
+        view = self._store.view
+        share = 0.0
         with suppress(StorageError, OSError):  # reads and scrubs report the damage
             share = garbage.share_of_store(view)
         rows = sum(it.size_bytes - len(it.rows) * ROW_OVERHEAD_BYTES for it in view.memtables())
@@ -459,14 +487,16 @@ class Space:
         return min(free if total else inf, max(self._quota.bytes - self._storage_bytes(), 0))
 
     def _read_volume(self) -> None:
-        room, directory = self._room, self._store.directory
+        room = self._room
+        directory = self._store.directory
         total, free = self._volume_now()
         limits = [(room.bytes_max - room.headroom_bytes, room.headroom_bytes, room.bound)]
         volume = None
         if total:
             headroom = min(room.headroom_bytes, VOLUME_HEADROOM_BYTES_MAX)
             # The output of a running compaction takes free space for a moment only.
-            ours, size = _bytes_in(directory) if free < 2 * headroom else 0, self._storage_bytes()
+            ours = _bytes_in(directory) if free < 2 * headroom else 0
+            size = self._storage_bytes()
             refusals = self._log.quota_refusals + self._jobs.quota_refusals
             # On tmpfs a probe takes memory, so it stays within the bound too.
             probe_bytes_max = min(headroom, max(room.bytes_max - size, 0))

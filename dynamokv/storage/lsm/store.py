@@ -118,7 +118,8 @@ class TableStore:
         """Raise ``StorageError`` unless the directory has the manifest that this store writes.
         Only the thread that rewrites the manifest may call this."""
         writer = self.manifest.writer
-        path, size_bytes = self.folder.path(FileType.MANIFEST, writer.number), writer.size_bytes
+        path = self.folder.path(FileType.MANIFEST, writer.number)
+        size_bytes = writer.size_bytes
         if not writer.number:
             return  # the disk was too full to begin one
         try:
@@ -368,7 +369,8 @@ class TableStore:
         total = self.options.cache_bytes
         half = total // 2
         needed = sum(table.index_bytes + table.file.filter_bytes for table in tables.values())
-        all_fit, pinned = needed <= half, 0
+        all_fit = needed <= half
+        pinned = 0
         for meta in tree.tables():
             table = tables[meta.number]
             filter_fits = all_fit or pinned + table.file.filter_bytes <= half // 2

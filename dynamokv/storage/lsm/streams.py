@@ -170,10 +170,12 @@ class Streams:
 def _export_of(view: View, start: bytes, end: bytes, size_bytes: int) -> Export:
     """The job for a block. A worker cannot read the memtables, so the job carries their rows; the
     block ends early if these alone would fill it."""
-    rows, left = view.memory_rows(start, end), size_bytes
+    rows = view.memory_rows(start, end)
+    left = size_bytes
     for at, (key, value) in enumerate(rows):
         if at and left <= 0:
-            rows, end = rows[:at], key
+            rows = rows[:at]
+            end = key
             break
         left -= len(key) + len(value or b"")
     live = {key: value for key, value in rows if value is not None}

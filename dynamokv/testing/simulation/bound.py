@@ -53,8 +53,10 @@ class SimulatedVolume(SimulatedBound):
         self, disk: MemoryEngine, limit_bytes: int, other_bytes: Callable[[], int]
     ) -> None:
         super().__init__(disk, limit_bytes)
-        self.bound, self.cache_bound = DISK, CacheBound(limit_bytes)
-        self._total_bytes, self._other_bytes = 2 * limit_bytes, other_bytes
+        self.bound = DISK
+        self.cache_bound = CacheBound(limit_bytes)
+        self._total_bytes = 2 * limit_bytes
+        self._other_bytes = other_bytes
         self._crowding = Crowding()
 
     @property
@@ -63,6 +65,7 @@ class SimulatedVolume(SimulatedBound):
 
     def measure(self) -> None:
         capacity = self._total_bytes - self._other_bytes()
-        self.limit_bytes, share = max(capacity // 2, 1), capacity / self._total_bytes
+        self.limit_bytes = max(capacity // 2, 1)
+        share = capacity / self._total_bytes
         self.cache_bound = self._crowding.judge(self.data_bytes, self.limit_bytes, share)
         super().measure()

@@ -47,7 +47,8 @@ class Delay:
 
     def sample(self) -> int:
         """A random duration, in nanoseconds."""
-        low_ns, high_ns = self.low_ns, self.high_ns
+        low_ns = self.low_ns
+        high_ns = self.high_ns
         if low_ns == high_ns:
             return low_ns
         share = drawn = self.random.random()
@@ -57,4 +58,6 @@ class Delay:
 
     def set(self, low_ns: int, high_ns: int, tail: int = 1) -> None:
         """Change the distribution."""
-        self.low_ns, self.high_ns, self.tail = low_ns, high_ns, tail
+        self.low_ns = low_ns
+        self.high_ns = high_ns
+        self.tail = tail

@@ -66,7 +66,8 @@ class NodeClock:
 
     def drift(self, ppm: int) -> None:
         """Set the drift, from now on."""
-        self._local_ns, self._since_ns = self._elapsed_ns(), self._schedule.now_ns
+        self._local_ns = self._elapsed_ns()
+        self._since_ns = self._schedule.now_ns
         self._drift_ppm = ppm
 
     def slept(self, duration_ns: int) -> None:

@@ -312,7 +312,8 @@ class Cluster:
 
     def _lose(self, process: Process, loss: Loss) -> Machine:
         self._remove(process)
-        machine, committer = process.machine, process.committer
+        machine = process.machine
+        committer = process.committer
         if committer is not None:
             machine.interrupt(committer.abandon())
             machine.lose(loss)

@@ -84,7 +84,8 @@ class SimulatedCommitter(CommitQueue):
     def abandon(self) -> Callable[[], str]:
         """The process has crashed. Returns the job in progress, which may or may not reach the
         disk."""
-        job, self._job = self._job, None
+        job = self._job
+        self._job = None
         return job[0] if job is not None else lambda: ""
 
     def _start(self, job: Job) -> None:

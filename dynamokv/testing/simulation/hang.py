@@ -24,7 +24,8 @@ class Hang:
     def end(self) -> None:
         """Undo one ``begin``. After the last one, the waiting jobs finish in their order."""
         self._depth -= 1
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for action in waiting:
             self.finish(action)
 

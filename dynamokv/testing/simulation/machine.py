@@ -88,7 +88,8 @@ class Machine:
         self.random = Random(f"{seed} machine {name}")
         self.loop_lag: Delay | None = None
         self.commit_latency = Delay(Random(f"{seed} commit {name}"), COMMIT_NS, COMMIT_NS)
-        self.write_hang, self.read_hang = Hang(), Hang()
+        self.write_hang = Hang()
+        self.read_hang = Hang()
         self.settings: dict[str, Any] = {}
         self.loss: Loss = Kill()
         self._when = Random(f"{seed} interrupted {name}")
@@ -148,13 +149,15 @@ class Machine:
 
     def lose(self, loss: Loss) -> None:
         """The process has crashed: apply the loss to the disk. Its faults remain."""
-        old, self.loss = self.disk, Kill()
+        old = self.disk
+        self.loss = Kill()
         if isinstance(old, MemoryDisk):
             self.disk = old.survivor(loss)
             self.disk.failing = old.failing
             return
         self.disk = old.survivor(loss)
-        self.disk.faults, self.disk.on_call = old.faults, old.on_call
+        self.disk.faults = old.faults
+        self.disk.on_call = old.on_call
 
     def interrupt(self, write: Callable[[], str]) -> None:
         """The process has crashed during this write: do a random first part of its disk calls."""
@@ -172,9 +175,11 @@ class Machine:
     def restore(self, copy: SimulatedDisk | MemoryDisk) -> None:
         """Set the disk to the state of a copy, which can be used again. The size of the disk
         stays."""
-        old, self.disk = self.disk, copy.survivor(Kill())
+        old = self.disk
+        self.disk = copy.survivor(Kill())
         if isinstance(old, SimulatedDisk) and isinstance(self.disk, SimulatedDisk):
-            self.disk.capacity_bytes, self.disk.full_error = old.capacity_bytes, old.full_error
+            self.disk.capacity_bytes = old.capacity_bytes
+            self.disk.full_error = old.full_error
 
     def wipe(self) -> None:
         """Replace the disk by an empty one of the same kind."""

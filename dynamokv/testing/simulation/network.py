@@ -244,7 +244,8 @@ class Network:
         self.review()
 
     def _sites(self, source: str, target: str) -> tuple[str, str] | None:
-        here, there = self.places.get(source), self.places.get(target)
+        here = self.places.get(source)
+        there = self.places.get(target)
         return None if here is None or there is None else (here.site, there.site)
 
     def _across(self, name: str) -> list[tuple[str, str]]:
@@ -393,7 +394,8 @@ class Network:
 
     def _flip_ns(self, link: SimulatedLink) -> int:
         """The time in which a link connects, or notices that it is broken."""
-        here, there = link.owner.address, link.address
+        here = link.owner.address
+        there = link.address
         if link.to is None:
             return self.connect_ns + CONNECT_ROUND_TRIPS * self.distance_ns(here, there)
         if self.isolated and ((here, there) in self.cuts) != ((there, here) in self.cuts):
@@ -418,13 +420,15 @@ class Network:
 
     def accepts(self, link: SimulatedLink) -> bool:
         """Whether TCP connects at the address of a link, as it also does to a frozen process."""
-        here, there = link.owner.address, link.address
+        here = link.owner.address
+        there = link.address
         is_cut = (here, there) in self.cuts or (there, here) in self.cuts
         return there in self._at and not is_cut
 
     def _reached(self, link: SimulatedLink) -> Endpoint | None:
         """The process that a link reaches at its address, or None."""
-        here, there = link.owner.address, link.address
+        here = link.owner.address
+        there = link.address
         if self._at.get(here) is not link.owner or here in self.silent or there in self.silent:
             return None
         return self._at[there] if self.accepts(link) else None

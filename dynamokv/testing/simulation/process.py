@@ -130,7 +130,8 @@ class Process:
                 durable, machine.durability, machine.commit_latency, later
             )
             if (disk := machine.cold_disk) is not None:
-                reads, soon = disk.reads(reads_of(durable)), partial(self.later, 0)
+                reads = disk.reads(reads_of(durable))
+                soon = partial(self.later, 0)
                 rows = DiskWorkingSet(reads, partial(self._fetch, disk), soon)
                 rows.load()
                 self.committer.read_through(rows)
@@ -281,7 +282,8 @@ class Process:
     def resume(self) -> None:
         """Continue, and run all waiting actions."""
         self.paused = False
-        waiting, self.waiting = self.waiting, deque()
+        waiting = self.waiting
+        self.waiting = deque()
         for action in waiting:
             self.do(action)
 
@@ -351,7 +353,8 @@ class Process:
             self.world.schedule.after(lag.sample(), partial(self.do, self._run_round))
 
     def _run_round(self) -> None:
-        actions, self._next_round = self._next_round, []
+        actions = self._next_round
+        self._next_round = []
         for action in actions:
             if self.alive:
                 action()
@@ -529,7 +532,8 @@ class _Loop:
         self._process = process
 
     def call_at(self, at: float, action: Callable[[], None], **_: object) -> SimulatedTimer:
-        process, timer = self._process, SimulatedTimer(action)
+        process = self._process
+        timer = SimulatedTimer(action)
         process.later(process.clock.due_ns(at) - process.world.schedule.now_ns, timer.fire)
         return timer
 

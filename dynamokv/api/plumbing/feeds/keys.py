@@ -69,12 +69,15 @@ class SharedName:
 
     def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """Pass a record on. The first one of a new subscription replaces the old one."""
-        is_news, recipients = self._note(record, seal), self._served
+        is_news = self._note(record, seal)
+        recipients = self._served
         if subscription is self._next:
             if self._present is not None:
                 self._subscriptions.renew(self._present, subscription)
             self._present = subscription = self._present or subscription
-            newcomers, self._starting, self._next = self._starting, {}, None
+            newcomers = self._starting
+            self._starting = {}
+            self._next = None
             self._served.update(newcomers)
             recipients = self._served if is_news else newcomers
         for listener in list(recipients):
@@ -94,15 +97,20 @@ class SharedName:
     def on_error(self, subscription: FeedSubscription, error: DynamoKVError) -> None:
         """Remove the listeners of this subscription, and tell them why."""
         if subscription is self._present:
-            self._present, failed, self._served = None, self._served, {}
+            self._present = None
+            failed = self._served
+            self._served = {}
         else:
-            self._next, failed, self._starting = None, self._starting, {}
+            self._next = None
+            failed = self._starting
+            self._starting = {}
         self._fail(failed, error)
         self._resubscribe()
 
     def _note(self, record: bytes, seal: bytes) -> bool:
         """Take note of a record. Returns whether it tells the earlier listeners anything."""
-        before, self._state = self._state, (record, seal)
+        before = self._state
+        self._state = (record, seal)
         return before != self._state
 
     def _fail(self, listeners: dict[Listener, None], error: DynamoKVError) -> None:
@@ -119,10 +127,12 @@ class SharedName:
             self._next.cancel()
             self._next = None
         if self._next is None and self._queued:
-            queued, self._queued = self._queued, {}
+            queued = self._queued
+            self._queued = {}
             try:
                 hold = min(self._holds.values(), default=HOLD_SECONDS)
-                self._next, self._starting = self._subscriptions.add(self.name, self, hold), queued
+                self._next = self._subscriptions.add(self.name, self, hold)
+                self._starting = queued
             except DynamoKVError as error:
                 self._fail(queued, error)
         if self._present is None and self._next is None:

@@ -178,7 +178,8 @@ class Subscriptions:
         its first record. So those who keep the earlier one need not be told."""
         self.drop(subscription)
         subscription.handle = handle = successor.handle
-        subscription.hold, subscription.silence = successor.hold, 0.0
+        subscription.hold = successor.hold
+        subscription.silence = 0.0
         self._all[handle] = self._behind[handle] = subscription
 
     def _poll_after(self, seconds: float) -> None:
@@ -216,7 +217,8 @@ class Subscriptions:
                 self._unreported.discard(handle)
                 subscription.started = True
                 subscription.subscriber.on_record(subscription, record, seal)
-        lagged, self._lagging = self._lagging, set(news.behind)
+        lagged = self._lagging
+        self._lagging = set(news.behind)
         for handle in news.behind:
             if subscription := self._all.get(handle):
                 subscription.fall_behind()

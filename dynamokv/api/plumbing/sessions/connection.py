@@ -379,7 +379,9 @@ class RingConnection(Access):
         if self._opening is not None and self._opening.locked():
             async with self._opening:
                 pass  # the opening has cleaned up
-        runtime, self.opened, self._runtime = self._runtime, False, None
+        runtime = self._runtime
+        self.opened = False
+        self._runtime = None
         if runtime is not None:
             if runtime.loop.is_closed():
                 switch_interval.restore(self)
@@ -465,14 +467,16 @@ class RingConnection(Access):
     def _end_runs(self, runtime: Runtime, count: int) -> None:
         if not self._runs:
             runtime.loop.call_soon(self._end_round, runtime.executor.frames_received)
-        self.must_yield, self._runs = True, self._runs + count
+        self.must_yield = True
+        self._runs = self._runs + count
 
     def on_yield(self) -> None:
         if self._runs < QUIET_RUNS_MAX and (runtime := self._runtime) is not None:
             self.must_yield = runtime.executor.frames_received != self._frames_seen
 
     def _end_round(self, frames_seen: int) -> None:
-        self.must_yield, self._frames_seen = False, frames_seen
+        self.must_yield = False
+        self._frames_seen = frames_seen
         self._runs = self._polls = 0
 
     def copy_for_view(self, name: bytes) -> bytes | None:
@@ -490,7 +494,8 @@ class RingConnection(Access):
 
     def call_all(self, messages: list[Any]) -> list[Any]:
         """Run requests concurrently, and block this thread until all are answered."""
-        runtime, loop = self._runtime, self.thread or self.loop
+        runtime = self._runtime
+        loop = self.thread or self.loop
         if runtime is None or self._origin.is_parent:
             # If the handle is closed, the error says whether an earlier attempt may have applied.
             runtime = before_sending(messages, self.running)
@@ -573,7 +578,8 @@ class RingConnection(Access):
 
     def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine function with the runtime on its loop, and wait for the result."""
-        runtime, thread = self.running(), self.thread
+        runtime = self.running()
+        thread = self.thread
         assert thread is not None, "only blocking handles call from other threads"
         return thread.run(partial(function, runtime))
 

@@ -30,7 +30,8 @@ class LazySession(Access):
     """Passes each call to the connection that its policy chooses."""
 
     def __init__(self, policy: SharingPolicy) -> None:
-        self.policy, self.turnstile = policy, policy.turnstile
+        self.policy = policy
+        self.turnstile = policy.turnstile
         self._feeds: WeakValueDictionary[int, Stoppable] = WeakValueDictionary()
 
     def open_now(self) -> None:

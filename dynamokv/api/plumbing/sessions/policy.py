@@ -158,7 +158,8 @@ class SharingPolicy:
     def wait_until_open(self, seconds: float | None = None) -> bool:
         """Whether the connection opens within this time. Raises the error of the opening."""
         check_may_wait()  # raises on a thread of this library, which would deadlock
-        lifecycle, connection = self.open_soon(), self.current
+        lifecycle = self.open_soon()
+        connection = self.current
         try:
             return lifecycle.wait(seconds)
         finally:
@@ -173,7 +174,9 @@ class SharingPolicy:
         """Refuse further calls, and close the connection. Returns True if that stays open, because
         another handle has used it."""
         with _lock:
-            connection, self.current, self.is_closed = self.current, None, True
+            connection = self.current
+            self.current = None
+            self.is_closed = True
             if connection is None:
                 return False
             connection.users -= 1

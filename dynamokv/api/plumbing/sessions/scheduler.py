@@ -161,7 +161,8 @@ class Scheduler(abc.ABC):
         if seconds is None or not isinstance(future, ForeignFuture):
             return await future
         # Not ``asyncio.timeout``, which would discard a result that came while the loop was busy.
-        loop, expire = future.get_loop(), partial(future.set_exception, TimeoutError)
+        loop = future.get_loop()
+        expire = partial(future.set_exception, TimeoutError)
         timer = real_time.call_at(loop, loop.time() + seconds, expire)
         try:
             return await future

@@ -31,7 +31,8 @@ class Turnstile(dict[Hashable, _Line]):
     ) -> None:
         """Await the opening, if there is one, and then the earlier tasks of this lane."""
         loop = asyncio.get_running_loop()
-        line, turn = self.setdefault((loop, lane), OrderedDict()), loop.create_future()
+        line = self.setdefault((loop, lane), OrderedDict())
+        turn = loop.create_future()
         line[turn] = False
         try:
             if opening is not None:

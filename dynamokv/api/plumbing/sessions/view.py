@@ -51,7 +51,8 @@ class ViewSession(Access):
     """
 
     def __init__(self, session: Access, *, blocks: bool) -> None:
-        self.made_from, self._blocks = session, blocks
+        self.made_from = session
+        self._blocks = blocks
         self.target: Access = session.target if isinstance(session, ViewSession) else session
         self.turnstile = session.turnstile
 

@@ -62,7 +62,8 @@ def block_thread(
         return local
     if messages and (call := traced_call.get()):
         call.note_wait()  # tells the call's tracing span that it was no local hit
-    began, cpu = monotonic(), time.process_time()
+    began = monotonic()
+    cpu = time.process_time()
     try:
         if not isinstance(runtime, DirectRuntime) or len(messages) != 1:
             return _through_loop(runtime, messages, loop, None)
@@ -86,7 +87,8 @@ def _through_loop(
     unfinished: Unfinished | None,
 ) -> list[Any]:
     """Steps 2 and 3 for a thread. A signal handler may raise anywhere in it."""
-    futures, replies = [ThreadFuture() for _ in messages], []
+    futures = [ThreadFuture() for _ in messages]
+    replies = []
 
     def submit() -> None:
         for message, future in zip(messages, futures, strict=True):
@@ -141,7 +143,8 @@ async def suspend_task(
         # No closure or comprehension: its variables would slow the branch above as well.
         for _ in messages:
             tickets[bridge.new_future()] = 0
-        futures, replies = [*tickets], []
+        futures = [*tickets]
+        replies = []
         submissions = map(runtime.calls.submit, messages, futures)  # lazy: the loop runs them
         bridge.post(partial(tickets.update, zip(futures, submissions, strict=True)))
         for message, future in zip(messages, futures, strict=True):
@@ -179,7 +182,8 @@ def before_sending(messages: list[Any], get: Callable[[], T]) -> T:
 
 def _local_replies(runtime: Runtime, messages: list[Any]) -> list[Any] | None:
     """The replies from the read table, if it has all of them. Any thread may call."""
-    table, replies = runtime.table, []
+    table = runtime.table
+    replies = []
     for message in messages:
         if table is None or type(message) not in READS:
             return None

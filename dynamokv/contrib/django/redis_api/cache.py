@@ -132,7 +132,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         names: dict[Key, str] = {self._key(key, version): key for key in keys}
         values: dict[str, Any] = {}
         with self._ignoring():
-            found, load = self._bucket.look_up_all(names), self._encoding.load
+            found = self._bucket.look_up_all(names)
+            load = self._encoding.load
             values = {names[name]: load(it) for name, it in found.items() if type(it) is not list}
             found.raise_for_errors()
         return values
@@ -169,7 +170,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
             raise UsageError("set() takes only one of nx and xx")
         if nx:
             return super().add(key, value, timeout, version)
-        name, ttl = self._key(key, version), self.get_backend_timeout(timeout)
+        name = self._key(key, version)
+        ttl = self.get_backend_timeout(timeout)
         with self._ignoring(key):
             if ttl == 0:
                 return self._bucket.delete(name)
@@ -256,7 +258,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         """Add to a value, and return the sum. The expiry stays. A missing key raises
         ``ValueError``. With ``ignore_key_check`` it counts from 0, and never expires."""
         refuse_client(client)
-        name, missing = self._key(key, version), ValueError(one_line(f"Key '{key}' not found"))
+        name = self._key(key, version)
+        missing = ValueError(one_line(f"Key '{key}' not found"))
 
         def add(data: Any) -> tuple[Any, Any]:
             if data is NO_VALUE and not ignore_key_check:

@@ -99,7 +99,8 @@ class SetMethods(CollectionCache):
 
         The member is added and then removed. So it is briefly in both sets, and stays in both if
         the process or the ring fails between the two writes. Repeat the call then."""
-        data, token = self._member(member), _random.randbytes(CLAIM_BYTES)
+        data = self._member(member)
+        token = _random.randbytes(CLAIM_BYTES)
 
         def claim(members: Members) -> bool:
             if data in members:

@@ -65,7 +65,8 @@ class SortedSetMethods(CollectionCache):
         scores = {self._member(it, SORTED_SET): _score(score) for it, score in mapping.items()}
 
         def add(members: Members) -> int | float | None:
-            count, stored = 0, None
+            count = 0
+            stored = None
             for member, given in scores.items():
                 old = members.get(member)
                 if xx if old is None else nx:
@@ -82,7 +83,8 @@ class SortedSetMethods(CollectionCache):
     @command
     def zincrby(self, key: str, amount: float, value: Any, version: int | None = None) -> Any:
         """Add to the score of a member, which is 0 at first. Returns the sum."""
-        member, delta = self._member(value, SORTED_SET), _score(amount)
+        member = self._member(value, SORTED_SET)
+        delta = _score(amount)
 
         def add(members: Members) -> float:
             members[member] = score = _score(members.get(member, 0.0) + delta)
@@ -137,7 +139,8 @@ class SortedSetMethods(CollectionCache):
         self, key: str, value: Any, withscore: bool = False, version: int | None = None
     ) -> int | list[Any] | None:
         """The index of a member, lowest score first, or None. ``withscore``: ``[index, score]``."""
-        members, member = self._members(SORTED_SET, key, version), self._member(value, SORTED_SET)
+        members = self._members(SORTED_SET, key, version)
+        member = self._member(value, SORTED_SET)
         if member not in members:
             return None
         index = list(members).index(member)
@@ -155,7 +158,8 @@ class SortedSetMethods(CollectionCache):
         version: int | None = None,
     ) -> list[Any]:
         """The members from index ``start`` to ``end``, both included. -1 is the last one."""
-        first, last = whole_number("start", start), whole_number("end", end)
+        first = whole_number("start", start)
+        last = whole_number("end", end)
         scored = list(self._members(SORTED_SET, key, version).items())[:: -1 if desc else 1]
         return self._shown(scored[first : last + 1 or None], withscores, score_cast_func)
 
@@ -233,7 +237,8 @@ def _score(given: Any) -> float:
 
 
 def _between(members: Members, least: Bound, most: Bound) -> Scored:
-    low, high = _included(least, math.inf), _included(most, -math.inf)
+    low = _included(least, math.inf)
+    high = _included(most, -math.inf)
     return [(member, score) for member, score in members.items() if low <= score <= high]
 
 
@@ -249,7 +254,8 @@ def _included(bound: Any, inwards: float) -> float:
 def _page(scored: Scored, start: int | None, num: int | None) -> Scored:
     if start is None and num is None:
         return scored
-    first, count = whole_number("start", start), whole_number("num", num)
+    first = whole_number("start", start)
+    count = whole_number("num", num)
     return [] if first < 0 else scored[first:][: None if count < 0 else count]
 
 

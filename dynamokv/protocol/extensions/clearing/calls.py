@@ -90,7 +90,8 @@ class ClearCalls:
 
     def __init__(self, state: NodeState, tell_leader: Callable[[Message], list[Effect]]) -> None:
         self.due = inf
-        self._state, self._tell_leader = state, tell_leader
+        self._state = state
+        self._tell_leader = tell_leader
         self._calls: dict[int, _ClearCall] = {}
         self._silent: set[NodeId] = set()  # the members for which a barrier has waited in vain
 
@@ -123,7 +124,8 @@ class ClearCalls:
     def _outcome(self, call: _ClearCall, now: float) -> wire.ClearReply | Failed | None:
         """The reply to a call; ``None`` while it has to wait. ``ClearReply`` has the fields id (set
         by ``tick``), is_done and version."""
-        state, after = self._state, call.request.after
+        state = self._state
+        after = call.request.after
         if now >= call.deadline or state.ring.topology is None:
             return Failed.because(0, FailedCode.INDETERMINATE, TOO_LATE)
         # This member answers itself, unless it would keep a peer's question waiting, or may have
@@ -164,7 +166,9 @@ class ClearCalls:
 
     def _ask(self, id: int, call: _ClearCall, now: float) -> list[Effect]:
         """Ask the members for their versions, or the leader for a mark. Repeats now and then."""
-        state, ring, request = self._state, self._state.ring, call.request
+        state = self._state
+        ring = self._state.ring
+        request = call.request
         if call.sent[0] == ring.epoch and now < call.sent[1] + state.patience(RESEND_SECONDS):
             return []
         call.sent = ring.epoch, now
@@ -188,7 +192,8 @@ class ClearCalls:
 
     def _obstacle(self, request: wire.ClearRequest) -> str:
         """Why no mark can be made now."""
-        state, fit = self._state, self._fit()
+        state = self._state
+        fit = self._fit()
         for peer in state.ring.member_ids:
             if peer != state.node_id and state.features.last_levels.get(peer, 0) < Feature.CLEARS:
                 return f"{state.ring.address_of(peer)} may run an earlier release"
@@ -203,7 +208,8 @@ class ClearCalls:
     def _fit(self) -> set[NodeId]:
         """The members that are expected to confirm a mark. They are up, their disks take writes
         (they are not ``full``), and they are not in doubt."""
-        state, health = self._state, self._state.health
+        state = self._state
+        health = self._state.health
         fit = state.member_ids_up() - state.peers.full - state.peers.in_doubt
         return fit if health.writable and not health.doubt.partitions else fit - {state.node_id}
 

@@ -50,7 +50,8 @@ class Clearing(Mechanism):
         coordinate: Callable[[Origin, Any], list[Effect]],
         may_write: Callable[[], bool],
     ) -> None:
-        self._state, self._may_write = state, may_write
+        self._state = state
+        self._may_write = may_write
         self.calls = ClearCalls(state, self._tell_leader)
         self._sweep = ClearSweep(state, pending, coordinate, self._tell_leader)
         self._proposals = ClearProposals(state.ring, changes.wake)
@@ -83,7 +84,8 @@ class Clearing(Mechanism):
         self._sweep.reschedule()
 
     def _tell_leader(self, message: Message) -> list[Effect]:
-        state, leader = self._state, self._state.leader()
+        state = self._state
+        leader = self._state.leader()
         if leader == state.node_id:
             return self.handlers[type(message)](state.node_id, message)
         if leader is None or not state.features.supports(leader, Feature.CLEARS):

@@ -37,7 +37,8 @@ class ClearProposals:
     """What one member has heard under the present epoch. ``wake`` has the next record proposed."""
 
     def __init__(self, ring: RingMap, wake: Callable[[], None]) -> None:
-        self._ring, self._wake = ring, wake
+        self._ring = ring
+        self._wake = wake
         self.reset()
 
     def reset(self) -> None:
@@ -58,11 +59,13 @@ class ClearProposals:
 
     def on_swept(self, peer: bytes, report: Swept) -> list[Effect]:
         if not report.is_clean:
-            self._clean, self._rounds = set(), 0
+            self._clean = set()
+            self._rounds = 0
         elif report.epoch == self._ring.epoch:
             self._clean.add(peer)
             if all(map(self._clean.issuperset, self._ring.owners)):
-                self._clean, self._rounds = set(), self._rounds + 1
+                self._clean = set()
+                self._rounds = self._rounds + 1
         return []
 
     def next_record(self, topology: RingRecord) -> RingRecord | None:

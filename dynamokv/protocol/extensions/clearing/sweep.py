@@ -82,7 +82,8 @@ WATCH_SECONDS: Final = 1.0
 class ClearSweep(BackgroundTask):
     """The sweep of one member. ``coordinate`` begins a request of this process."""
 
-    name, step_seconds = "clearing", STEP_SECONDS
+    name = "clearing"
+    step_seconds = STEP_SECONDS
     state: ExtendedState
 
     def __init__(
@@ -94,7 +95,8 @@ class ClearSweep(BackgroundTask):
     ) -> None:
         super().__init__(state)
         self._pending = pending
-        self._coordinate, self._tell_leader = coordinate, tell_leader
+        self._coordinate = coordinate
+        self._tell_leader = tell_leader
         # Two stacks: what the pass has yet to read, and rows to delete, in one batch or not.
         self._ranges: list[Range] = []
         self._deletes: list[tuple[list[bytes], bool]] = []
@@ -103,7 +105,8 @@ class ClearSweep(BackgroundTask):
         self._orphans: list[bytes] = []
         self._tickets: list[int] = []  # of the requests that were sent last
         # The epoch under which the present pass began, and whether it has found nothing so far.
-        self._epoch, self._is_clean = 0, False
+        self._epoch = 0
+        self._is_clean = False
         # When the next pass begins, and when the watched keys are checked next.
         self._pass_at = self._watch_at = 0.0
 
@@ -116,7 +119,9 @@ class ClearSweep(BackgroundTask):
         elif not now < self._pass_at < now + START_SECONDS:
             self._pass_at = now + START_SECONDS
         if not self.state.ring.clears:
-            self.due, self._ranges, self._deletes = inf, [], []
+            self.due = inf
+            self._ranges = []
+            self._deletes = []
 
     def step(self, now: float) -> list[Effect]:
         if any(ticket in self._pending.by_ticket for ticket in self._tickets):
@@ -150,12 +155,16 @@ class ClearSweep(BackgroundTask):
         ring = self.state.ring
         held = filter(ring.holds, range(len(ring.owners)))
         self._ranges = [prefix_range(it, mark.prefix) for it in held for mark in ring.clears]
-        self._epoch, self._is_clean, self._pass_at = ring.stored_epoch, True, now + REST_SECONDS
+        self._epoch = ring.stored_epoch
+        self._is_clean = True
+        self._pass_at = now + REST_SECONDS
 
     def _read(self, now: float) -> list[Effect]:
         """Find the cleared values in the next page."""
-        state, (start, end) = self.state, self._ranges[-1]
-        partition, rows = partition_of(start), partial(state.reader.scan_visible, start, end)
+        state = self.state
+        (start, end) = self._ranges[-1]
+        partition = partition_of(start)
+        rows = partial(state.reader.scan_visible, start, end)
         if not (page := self.scan(partition, rows, ROWS_AT_ONCE, limits.SCAN_PAGE_BYTES)):
             return []
         self._ranges[-1:] = [(page.following, end)] if page.following else []
@@ -171,13 +180,15 @@ class ClearSweep(BackgroundTask):
         return self._end_pass_if_done()
 
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
-        self._ranges, self._is_clean = self._ranges[:-1], False
+        self._ranges = self._ranges[:-1]
+        self._is_clean = False
         return super().on_damage(partition, error) + self._end_pass_if_done()
 
     def _end_pass_if_done(self) -> list[Effect]:
         if self._ranges:
             return []
-        state, now = self.state, self.state.clock.monotonic()
+        state = self.state
+        now = self.state.clock.monotonic()
         is_in_vain = self._is_clean and not state.peers.up.issuperset(state.ring.member_ids)
         # If the topology has changed during the pass, ``reschedule`` has set the next one.
         if self._epoch == state.ring.epoch:
@@ -196,7 +207,8 @@ class ClearSweep(BackgroundTask):
 
     def _is_own_to_sweep(self, key: bytes) -> bool:
         """Whether a clear covers this row, and this member coordinates it."""
-        state, name = self.state, key[ROW_PREFIX_BYTES:]
+        state = self.state
+        name = key[ROW_PREFIX_BYTES:]
         is_covered = any(mark.covers(name) for mark in state.ring.clears)
         return is_covered and state.proposer.coordinator_of(name) == state.node_id
 
@@ -212,7 +224,8 @@ class ClearSweep(BackgroundTask):
         rows = [self.state.ring.locate(name)[0] for name in self._orphans[:PARTS_AT_ONCE]]
         if not self.state.reader.working_set.has(rows):
             return []
-        taken, self._orphans = self._orphans[:PARTS_AT_ONCE], self._orphans[PARTS_AT_ONCE:]
+        taken = self._orphans[:PARTS_AT_ONCE]
+        self._orphans = self._orphans[PARTS_AT_ONCE:]
         return taken
 
     def _delete(self, keys: list[bytes], *, is_batch: bool) -> list[Effect]:
@@ -233,7 +246,8 @@ class ClearSweep(BackgroundTask):
 
     def _clearing_request(self, key: bytes) -> AtomicRequest:
         """A request that changes nothing by itself, and that the row does not refuse."""
-        name, register = key[ROW_PREFIX_BYTES:], latest(self.state.store.peek(key) or b"")
+        name = key[ROW_PREFIX_BYTES:]
+        register = latest(self.state.store.peek(key) or b"")
         if register is None or not register.content.startswith(INTENT):
             return self._request(name)
         call = (Action.RELEASE, b"", Release.UNDO.value, 0, False, atomic.NO_TOKEN, False)

@@ -76,7 +76,10 @@ class _ForRoom(e.WaitCondition):
     def __init__(
         self, room: WaitingWrites, origin: Origin, message: Any, size_bytes: int, now: float
     ) -> None:
-        self._room, self.origin, self.message, self.size_bytes = room, origin, message, size_bytes
+        self._room = room
+        self.origin = origin
+        self.message = message
+        self.size_bytes = size_bytes
         self.share_max = MARKED_MAX if _is_marked(message) else 1.0
         self.until = now + min(message.budget_ms / 2000, WAIT_SECONDS_MAX)
 
@@ -110,12 +113,17 @@ class WaitingWrites:
     ) -> None:
         self.writes: dict[_ForRoom, None] = {}
         self.released: set[Origin] = set()
-        self._state, self._store, self._budget = state, store, budget
-        self._evictor, self._pending = evictor, pending
+        self._state = state
+        self._store = store
+        self._budget = budget
+        self._evictor = evictor
+        self._pending = pending
         self._oversize = Oversize(state.ring, state.reader, state.read_budget, state.clock, store)
         # The store's used share when it was last read, the bytes admitted since, which it does not
         # show yet, and until when these count.
-        self._share, self._admitted_bytes, self._counts_until = 0.0, 0, -inf
+        self._share = 0.0
+        self._admitted_bytes = 0
+        self._counts_until = -inf
 
     @property
     def size_bytes(self) -> float:
@@ -125,7 +133,9 @@ class WaitingWrites:
 
     def hold(self, origin: Origin, message: Any) -> list[Effect] | None:
         """Let a message of ``WRITES`` wait, or refuse it. ``None`` if it may go on."""
-        state, evictor, size_bytes = self._state, self._evictor, message_bytes(message)
+        state = self._state
+        evictor = self._evictor
+        size_bytes = message_bytes(message)
         if origin in self.released:
             self.released.remove(origin)
             return self._admit(origin, message, size_bytes)
@@ -161,16 +171,19 @@ class WaitingWrites:
         """The used share of the store, counting the writes on their way and this many bytes. A new
         ``used_share`` is taken to include the writes admitted so far, so their count begins
         again."""
-        share, queued_bytes = self._store.used_share, self._state.reader.queued_bytes
+        share = self._store.used_share
+        queued_bytes = self._state.reader.queued_bytes
         if share != self._share or (now >= self._counts_until and not queued_bytes):
-            self._share, self._admitted_bytes = share, 0
+            self._share = share
+            self._admitted_bytes = 0
             self._counts_until = now + ADMITTED_SECONDS
         self._admitted_bytes = max(self._admitted_bytes, queued_bytes)
         return share + (self._admitted_bytes + size_bytes) / self._store.limit_bytes
 
     def has_to_wait(self, write: _ForRoom) -> bool:
         """Whether a write does not fit yet, and there is hope. If so, the evictor hurries."""
-        evictor, now = self._evictor, self._state.clock.monotonic()
+        evictor = self._evictor
+        now = self._state.clock.monotonic()
         if self._state.health.closing:
             return False
         if self._share_with(write.size_bytes, now) < write.share_max:
@@ -201,7 +214,8 @@ class WaitingWrites:
 
     def _refuse_oversized(self, origin: Origin, message: Any) -> list[Effect] | None:
         """The refusal of a value for which no eviction could make room; else ``None``."""
-        state, bound = self._state, self._store.bound
+        state = self._state
+        bound = self._store.bound
         if isinstance(message, _OF_REPLICAS) or state.ring.topology is None or state.health.closing:
             return None
         if not (size_bytes := self._oversize.refused_bytes(message)):

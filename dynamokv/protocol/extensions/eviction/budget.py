@@ -45,7 +45,8 @@ class EvictionBudget:
     """A store as the evictor sees it."""
 
     def __init__(self, state: NodeState, store: Bounded) -> None:
-        self._state, self._store = state, store
+        self._state = state
+        self._store = store
         self._volume = store if isinstance(store, SharesVolume) else None
         # By member: the bytes for each partition, and when they were heard or told.
         self._heard: dict[bytes, tuple[float, float]] = {}
@@ -53,7 +54,8 @@ class EvictionBudget:
         # The other owners of each partition of this member, and the number of those partitions, as
         # of ``_epoch``.
         self._others: set[frozenset[bytes]] = set()
-        self._partitions, self._epoch = 1, -1
+        self._partitions = 1
+        self._epoch = -1
 
     @property
     def limit_bytes(self) -> float:
@@ -99,7 +101,8 @@ class EvictionBudget:
         return all(2 * len(others - short) > len(others) + 1 for others in self._others)
 
     def _follow_owners(self) -> None:
-        state, me = self._state, self._state.node_id
+        state = self._state
+        me = self._state.node_id
         if self._epoch != state.ring.epoch:
             own = [frozenset[bytes](owners) - {me} for owners in state.ring.owners if me in owners]
             self._others, self._partitions, self._epoch = set(own), len(own) or 1, state.ring.epoch
@@ -112,7 +115,8 @@ class EvictionBudget:
         """Forget old bounds of the other owners, and tell them this member's."""
         if self._volume is None:
             return []
-        state, limit_bytes = self._state, self.limit_bytes
+        state = self._state
+        limit_bytes = self.limit_bytes
         self._heard, self._told = (
             {
                 peer: it

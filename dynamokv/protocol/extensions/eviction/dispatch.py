@@ -75,7 +75,9 @@ class Eviction(Mechanism):
         remover: Callable[[], Remover],
         leaving_since: Callable[[], float | None],
     ) -> None:
-        self._state, self._pending, self._remover = state, pending, remover
+        self._state = state
+        self._pending = pending
+        self._remover = remover
         self._sweep = ExpirySweep(state, remover())
         self._shedding = Shedding(state, remover(), leaving_since)
         bounded = state.store.bounded
@@ -99,7 +101,9 @@ class Eviction(Mechanism):
 
     def check_bound(self) -> None:
         """Make the evictor, if the store has come near its bound."""
-        state, store, budget = self._state, self._state.store.bounded, self._budget
+        state = self._state
+        store = self._state.store.bounded
+        budget = self._budget
         if self._near is not None or store is None or budget is None:
             return
         if (
@@ -116,7 +120,8 @@ class Eviction(Mechanism):
         self._shedding.begin_if_needed(now)
         if self._near is None or self._budget is None:
             return []
-        evictor, share = self._near[0], self._budget.used_share
+        evictor = self._near[0]
+        share = self._budget.used_share
         if share >= evictor.start_share:
             evictor.wake(now)
         return self._budget.upkeep(now) + (self._greet() if share >= NEAR_SHARE else [])
@@ -175,7 +180,8 @@ class Eviction(Mechanism):
     def _on_ask(self, peer: bytes, question: AskUses) -> list[Effect]:
         """Another owner is near its bound, and asks for this member's reads of some keys. A
         question without keys only has it begin to note them."""
-        names, features = [key[ROW_PREFIX_BYTES:] for key in question.keys], self._state.features
+        names = [key[ROW_PREFIX_BYTES:] for key in question.keys]
+        features = self._state.features
         reads = self._uses(inf).report(question.id, names)
         is_current = features.supports(peer, Feature.READ_COUNTS)
         answer = Send(peer, reads if is_current else Uses(reads.id, reads.ages_ms))
@@ -193,7 +199,8 @@ class Eviction(Mechanism):
 
     def _greet(self) -> list[Effect]:
         """Have the other members note their reads, before the first of them matters."""
-        state, features = self._state, self._state.features
+        state = self._state
+        features = self._state.features
         others = sorted(state.member_ids_up() - self._greeted - {state.node_id})
         able = [peer for peer in others if features.supports(peer, Feature.USE_TIMES)]
         self._greeted.update(able)

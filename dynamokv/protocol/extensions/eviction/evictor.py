@@ -87,7 +87,10 @@ class _Question:
     to answer, each with its victims."""
 
     def __init__(self, id: int, victims: list[Candidate], sample: Sample, began: float) -> None:
-        self.id, self.victims, self.sample, self.began = id, victims, sample, began
+        self.id = id
+        self.victims = victims
+        self.sample = sample
+        self.began = began
         self.asked: dict[bytes, list[Candidate]] = {}
 
 
@@ -105,7 +108,9 @@ class Evictor:
     ) -> None:
         self.due = inf
         self.has_hope = True
-        self._state, self._store, self._uses = state, store, uses
+        self._state = state
+        self._store = store
+        self._uses = uses
         self._remover = remover
         self.start_share = self._draw_start()
         self._scanner = RowScanner(state.ring, state.reader, state.read_budget)
@@ -145,12 +150,14 @@ class Evictor:
             return self._remove(self._question, now)
         # The remover has ``victims`` while it works. ``changed`` then counts those that are gone.
         if self._remover.victims:
-            effects, self.due = self._remover.poll(now), now + POLL_SECONDS
+            effects = self._remover.poll(now)
+            self.due = now + POLL_SECONDS
             if self._remover.victims:
                 return effects
             if not self._remover.changed:
                 return self._rest(now, 0.0)
-            self._samples_in_vain, self.has_hope = 0, True
+            self._samples_in_vain = 0
+            self.has_hope = True
         sample = self._sample
         if sample is not None and not sample.is_complete:
             # A scan that has waited for the disk pauses for the sake of requests, unless writes
@@ -163,7 +170,8 @@ class Evictor:
 
     def _next_round(self, now: float, waiting_bytes: float) -> list[Effect]:
         """Stop at the target. Otherwise take more victims from the sample, or begin a new one."""
-        store, sample = self._store, self._sample
+        store = self._store
+        sample = self._sample
         try:
             store.measure()
         except WouldBlock:
@@ -226,7 +234,8 @@ class Evictor:
                         question.asked.setdefault(owner, []).append(victim)
         if not question.asked:
             return self._remove(question, now)
-        self._question, self.due = question, now + ASK_SECONDS
+        self._question = question
+        self.due = now + ASK_SECONDS
         return [
             Send(owner, AskUses(question.id, [it.key for it in asked]))
             for owner, asked in question.asked.items()
@@ -234,7 +243,8 @@ class Evictor:
 
     def on_uses(self, peer: bytes, answer: Reads) -> None:
         """Spare the victims that have risen by the reads of another owner."""
-        question, clock = self._question, self._state.clock
+        question = self._question
+        clock = self._state.clock
         if question is None or question.id != answer.id:
             return
         # The answer has the age of each last read. Add the time since the question, or a late
@@ -256,7 +266,10 @@ class Evictor:
     def _rest(self, now: float, scan_seconds: float) -> list[Effect]:
         """Stop after a search in vain. Only a write that waits ends the pause early."""
         self._rests_until = now + max(REST_SECONDS, REST_SCANS * scan_seconds)
-        self.due, self.has_hope, self._sample, self._samples_in_vain = inf, False, None, 0
+        self.due = inf
+        self.has_hope = False
+        self._sample = None
+        self._samples_in_vain = 0
         return []
 
     def _draw_start(self) -> float:

@@ -62,7 +62,8 @@ class ExpirySweep(BackgroundTask):
         self._read_up_to: dict[int, int] = {}
         # By row, because the index may lead to one twice: by its list, and by spans that overlap.
         self._expired: dict[bytes, Candidate] = {}
-        self._began, self._next_at = 0.0, inf
+        self._began = 0.0
+        self._next_at = inf
 
     def begin_if_needed(self, now: float) -> None:
         """Begin a sweep, if a member has been away for a while. It is called once a second."""
@@ -91,12 +92,14 @@ class ExpirySweep(BackgroundTask):
 
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
         self._read_up_to.pop(partition, None)
-        self._keys, self._ranges = [], []
+        self._keys = []
+        self._ranges = []
         return super().on_damage(partition, error)
 
     def _poll(self, now: float) -> list[Effect]:
         """Check the removal. If it has left some values, the next sweep reads their rows again."""
-        remover, victims = self._remover, self._remover.victims
+        remover = self._remover
+        victims = self._remover.victims
         effects = remover.poll(now)
         if not remover.victims and remover.changed < len(victims):
             for victim in victims:
@@ -127,7 +130,8 @@ class ExpirySweep(BackgroundTask):
 
     def _finds_rows(self) -> bool:
         """Go on to the next partition in which this member may have dead rows to free, if any."""
-        state, horizon = self.state, time_at(max(0, self._before_ms))
+        state = self.state
+        horizon = time_at(max(0, self._before_ms))
         while self._partitions and not (self._keys or self._ranges):
             self._partition = partition = self._partitions.popleft()
             index = state.trees.expiry_index(partition)

@@ -62,7 +62,10 @@ class Oversize:
         self, ring: RingMap, reader: Reader, budget: ReadBudget, clock: Clock, store: Bounded
     ) -> None:
         self._budget = budget
-        self._ring, self._reader, self._clock, self._store = ring, reader, clock, store
+        self._ring = ring
+        self._reader = reader
+        self._clock = clock
+        self._store = store
         self._surveyed_at = -inf
         self._staying_bytes = self._removable_bytes = 0.0
         self._staying: set[bytes] = set()  # the names of the staying values that the survey saw
@@ -83,7 +86,8 @@ class Oversize:
 
     def _fits(self, parts: dict[bytes, int], *, is_marked: bool) -> bool:
         """Whether to admit an entry with these parts, given as sizes by name."""
-        now, room = self._clock.monotonic(), self._store.limit_bytes
+        now = self._clock.monotonic()
+        room = self._store.limit_bytes
         if now >= self._surveyed_at + SURVEY_SECONDS:
             self._surveyed_at = now
             self._survey()
@@ -98,17 +102,20 @@ class Oversize:
 
     def _survey(self) -> None:
         """Estimate the bytes that stay. ``scanner.turns`` is 1 once it has seen all rows."""
-        scanner, wall_ms = RowScanner(self._ring, self._reader, self._budget), self._clock.wall_ms()
+        scanner = RowScanner(self._ring, self._reader, self._budget)
+        wall_ms = self._clock.wall_ms()
         rows = read = staying = removable = 0
         self._staying, sample, is_late = set(), bytearray(), False
-        ends_at, position = self._surveyed_at + READ_SECONDS_MAX, None
+        ends_at = self._surveyed_at + READ_SECONDS_MAX
+        position = None
         while not scanner.turns and rows < SURVEY_ROWS and read < SURVEY_BYTES:
             # The scanner stands still at a cold row, which cannot arrive within this step.
             if is_late := scanner.position == position or self._clock.monotonic() > ends_at:
                 break
             position = scanner.position
             for key, record in scanner.page():
-                rows, read = rows + 1, read + len(key) + len(record)
+                rows = rows + 1
+                read = read + len(key) + len(record)
                 it = candidate_of(key, record)
                 if it is not None and (it.is_marked or it.has_expired(wall_ms)):
                     removable += len(key) + len(record)

@@ -83,8 +83,10 @@ class Remover:
     ) -> None:
         self.victims: Sequence[Candidate] = ()
         self.changed = 0
-        self._state, self._pending = state, pending
-        self._coordinate, self._may_write = coordinate, may_write
+        self._state = state
+        self._pending = pending
+        self._coordinate = coordinate
+        self._may_write = may_write
         # The tickets of the requests that were sent, and when the last of them times out.
         self._tickets: list[int] = []
         self._deadline = 0.0
@@ -132,7 +134,8 @@ class Remover:
         for victim in self.victims:
             if victim not in left and _has_no_value(state.store, victim):
                 state.counters["expired_freed" if victim.has_expired(wall_ms) else "evicted"] += 1
-        self.changed, self.victims = len(self.victims) - len(left), ()
+        self.changed = len(self.victims) - len(left)
+        self.victims = ()
         return []
 
     def _has_rows(self) -> bool:
@@ -141,7 +144,8 @@ class Remover:
 
     def _groups(self, victims: list[Candidate]) -> list[list[Candidate]]:
         """By their owners. A batch of atomic keys also needs one coordinator."""
-        state, groups = self._state, dict[object, list[Candidate]]()
+        state = self._state
+        groups = dict[object, list[Candidate]]()
         for it in victims:
             coordinator = state.proposer.coordinator_of(it.name) if it.version else None
             # ``locate`` returns the row key and the owners.
@@ -167,7 +171,8 @@ class Remover:
 
     def _free(self, victims: list[Candidate], now: float) -> list[Effect]:
         """Turn the values of ordinary keys with the same owners into tombstones."""
-        state, names = self._state, [it.name for it in victims]
+        state = self._state
+        names = [it.name for it in victims]
         # A member whose disk refuses writes, or whose copy is in doubt, makes no versions.
         if state.health.why_not(eligibility.COORDINATE, [partition_of(it.key) for it in victims]):
             return []
@@ -191,7 +196,8 @@ class FreeOp(PutOp):
         """The hook by which ``PutOp`` gets the records that it stores and sends to the other
         owners. A victim is left out if it has changed since it was judged, or if only its head can
         be read."""
-        freed, made = [], []
+        freed = []
+        made = []
         for victim in self.victims:
             if is_unchanged(state.store, victim) and (held := state.store.peek(victim.key)):
                 versions, context = records.decode(held)

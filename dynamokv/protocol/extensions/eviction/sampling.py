@@ -79,7 +79,9 @@ class RowScanner:
 
     def __init__(self, ring: RingMap, reader: Reader, budget: ReadBudget) -> None:
         self.turns = 0
-        self._ring, self._reader, self._budget = ring, reader, budget
+        self._ring = ring
+        self._reader = reader
+        self._budget = budget
         self._cursor = partition_range(0)[0]
         # How many partitions one scan covers. Opening a scan is costly, so this grows while the
         # partitions are small. It shrinks otherwise, because some engines copy the whole range.
@@ -92,7 +94,8 @@ class RowScanner:
 
     def page(self) -> list[tuple[bytes, bytes]]:
         """The next rows. It may be empty."""
-        first, count = partition_of(self._cursor), len(self._ring.owners) or 1
+        first = partition_of(self._cursor)
+        count = len(self._ring.owners) or 1
         last = min(first + self._span, count) - 1
         try:
             scan = self._reader.scan(self._cursor, partition_range(last)[1])
@@ -136,9 +139,13 @@ class Sample:
         self.is_complete = False
         self.began = self._fresh_until = clock.monotonic()
         self.marked: dict[bytes, policy.Rated] = {}
-        self._ring, self._store, self._clock = ring, store, clock
-        self._scanner, self._uses = scanner, uses
-        self._began_ms, self._clears = clock.wall_ms(), ring.clears
+        self._ring = ring
+        self._store = store
+        self._clock = clock
+        self._scanner = scanner
+        self._uses = uses
+        self._began_ms = clock.wall_ms()
+        self._clears = ring.clears
         self._end = scanner.turns + 1, scanner.position[1]  # the scanner's position a turn later
         # The bytes of all rows read, of those that only await collection, and of those that stay.
         self._read_bytes = self._dead_bytes = self._unmarked_bytes = 0

@@ -51,13 +51,15 @@ class Shedding(BackgroundTask):
         leaving_since: when its hand-over began; None without one.
     """
 
-    name, step_seconds = "shedding", POLL_SECONDS
+    name = "shedding"
+    step_seconds = POLL_SECONDS
 
     def __init__(
         self, state: NodeState, remover: Remover, leaving_since: Callable[[], float | None]
     ) -> None:
         super().__init__(state)
-        self._remover, self._leaving_since = remover, leaving_since
+        self._remover = remover
+        self._leaving_since = leaving_since
         # The orphans that have waited to be copied at some time, and those whose shedding has
         # begun.
         self._seen: set[int] = set()
@@ -85,12 +87,14 @@ class Shedding(BackgroundTask):
     def _late_orphan(self, now: float) -> int | None:
         """The orphan to shed next; ``None`` if all would be copied in time, or it is too early to
         tell."""
-        began, grace = self._leaving_since(), self.state.settings.grace_period
+        began = self._leaving_since()
+        grace = self.state.settings.grace_period
         if began is None:
             return None
         waiting = self._orphans() - self._shed
         self._seen |= waiting
-        copied, elapsed = len(self._seen - self._shed - waiting), now - began
+        copied = len(self._seen - self._shed - waiting)
+        elapsed = now - began
         # More are waiting than the pace so far, ``copied / elapsed``, gets done in the time left.
         is_late = len(waiting) * elapsed > copied * (FINISH_SHARE * grace - elapsed)
         return max(waiting, default=None) if is_late and elapsed >= START_SHARE * grace else None
@@ -99,7 +103,8 @@ class Shedding(BackgroundTask):
         """Those that are still being copied, and for which this member is responsible. These are in
         the first phase of their move, have no owner that is up and not leaving, and have this
         member as their first owner that is up."""
-        state, record = self.state, self.state.ring.record
+        state = self.state
+        record = self.state.ring.record
         staying = state.peers.up & {m.node_id for m in record.members if m.state is MemberState.UP}
         return {
             partition
@@ -121,6 +126,7 @@ class Shedding(BackgroundTask):
         large = (candidate_of(key, row) for key, row in page.rows if len(row) >= ENTRY_BYTES_MIN)
         marked = (it for it in large if it is not None and it.is_marked)
         # If the page has more than one removal takes, the next page begins at the first one left.
-        victims, spared = [*islice(marked, VICTIMS_MAX)], next(marked, None)
+        victims = [*islice(marked, VICTIMS_MAX)]
+        spared = next(marked, None)
         self._cursor = page.following if spared is None else spared.key
         return victims

@@ -120,7 +120,8 @@ class UseTimes:
         """A key's tag, the offset of its slot, and its history. Without a slot, the offset is the
         complement of that of its set."""
         hash = xxh3_64_intdigest(name)
-        tag, start = (hash >> 40).to_bytes(3), hash % self._sets * _SET_BYTES
+        tag = (hash >> 40).to_bytes(3)
+        start = hash % self._sets * _SET_BYTES
         at = self._slots.find(tag, start, start + _SET_BYTES)
         if at < 0 or at % _SLOT.size:  # not found, or only within another field
             return tag, ~start, _UNREAD

@@ -100,7 +100,8 @@ class OwnerPolls:
         if self._all_wait:
             return []
         effects: list[Effect] = []
-        state, self.due = self._state, inf
+        state = self._state
+        self.due = inf
         for owner, link in list(self._links.items()):
             is_able = owner in state.peers.up and state.features.supports(owner, Feature.POLLS)
             may_begin = is_able or owner == state.node_id
@@ -122,8 +123,10 @@ class OwnerPolls:
 
     def _on_outcome(self, call: Rpc[int], message: RpcResult) -> list[Effect]:
         """A poll has ended. Anything but ``News`` in the order of the polls ends its session."""
-        owner, poll = call.peer, call.request
-        link, self._all_wait = self._links[owner], False
+        owner = call.peer
+        poll = call.request
+        link = self._links[owner]
+        self._all_wait = False
         if type(message) is not News or (confirmed := link.poller.answered(poll, message)) is None:
             self._fail(owner)
             return []
@@ -137,7 +140,8 @@ class OwnerPolls:
 
     def _fail(self, owner: NodeId) -> None:
         """Begin the session again after a pause. That heals restarts, lost messages and cuts."""
-        link, self._all_wait = self._links[owner], False
+        link = self._links[owner]
+        self._all_wait = False
         link.calls.cancel_all()
         link.poller.restart()
         link.retry_at = self._state.clock.monotonic() + RETRY_SECONDS

@@ -83,9 +83,11 @@ class Poller:
             return None
         handles = list(islice(self._added, NAMES_PER_POLL))
         names = [self._added.pop(handle) for handle in handles]
-        dropped, self._dropped = self._dropped, []
+        dropped = self._dropped
+        self._dropped = []
         self._number += 1
-        hold_ms, budget_ms = round(hold * 1000), round((hold + ANSWER_SECONDS) * 1000)
+        hold_ms = round(hold * 1000)
+        budget_ms = round((hold + ANSWER_SECONDS) * 1000)
         fields = (self._feed, self._session, self._number, hold_ms, handles, names, dropped)
         poll = Poll(0, 0, budget_ms, *fields)  # its sender sets the id and the topology version
         self._unanswered[poll.number] = poll, now

@@ -96,7 +96,8 @@ class PollRelay:
 
     def begin(self, ticket: int, poll: Poll) -> list[Effect]:
         """Send a poll to the member of its session, if that understands it."""
-        route, now = self._routes.setdefault(poll.feed, _Route()), self._state.clock.monotonic()
+        route = self._routes.setdefault(poll.feed, _Route())
+        now = self._state.clock.monotonic()
         if poll.number == 1:
             # A new session goes to the best member, or to the next after one that has failed.
             members = list(self._members(poll.names[0]))
@@ -111,7 +112,8 @@ class PollRelay:
         if self._state.features.lacks(route.member, Feature.POLLS):
             route.failed = route.member
             return [Reply(ticket, unsupported("a member")._replace(id=ticket))]
-        id, deadline = self._state.new_id(), now + poll.budget_ms / 1000
+        id = self._state.new_id()
+        deadline = now + poll.budget_ms / 1000
         self.polls[id] = _Relayed(ticket, poll, route.member, deadline)
         self.due = min(self.due, deadline)
         return [Send(route.member, poll._replace(id=id))]
@@ -159,7 +161,8 @@ class PollRelay:
         now = self._state.clock.monotonic()
         route.behind.intersection_update(news.behind)
         if not route.behind:
-            route.behind, route.behind_since = set(news.behind), now
+            route.behind = set(news.behind)
+            route.behind_since = now
         if not news.behind:
             route.patience = PATIENCE_SECONDS[0]
         if now < route.behind_since + route.patience or len(self._members(b"")) < 2:

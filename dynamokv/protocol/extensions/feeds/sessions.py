@@ -148,7 +148,8 @@ class FeedSessions(abc.ABC, Generic[T]):
 
     def on_poll(self, origin: Origin, poll: Poll) -> list[Effect]:
         """Apply the changes of a poll, and keep it waiting. ``flush`` answers it."""
-        now, key = self._clock.monotonic(), (origin.peer, poll.session)
+        now = self._clock.monotonic()
+        key = (origin.peer, poll.session)
         session = self.sessions.get(key)
         if session is None and poll.number == 1 and len(self.sessions) >= SESSIONS_MAX:
             text = f"the member has reached its limit of {SESSIONS_MAX:,} subscribed processes"
@@ -165,7 +166,9 @@ class FeedSessions(abc.ABC, Generic[T]):
         elif key not in self.sessions:
             lost = Failed.because(origin.id, FailedCode.REPEAT, UNKNOWN_SESSION)
             return [*effects, answer(origin, lost)]
-        session.number, session.waiting, session.since = poll.number, origin, now
+        session.number = poll.number
+        session.waiting = origin
+        session.since = now
         session.hold = min(max(poll.hold_ms / 1000, HOLD_SECONDS[0]), HOLD_SECONDS[1])
         self.hold, self.due = min(self.hold, session.hold), min(self.due, session.due)
         for handle in poll.dropped:
@@ -189,7 +192,8 @@ class FeedSessions(abc.ABC, Generic[T]):
         if not self._woken and now < self.due:
             return []
         effects: list[Effect] = []
-        woken, self._woken = self._woken, {}
+        woken = self._woken
+        self._woken = {}
         for session in woken:
             effects += self._answer(session, now)
         if now >= self.due:
@@ -204,7 +208,8 @@ class FeedSessions(abc.ABC, Generic[T]):
 
     def end(self, session: FeedSession[T], failed: Failed) -> list[Effect]:
         """Forget a session, and fail its poll."""
-        origin, session.waiting = session.waiting, None
+        origin = session.waiting
+        session.waiting = None
         self._forget(session)
         return [] if origin is None else [answer(origin, failed._replace(id=origin.id))]
 
@@ -223,7 +228,8 @@ class FeedSessions(abc.ABC, Generic[T]):
         # A poll of this member to itself arrives within a step, and so after ``now`` was read.
         held_ms = max(0, int((now - session.since) * 1000))
         age_ms = max(0, ceil((now - confirmed) * 1000))
-        session.waiting, session.since = None, now
+        session.waiting = None
+        session.since = now
         self.due = min(self.due, session.due)
         return [answer(origin, News(origin.id, held_ms, age_ms, *lists))]  # type: ignore[arg-type]
 

@@ -49,7 +49,8 @@ class ReadLeases(Mechanism):
     """
 
     def __init__(self, state: ExtendedState) -> None:
-        self._state, table = state, state.leases.table
+        self._state = state
+        table = state.leases.table
         gate = TableGate(table) if table is not None and state.settings.read_lease else None
         self.grantor = Grantor(state)
         self.holder = LeaseHolder(state, gate) if gate else None
@@ -92,7 +93,8 @@ class ReadLeases(Mechanism):
         return self._traffic.recent(self._totals(), self._state.clock.monotonic())
 
     def _totals(self) -> Traffic:
-        state, misses = self._state, self.local.misses
+        state = self._state
+        misses = self.local.misses
         return Traffic(
             reads=self.local.hits + sum(misses.values()),
             not_owned=misses["not_borrowed"],

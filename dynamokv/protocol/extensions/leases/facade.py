@@ -53,7 +53,9 @@ class Leases:
     """
 
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
-        self._state, self.table, self.own_writes = state, table, 0
+        self._state = state
+        self.table = table
+        self.own_writes = 0
         self.term = LeaseTerm(state, reader)
         self.grants = grants = Grants(state, self.term)
         self.copies = copies = LeasedCopies(state, reader, table)

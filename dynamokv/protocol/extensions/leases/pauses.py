@@ -38,7 +38,8 @@ class Pauses(dict[Key, tuple[float, float]]):
     doubles each time, and shrinks again while nothing happens. Tests shorten ``time_scale``."""
 
     def __init__(self, first_seconds: float, time_scale: float) -> None:
-        self._first, self._half_life = first_seconds * time_scale, HALF_LIFE_SECONDS * time_scale
+        self._first = first_seconds * time_scale
+        self._half_life = HALF_LIFE_SECONDS * time_scale
 
     def begin(self, key: Key, now: float) -> bool:
         """Begin a pause, unless one is running. Returns whether it has begun."""

@@ -39,7 +39,8 @@ def reply_from(table: CopyReader, state: ProcessState, id: int, request: Any) ->
         return _records(table, state, id, request)
     if not only_reads(request) or (copies := _copies(table, request.names)) is None:
         return None
-    outcomes, wall_ms = [decode_outcome(id, copy) for copy in copies], state.clock.wall_ms()
+    outcomes = [decode_outcome(id, copy) for copy in copies]
+    wall_ms = state.clock.wall_ms()
     if any(0 < outcome.expires_ms <= wall_ms for outcome in outcomes):
         # An expiry has to be decided before it is shown.
         return None
@@ -69,7 +70,8 @@ def is_nearer(state: ProcessState, request: Any) -> bool:
     ):
         return False
     # ``to_majority`` is 0 if a majority is near, and ``distances`` has only the far members.
-    owners, trips = state.ring.locate_all(request.names)[1], state.round_trips
+    owners = state.ring.locate_all(request.names)[1]
+    trips = state.round_trips
     if not owners or state.node_id in owners or not trips.to_majority(owners):
         return False
     return bool(state.peers.up.intersection(owners).difference(state.peers.slow, trips.distances))
@@ -114,7 +116,8 @@ def _records(
 
 def _copies(table: CopyReader, names: list[bytes]) -> list[bytes] | None:
     """The copies of all these keys, if they fit into one answer."""
-    copies, room = [], limits.ANSWER_BYTES_MAX
+    copies = []
+    room = limits.ANSWER_BYTES_MAX
     for name in names:
         copy = table.get(name)
         if copy is None or (room := room - len(copy)) < 0:

@@ -60,7 +60,8 @@ class LeaseTerm:
     def __init__(self, state: ProcessState, reader: Reader) -> None:
         self.seconds = state.settings.read_lease
         self.assumed_until = self._needed_until = -inf
-        self._state, self._reader = state, reader
+        self._state = state
+        self._reader = reader
         self._usual = max(self.seconds, limits.READ_LEASE_SECONDS) * MARGIN
         self._has_row = False
 
@@ -73,7 +74,9 @@ class LeaseTerm:
 
     def adapt(self, now: float, *, is_used: bool) -> list[Effect]:
         """Follow round trips and owners. ``is_used``: this member holds or grants leases."""
-        state, reader, settings = self._state, self._reader, self._state.settings
+        state = self._state
+        reader = self._reader
+        settings = self._state.settings
         longest = min(
             settings.read_lease * limits.READ_LEASE_STRETCH_MAX, settings.request_timeout / 2
         )
@@ -102,7 +105,8 @@ class LeaseTerm:
     def _for_owners(self) -> float:
         """The time that the number of owners asks for. A ``read_lease`` above the default has few
         renewals already. Owners in other regions count by their distance instead."""
-        ring, seconds = self._state.ring, self._state.settings.read_lease
+        ring = self._state.ring
+        seconds = self._state.settings.read_lease
         owners = min(ring.record.n, max(map(len, ring.owners))) if ring.owners else 0
         return min(seconds, limits.READ_LEASE_SECONDS) * (owners - 1) / GRANTORS
 

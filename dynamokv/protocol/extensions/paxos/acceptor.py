@@ -33,7 +33,8 @@ class Acceptor:
     """
 
     def __init__(self, reader: Reader, ring: RingMap) -> None:
-        self._reader, self._ring = reader, ring
+        self._reader = reader
+        self._ring = ring
         self._promised: dict[int, bytes] = {}
         self.durable: dict[int, bytes] = {}
         self.refused_counter = 0

@@ -85,7 +85,8 @@ class AtomicBatchOp(PaxosRound):
         # if this member's copy may lack data.
         if owners is None or state.node_id not in owners or why_not_here(state, self.keys):
             return self._fail("the keys have other owners now")
-        self.epoch, self.owners = state.ring.epoch, owners
+        self.epoch = state.ring.epoch
+        self.owners = owners
         try:
             return self._read_own(state)
         except StorageError:
@@ -139,7 +140,8 @@ class AtomicBatchOp(PaxosRound):
             if call.action != READ:
                 # This may start a background Prepare of the whole partition, after which later
                 # writes skip this phase.
-                ballot, record = self.ballots[key], self.records[key]
+                ballot = self.ballots[key]
+                record = self.records[key]
                 ahead += self._updater.prepare_ahead(key, ballot, record, self.quorum.yes)
         return self._decide(state, has_promises=True) + ahead
 
@@ -148,14 +150,16 @@ class AtomicBatchOp(PaxosRound):
     def _decide(self, state: ExtendedState, *, has_promises: bool) -> list[Effect]:
         """Apply the calls in order, each to the result of those before it. ``has_promises``: a
         majority has confirmed ``records``."""
-        self.changed, self.outcomes = {}, []
+        self.changed = {}
+        self.outcomes = []
         try:
             # Read again: other requests of this member may have written the keys meanwhile.
             newest = {key: state.reader.newest(key) or records.ABSENT for key in self.records}
         except StorageError:
             return self._fail(UNREADABLE)
         for key, call in zip(self.keys, self.calls, strict=True):
-            ballot, record = self.ballots[key], self.changed.get(key) or newest[key]
+            ballot = self.ballots[key]
+            record = self.changed.get(key) or newest[key]
             held = self.registers[key] if record == self.records[key] else latest(record)
             # A rival with a higher ballot has written the key.
             if held is not None and held.ballot > ballot:
@@ -186,7 +190,8 @@ class AtomicBatchOp(PaxosRound):
     # --- phase 2 ----------------------------------------------------------------------------------
 
     def _accept(self, state: ExtendedState) -> list[Effect]:
-        keys, proposals = [*self.changed], [*self.changed.values()]
+        keys = [*self.changed]
+        proposals = [*self.changed.values()]
         if any(self.ballots[key] != state.proposer.ballot(partition_of(key)) for key in keys):
             return self._fail(_PREEMPTED)
         self._enter(state, RoundStage.ACCEPTING, self.owners)
@@ -194,7 +199,8 @@ class AtomicBatchOp(PaxosRound):
         return self._send_accept(state, AcceptAll(*self._head(state), ballots, keys, proposals))
 
     def _on_accepted(self, state: ExtendedState) -> list[Effect]:
-        changed, calls = self.changed, zip(self.keys, self.outcomes, strict=True)
+        changed = self.changed
+        calls = zip(self.keys, self.outcomes, strict=True)
         shown = {key: changed.get(key) or self.records[key] for key, it in calls if it != ALONE}
         # ``shown`` has the records on which the answer rests. The last phase has covered them all,
         # unless it was an Accept that left out unchanged keys.

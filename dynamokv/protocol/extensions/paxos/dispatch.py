@@ -64,7 +64,9 @@ class AtomicCoordinator:
     """Begins the requests for atomic keys of one node."""
 
     def __init__(self, pending: PendingRequests[ExtendedState], updater: RegisterUpdater) -> None:
-        self._state, self._pending, self.updater = pending.state, pending, updater
+        self._state = pending.state
+        self._pending = pending
+        self.updater = updater
         # The acceptor's handlers, by type of message. The router and the fast path call them.
         self.questions: dict[type[Any], Handler] = {
             Prepare: acceptor.serve_prepare,
@@ -79,7 +81,8 @@ class AtomicCoordinator:
     def begin(self, origin: Origin, request: Any, submit: _Submit | None = None) -> list[Effect]:
         """Take a request of the application or of a peer. ``submit`` is a quicker way than
         forwarding to pass a peer's write on, and returns ``None`` if it cannot."""
-        state, peer = self._state, origin.peer
+        state = self._state
+        peer = origin.peer
         if peer != LOCAL:
             if not self.is_new((peer, origin.id, request.version)):
                 return []
@@ -90,7 +93,9 @@ class AtomicCoordinator:
     def start(self, origin: Origin, request: Any) -> list[Effect]:
         """Start a request that is no duplicate. ``admit`` forwards it if another owner leads, and
         refuses it if there is no room."""
-        state, pending, is_own = self._state, self._pending, origin.peer == LOCAL
+        state = self._state
+        pending = self._pending
+        is_own = origin.peer == LOCAL
         kind: type[Any] = AtomicBatchOp if type(request) is AtomicBatch else AtomicOp
         is_own_read = is_own and only_reads(request)
         if is_own_read and state.ring.owns(request.names[0]) and not state.health.stalled:
@@ -120,7 +125,8 @@ class AtomicCoordinator:
 
     def _pass_on(self, origin: Origin, request: Any, submit: _Submit | None) -> list[Effect]:
         """Serve a peer's request as one of the application, because its coordinator is far."""
-        state, pending = self._state, self._pending
+        state = self._state
+        pending = self._pending
         if only_reads(request):
             now = state.clock.monotonic()
             reads = AtomicReadsOp(state.new_id(), origin, request, now, self.updater)

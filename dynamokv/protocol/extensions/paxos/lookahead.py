@@ -41,20 +41,24 @@ class Lookahead:
     Prepare of a write has needed a far owner."""
 
     def __init__(self, state: ExtendedState, partitions: PartitionPrepares) -> None:
-        self._state, self._partitions = state, partitions
+        self._state = state
+        self._partitions = partitions
         # The undecided requests, by id. Each has a call to every owner that has yet to answer.
         self._open: dict[int, Quorum] = {}
         self._calls = RpcCaller(state.calls, self._on_outcome)
         self._left: Iterator[int] = iter(())  # the partitions that this pass has yet to visit
         # The topology version under which the last pass began, and when another may replace it.
-        self._version, self._retry_at = 0, -inf
+        self._version = 0
+        self._retry_at = -inf
 
     def begin(self) -> list[Effect]:
         """Begin a pass over all partitions, unless one has just begun for these owners."""
-        state, now = self._state, self._state.clock.monotonic()
+        state = self._state
+        now = self._state.clock.monotonic()
         if self._version == state.ring.version and now < self._retry_at:
             return []
-        self._version, self._retry_at = state.ring.version, now + partition_prepare.RETRY_SECONDS
+        self._version = state.ring.version
+        self._retry_at = now + partition_prepare.RETRY_SECONDS
         self._open.clear()
         self._calls.cancel_all()
         self._left = iter(range(len(state.ring.owners)))
@@ -62,7 +66,8 @@ class Lookahead:
 
     def _go_on(self) -> list[Effect]:
         """Prepare the next partitions that this member leads and has not prepared."""
-        state, effects = self._state, list[Effect]()
+        state = self._state
+        effects = list[Effect]()
         while len(self._open) < PREPARES_MAX and (partition := next(self._left, None)) is not None:
             if state.ring.owners_of(partition)[:1] != (state.node_id,):
                 # Only the first owner does this. Otherwise two members that cannot reach each other
@@ -102,7 +107,9 @@ class Lookahead:
 
     def _count(self, prepare: Prepare, peer: bytes, answer: RpcResult) -> list[Effect]:
         """Count an owner's answer, this node's own among them."""
-        state, quorum, [key] = self._state, self._open[prepare.id], prepare.keys
+        state = self._state
+        quorum = self._open[prepare.id]
+        [key] = prepare.keys
         if type(answer) is DigestMatch:  # a Promise, without a record
             quorum.add(NodeId(peer))
         else:

@@ -120,13 +120,15 @@ class PartitionPrepares:
 
     def is_due(self, partition: int, ballot: bytes) -> bool:
         """Whether no Prepare of a partition under this ballot is done or in progress."""
-        last, now = self._latest.get(partition), self._state.clock.monotonic()
+        last = self._latest.get(partition)
+        now = self._state.clock.monotonic()
         return last is None or last.ballot < ballot or last.retry_at <= now
 
     def begin(self, key: bytes, ballot: bytes, majority: Iterable[NodeId]) -> list[Effect]:
         """Prepare the partition of a key, unless that is done or in progress. ``majority``: owners
         that have durably promised the ballot, this node among them."""
-        state, partition = self._state, partition_of(key)
+        state = self._state
+        partition = partition_of(key)
         if self.is_due(partition, ballot):
             self._calls.cancel(partition)
             self._queued.pop(partition, None)
@@ -138,7 +140,8 @@ class PartitionPrepares:
     def _ask_for_pages(self) -> list[Effect]:
         """Go on with as many partitions as the background rate allows. There is no timer: the
         others stay queued until the next answer, or the next call of ``begin``."""
-        state, effects = self._state, list[Effect]()
+        state = self._state
+        effects = list[Effect]()
         while self._queued and state.load.background_rate.take(state.clock.monotonic(), PAGE_BYTES):
             progress = self._queued.pop(next(iter(self._queued)))
             head = state.new_id(), state.ring.version, BUDGET_MS
@@ -205,7 +208,8 @@ class PartitionPrepares:
             self._queue(progress, row_key(progress.partition, _FIRST_NAME))
 
     def _queue(self, progress: _PrepareProgress, start: bytes) -> None:
-        progress.start, progress.retry_at = start, inf
+        progress.start = start
+        progress.retry_at = inf
         self._queued[progress.partition] = progress
 
     def _durable(self, key: bytes) -> bytes | None:

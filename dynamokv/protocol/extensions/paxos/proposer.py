@@ -25,7 +25,10 @@ class Proposer:
     ``dots.actor`` is the id that makes its ballots unique."""
 
     def __init__(self, acceptor: Acceptor, ring: RingMap, peers: Peers, dots: DotSource) -> None:
-        self._acceptor, self._ring, self._peers, self._dots = acceptor, ring, peers, dots
+        self._acceptor = acceptor
+        self._ring = ring
+        self._peers = peers
+        self._dots = dots
         self._ballots: dict[int, bytes] = {}
 
     def coordinator(self, partition: int) -> NodeId | None:
@@ -44,7 +47,8 @@ class Proposer:
         the partition has another version."""
         assert self._ring.topology is not None
         version = self._ring.topology.versions[partition]
-        ballot, promised = self._ballots.get(partition, b""), self._acceptor.promised(partition)
+        ballot = self._ballots.get(partition, b"")
+        promised = self._acceptor.promised(partition)
         if ballot < promised or ballot[:8] != version.to_bytes(8):
             ballot = self._ballots[partition] = next_ballot(version, promised, self._dots.actor)
         return ballot

@@ -42,8 +42,10 @@ def may_be_decided(state: ExtendedState, key: bytes) -> tuple[bytes, bytes, Regi
     read.
     """
     assert state.ring.topology is not None
-    partition, record = partition_of(key), state.reader.visible(key) or records.ABSENT
-    ballot, register = state.acceptor.durable.get(partition, b""), latest(record)
+    partition = partition_of(key)
+    record = state.reader.visible(key) or records.ABSENT
+    ballot = state.acceptor.durable.get(partition, b"")
+    register = latest(record)
     is_of_ballot = not record or (register is not None and register.ballot == ballot)
     # A ballot begins with the version of the partition, which changes with its owners.
     is_current = ballot[:8] == state.ring.topology.versions[partition].to_bytes(8)

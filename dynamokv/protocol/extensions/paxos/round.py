@@ -80,10 +80,13 @@ class PaxosRound(QuorumOperation[ExtendedState]):
             own: for a read, the local ballot, record and register; for a write, its outcomes.
         """
         it = cls(fast.id, fast.origin, fast.request, fast.began, updater)
-        it.epoch, it.quorum, it.turn = fast.epoch, quorum, fast.turn
+        it.epoch = fast.epoch
+        it.quorum = quorum
+        it.turn = fast.turn
         it.spare = [Send(to, sent) for to in fast.owners if to not in (*fast.yes, *fast.asked)]
         if isinstance(sent, Accept | AcceptAll):
-            it.stage, it.proposed = RoundStage.ACCEPTING, True
+            it.stage = RoundStage.ACCEPTING
+            it.proposed = True
         it._restore(fast.keys, sent, own)
         return it
 
@@ -111,7 +114,9 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         """Begin a phase. An owner that is down or overloaded counts as failed at once."""
         if self.quorum.owners:  # Before the first phase, the quorum is empty.
             self.id = state.new_id()  # so that late answers to the last phase are ignored
-        self.stage, self.spare, self.others = stage, [], []
+        self.stage = stage
+        self.spare = []
+        self.others = []
         self.quorum = quorum_of(state, Consistency.QUORUM, owners)
         for owner in filter(state.node_id.__ne__, self.quorum.owners):
             if why_not := state.why_not(owner):
@@ -134,7 +139,8 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         return [Send(owner, message) for owner in others[:needed]]
 
     def _send_spare(self) -> list[Effect]:
-        prepares, self.spare = self.spare, []
+        prepares = self.spare
+        self.spare = []
         return [*prepares]
 
     def _send_accept(self, state: ExtendedState, message: Accept | AcceptAll) -> list[Effect]:

@@ -21,7 +21,9 @@ from dynamokv.records.intents import INTENT, Release, intent_in
 from dynamokv.records.registers import Register
 from dynamokv.wire.messages.atomic import COMMIT, HOLD, AtomicRequest
 
-COMMITS, CONFLICTS, ABORTS = "transaction_commits", "transaction_conflicts", "transaction_aborts"
+COMMITS = "transaction_commits"
+CONFLICTS = "transaction_conflicts"
+ABORTS = "transaction_aborts"
 
 COUNTED_MAX: Final = 1024
 """The latest attempts that are remembered, because a round may decide a step several times."""

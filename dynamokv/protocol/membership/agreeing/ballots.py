@@ -85,7 +85,8 @@ class Ballots:
     def propose(self, value: bytes) -> list[Effect]:
         """Begin an attempt to have this value chosen. Another one may be chosen instead."""
         now = self.state.clock.monotonic()
-        self._value, self._until = value, now + ATTEMPT_SECONDS
+        self._value = value
+        self._until = now + ATTEMPT_SECONDS
         self.due = self._until
         if self.forgot:
             # ``mint`` reads the logical clock, which never goes back, also after a restart.
@@ -183,7 +184,9 @@ class Ballots:
         return effects
 
     def _end(self) -> None:
-        self._prepare, self._proposer, self.due = None, None, math.inf
+        self._prepare = None
+        self._proposer = None
+        self.due = math.inf
 
     def _write(self, votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
         # The epoch 0 reports that the disk has refused a write.

@@ -235,7 +235,8 @@ class Changes:
 
     def answers(self) -> list[Effect]:
         """Answer those whose change is in the present topology."""
-        topology, effects = self.state.ring.record, list[Effect]()
+        topology = self.state.ring.record
+        effects = list[Effect]()
         for node_id, wanted in list(self.wanted.items()):
             if wanted.done(topology):
                 del self.wanted[node_id]
@@ -258,7 +259,8 @@ class Changes:
             next(self._plans.under_way)
             return []
         self.due = self.state.deadlines.next_upkeep(now)
-        state, topology = self.state, self.state.ring.topology
+        state = self.state
+        topology = self.state.ring.topology
         if topology is None or not self._leads(topology, now) or self.ballots.is_busy:
             return []
         if state.ring.stored_epoch < topology.epoch:
@@ -339,14 +341,16 @@ class Changes:
                 steps += wanted.steps
         # Each finder gets the record with all steps so far (``after``), the present one, and the
         # time.
-        losses, phase_at = (self._lost, self._overdue, _with_too_few_owners), self._phase_at
+        losses = (self._lost, self._overdue, _with_too_few_owners)
+        phase_at = self._phase_at
         for find in (*losses, self._phases, self._regions, self._plan, self._gone, self._voters):
             for step in find(after, topology, now):
                 after = step(after)
                 steps.append(step)
         if self._plans.under_way:
             # All of this is found again when the plan is ready.
-            self.due, self._phase_at = now, phase_at
+            self.due = now
+            self._phase_at = phase_at
             return effects, None
         if steps:
             return effects, topology.batched(*steps)
@@ -364,7 +368,8 @@ class Changes:
         """Members in memory that have ended, or else those that have been silent for a while."""
         living = [it for it in after.members if it.state is not MemberState.LOST]
         down = [m.node_id for m in living if not m.durable and m.node_id not in self.state.peers.up]
-        ended, up = self.departures.confirmed(), self.state.peers.up
+        ended = self.departures.confirmed()
+        up = self.state.peers.up
         silent = [member for member in down if self._is_silent(member, limits.REMOVE_SECONDS, now)]
         lost = [member for member in down if member in ended]
         if silent and not lost:
@@ -393,7 +398,8 @@ class Changes:
             yield lambda record: record.aborted(aborted)
         if postponed := found[NextPhase.POSTPONED]:
             yield lambda record: record.postponed(postponed)
-        joint, settled = found[NextPhase.JOINT], found[NextPhase.SETTLED]
+        joint = found[NextPhase.JOINT]
+        settled = found[NextPhase.SETTLED]
         incomplete = len(found[NextPhase.INCOMPLETE])
         copying = len(joint) + len(found[NextPhase.COPYING])
         # Enough have caught up to be worth a record. The next batch also waits for the joint ones.

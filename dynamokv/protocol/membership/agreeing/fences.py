@@ -37,7 +37,8 @@ class Fences(Mechanism):
     """One member's part in changing fences."""
 
     def __init__(self, life: Lifecycle) -> None:
-        self._state, self._life = life.state, life
+        self._state = life.state
+        self._life = life
         self._wishes: set[WantFence] = set()
         self.handlers = {WantFence: self._on_want}
         self.gated = {FenceRequest: lambda _, peer, it: self.on_request(Origin(peer, it.id), it)}

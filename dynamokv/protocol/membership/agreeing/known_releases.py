@@ -69,7 +69,8 @@ class KnownReleases:
 
     def store(self) -> list[Effect]:
         """Write the row, if it has changed or the disk may have refused it."""
-        state, record = self._state, self._state.ring.topology
+        state = self._state
+        record = self._state.ring.topology
         if record is None or record.level >= FINISHED_LEVEL:
             return []
         known = self._levels | state.features.last_levels

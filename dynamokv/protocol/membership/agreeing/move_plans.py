@@ -47,7 +47,8 @@ class _Plan(NamedTuple):
         """Whether it needs no renewal, room aside."""
         if presence != self.presence._replace(crowded=presence.crowded):
             return False
-        old, is_recent = self.record, now < self.made_at + CALM_SECONDS
+        old = self.record
+        is_recent = now < self.made_at + CALM_SECONDS
         is_alike = (record.members, record.regions, record.n) == (old.members, old.regions, old.n)
         return record == old or (is_alike and is_recent and _is_calm(record, presence))
 
@@ -84,7 +85,8 @@ class MovePlans:
     ) -> Moves:
         """The next owners of partitions that begin a move now, as ``replan`` returns them. None
         do if this call has begun a plan that is ``under_way``."""
-        has_stepped, self._has_stepped = self._has_stepped, False
+        has_stepped = self._has_stepped
+        self._has_stepped = False
         plan = self._last if self._last and self._last.holds_for(record, presence, now) else None
         if plan is not None and self._in_vain[0] is record and self._in_vain[1] is rooms:
             return {}
@@ -105,8 +107,10 @@ class MovePlans:
         self, record: RingRecord, ledger: RoomLedger, presence: Presence, now: float
     ) -> Stepwise[None]:
         moves = yield from plan_in_room(record, ledger, presence)
-        self._last, self._in_vain = _Plan(record, presence, now, moves), (None, None)
-        self.under_way, self._has_stepped = None, True
+        self._last = _Plan(record, presence, now, moves)
+        self._in_vain = (None, None)
+        self.under_way = None
+        self._has_stepped = True
         yield
 
 

@@ -32,7 +32,8 @@ class MoveRate:
     """The progress of all moves of the ring, in partitions."""
 
     def __init__(self, ring: RingMap, clock: Clock) -> None:
-        self._ring, self._clock = ring, clock
+        self._ring = ring
+        self._clock = clock
         self._moves: tuple[PartitionMove | None, ...] = ()  # those of the present topology
         # For each topology that has brought progress: its time, and all work done until then.
         self._steps: deque[tuple[float, float]] = deque(maxlen=STEPS)
@@ -40,8 +41,10 @@ class MoveRate:
         self._plan: tuple[RingRecord, frozenset[NodeId], Moves] | None = None
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
-        topology, now = self._ring.topology, self._clock.monotonic()
-        before, self._moves = self._moves, topology.moves if topology is not None else ()
+        topology = self._ring.topology
+        now = self._clock.monotonic()
+        before = self._moves
+        self._moves = topology.moves if topology is not None else ()
         if (
             topology is None or not any(before) or not any(self._moves)
         ):  # moves begin, or have ended
@@ -67,7 +70,8 @@ class MoveRate:
         """Partitions per second; None until one has made a step."""
         if len(self._steps) < 2:
             return None
-        (began, first), (_, last) = self._steps[0], self._steps[-1]
+        (began, first) = self._steps[0]
+        (_, last) = self._steps[-1]
         seconds = self._clock.monotonic() - began
         return (last - first) / seconds if seconds > 0 else None
 

@@ -183,7 +183,8 @@ class RingProposer:
             self.outcome = answer
         elif isinstance(answer, votes.RingPromise) and isinstance(request, votes.RingPrepare):
             if answer.accepted > self._found:
-                self._found, self._value = answer.accepted, answer.value
+                self._found = answer.accepted
+                self._value = answer.value
             if self._completes_majority(voter):
                 self._request = votes.RingAccept(request.epoch, request.ballot, self._value)
                 self._answered.clear()

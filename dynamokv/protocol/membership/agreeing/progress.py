@@ -56,10 +56,12 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
     topology = life.state.ring.topology
     if topology is None:
         return {}
-    waiting, wanted = _waiting(life), placed_by_region(topology)
+    waiting = _waiting(life)
+    wanted = placed_by_region(topology)
     fewest = min(wanted.values())
     # By member, the number of partitions that move to it, and of those that it drops as surplus.
-    coming, dropping = Counter[NodeId](), Counter[NodeId]()
+    coming = Counter[NodeId]()
+    dropping = Counter[NodeId]()
     for partition, following in (begun(topology) | waiting).items():
         owners = topology.owners[partition]
         coming.update(set(following).difference(owners))
@@ -68,17 +70,21 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
             dropping.update(set[NodeId]().union(*surplus).difference(following))
     owned = Counter(owner for owners in topology.owners for owner in owners)
     rows = _rows_of_partition(life.state)
-    rate, moving = life.move_rate.per_second(), sum(map(bool, topology.moves)) + len(waiting)
-    obstacles, seconds_left = _Obstacles(life, waiting), life.move_rate.seconds_left(len(waiting))
+    rate = life.move_rate.per_second()
+    moving = sum(map(bool, topology.moves)) + len(waiting)
+    obstacles = _Obstacles(life, waiting)
+    seconds_left = life.move_rate.seconds_left(len(waiting))
     found: dict[str, StatusOfChange] = {}
     for member in topology.members:
-        node_id, change = member.node_id, _CHANGES[member.state]
+        node_id = member.node_id
+        change = _CHANGES[member.state]
         if member.state is not MemberState.UP:
             left = owned[node_id]
         elif coming[node_id]:
             left = coming[node_id]
         elif dropping[node_id]:
-            left, change = dropping[node_id], _DROPPING
+            left = dropping[node_id]
+            change = _DROPPING
         else:
             continue
         blocked = obstacles.of(node_id, leaves=change != _CHANGES[MemberState.UP])
@@ -96,7 +102,8 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
 def _waiting(life: Lifecycle) -> Moves:
     """The moves that have yet to begin. A plan holds up requests, so none is made for a ring in
     which all moves begin at once."""
-    record, rooms = life.state.ring.record, life.changes.rooms.known
+    record = life.state.ring.record
+    rooms = life.changes.rooms.known
     crowded = RoomLedger(record, rooms).crowded
     is_usual = (
         record.replicas == record.widest == record.safe_n
@@ -131,8 +138,10 @@ class _Obstacles:
     """What the moves of a ring wait for, found in one pass for all members."""
 
     def __init__(self, life: Lifecycle, waiting: Moves) -> None:
-        state, record = life.state, life.state.ring.record
-        self._life, self._lost = life, lost_members(record)
+        state = life.state
+        record = life.state.ring.record
+        self._life = life
+        self._lost = lost_members(record)
         self._working = state.peers.up - state.peers.full - self._lost
         self._wrong_clocks = life.reach.vitals.wrong_clocks()
         # By member, and whether it gives the partitions or takes them: those that its moves need,
@@ -151,8 +160,10 @@ class _Obstacles:
             self._note_rooms(moves)
 
     def _note_members(self, owners: Owners, following: Owners, is_waiting: bool) -> None:
-        record, working = self._life.state.ring.record, self._working
-        new, old = set(following).difference(owners), set[NodeId]()
+        record = self._life.state.ring.record
+        working = self._working
+        new = set(following).difference(owners)
+        old = set[NodeId]()
         # The owners count only if those that work may lack an acknowledged write, or are no quorum.
         if not have_all_writes(record, owners, working):
             old.update(owners)
@@ -166,7 +177,8 @@ class _Obstacles:
             self._involved[member, gives].update(owners, new)
 
     def _note_rooms(self, moves: Moves) -> None:
-        record, rooms = self._life.state.ring.record, self._life.changes.rooms
+        record = self._life.state.ring.record
+        rooms = self._life.changes.rooms
         ledger = RoomLedger(record, rooms.known)
         for partition, following in moves.items():
             owners = record.owners[partition]
@@ -195,7 +207,8 @@ class _Obstacles:
 
     def of(self, node_id: NodeId, *, leaves: bool) -> str:
         """``blocked_by``."""
-        state, role = self._life.state, (node_id, leaves)
+        state = self._life.state
+        role = (node_id, leaves)
         if undecided := why_undecidable(state):
             return undecided
         if hints := self._life.changes.hint_reports.hints_left(node_id):
@@ -223,7 +236,8 @@ class _Obstacles:
 def filling(life: Lifecycle) -> dict[str, Any] | None:
     """Progress of this member's copies: what was copied, how fast, and from which members. None
     when it has none to make."""
-    state, copies = life.state, life.transfers
+    state = life.state
+    copies = life.transfers
     new = [p for p in copies.moving if state.node_id not in state.ring.owners[p]]
     if not new:
         return None

@@ -109,7 +109,8 @@ class VotedRecovery:
 
     def begin(self, origin: Origin, lost: frozenset[NodeId], *, accept_loss: bool) -> list[Effect]:
         """Give these members up, unless the record shows that already."""
-        state, now = self.state, self.state.clock.monotonic()
+        state = self.state
+        now = self.state.clock.monotonic()
         names = sorted(node_id.hex() for node_id in lost)
         request = m.ManageRequest(state.new_id(), 0, 0, m.Management.RECOVER, names, 0, accept_loss)
         is_forwarded = state.ring.is_member(origin.peer)
@@ -126,7 +127,9 @@ class VotedRecovery:
         return [effect for origin in [*self._calls] for effect in self._pursue(origin, now)]
 
     def _pursue(self, origin: Origin, now: float) -> list[Effect]:
-        state, call, leader = self.state, self._calls[origin], self.state.leader()
+        state = self.state
+        call = self._calls[origin]
+        leader = self.state.leader()
         if state.ring.topology is not None and _is_done(state.ring.topology, call.lost):
             # Until its comparisons end, this member is *in doubt*: it may lack acknowledged writes.
             doubt = doubt_status(state)
@@ -156,7 +159,8 @@ class VotedRecovery:
 
     def _checked(self, record: RingRecord, call: _WaitingCall) -> RingRecord:
         """The next record. Raises ``ValueError`` if the call has to be refused."""
-        state, lost = self.state, call.lost | lost_members(record)
+        state = self.state
+        lost = call.lost | lost_members(record)
         up = state.member_ids_up() - state.peers.displaced
         if back := call.lost & up:
             raise ValueError(_is_up(state.ring.address_of(min(back))))
@@ -169,7 +173,9 @@ class VotedRecovery:
         return after
 
     def _on_answer(self, asked: Rpc[Origin], message: Any) -> list[Effect]:
-        state, ring, origin = self.state, self.state.ring, asked.subject
+        state = self.state
+        ring = self.state.ring
+        origin = asked.subject
         if ring.topology is not None and _is_done(ring.topology, self._calls[origin].lost):
             return self._pursue(origin, state.clock.monotonic())
         is_refusal = type(message) is m.JoinAnswer or (
@@ -271,10 +277,12 @@ class Recovery:
 
     def begin(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
         """The application gives these members up, by address or by the start of their ids."""
-        state, topology = self.state, self.state.ring.record
+        state = self.state
+        topology = self.state.ring.record
         if self._voted.has(origin):
             return []  # a member repeats its request until it has the record
-        found, up = lost_members(topology), state.member_ids_up() - state.peers.displaced
+        found = lost_members(topology)
+        up = state.member_ids_up() - state.peers.displaced
         taken_over = {member.address for member in topology.members if member.node_id in found}
         # An earlier leader may have proposed a forwarded call, so only ``Changes`` refuses it.
         is_forwarded = state.ring.is_member(origin.peer)
@@ -304,7 +312,8 @@ class Recovery:
 
     def _tend(self, now: float) -> list[Effect]:
         """End an attempt that is overdue, or begin one if most voters are known to have exited."""
-        attempt, state = self._attempt, self.state
+        attempt = self._attempt
+        state = self.state
         if attempt is not None:
             if now < attempt.until:
                 return []
@@ -312,7 +321,8 @@ class Recovery:
             return self._end(attempt, _no_answer(state, silent, attempt.lost))
         topology = state.ring.topology
         if topology is None or GroupService(topology, state.peers.up).can_decide():
-            self._majority_at, self._warned = now, False
+            self._majority_at = now
+            self._warned = False
             return []
         waited = now - self._majority_at >= limits.REMOVE_SECONDS
         effects = self._warn(topology) if waited and not self._warned else []
@@ -343,7 +353,8 @@ class Recovery:
 
     def on_request(self, peer: bytes, message: m.RecoverRequest) -> list[Effect]:
         """Tell what this node knows, and what it has accepted."""
-        topology, votes = self.state.ring.topology, self._ballots.acceptor.state
+        topology = self.state.ring.topology
+        votes = self._ballots.acceptor.state
         if topology is None or not self.state.ring.is_member(peer):
             return []
         return [Send(peer, m.RecoverState(message.id, encode(topology), votes.value))]
@@ -370,7 +381,8 @@ class Recovery:
         self, origins: list[Origin], lost: frozenset[NodeId], *, accept_loss: bool
     ) -> list[Effect]:
         """Begin a forced recovery, or let the calls join an equal one that is under way."""
-        state, topology = self.state, self.state.ring.record
+        state = self.state
+        topology = self.state.ring.record
         running = self._attempt
         if running is not None and (running.lost, running.accept_loss) == (lost, accept_loss):
             running.origins.extend(origins)

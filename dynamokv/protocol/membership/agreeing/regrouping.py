@@ -58,7 +58,9 @@ class Regrouping(Mechanism):
     """One member's part in regrouping."""
 
     def __init__(self, state: NodeState, changes: Changes, reach: Reachability) -> None:
-        self._state, self._changes, self._vitals = state, changes, reach.vitals
+        self._state = state
+        self._changes = changes
+        self._vitals = reach.vitals
         self._members: tuple[RingMember, ...] = ()
         self._stable_at = inf  # when the ring will have been stable for long enough
         self._is_wanted = False  # an operator has asked for it
@@ -94,7 +96,8 @@ class Regrouping(Mechanism):
 
     def request(self) -> list[Effect]:
         """Ask the leader to regroup now. The request may be lost, so the caller repeats it."""
-        state, want = self._state, WantRegrouping()
+        state = self._state
+        want = WantRegrouping()
         leader = state.leader() or state.node_id
         if leader == state.node_id:
             return self._on_want(leader, want)
@@ -114,7 +117,8 @@ class Regrouping(Mechanism):
         """Tell of the round that this member has just proposed."""
         if now < self.due:
             return []
-        self.due, sets = inf, self._state.ring.record.owner_sets
+        self.due = inf
+        sets = self._state.ring.record.owner_sets
         text = f"regrouping: the ring has {sets} sets of owners, and moves partitions to have fewer"
         return [Report("ring", "INFO", text), *self._name_round()]
 
@@ -123,7 +127,8 @@ class Regrouping(Mechanism):
             self._restart_wait()
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        record, self._planned = self._state.ring.topology, None
+        record = self._state.ring.topology
+        self._planned = None
         if record is not None and any(record.moves):
             self._moved_at = self._state.clock.monotonic()
         if record is not None and record.members != self._members:
@@ -131,13 +136,15 @@ class Regrouping(Mechanism):
             self._restart_wait()
 
     def _restart_wait(self) -> None:
-        self._stable_at, self._is_wanted = self._state.clock.monotonic() + STABLE_SECONDS, False
+        self._stable_at = self._state.clock.monotonic() + STABLE_SECONDS
+        self._is_wanted = False
         self._whole = None
 
     def _are_all_in_order(self) -> bool:
         """Whether all members are up, stay, have room, and are not *in doubt* of having lost
         writes."""
-        state, health = self._state, self._state.health
+        state = self._state
+        health = self._state.health
         if health.doubt.partitions or health.memory_full:
             return False
         presence = self._changes.attendance.presence()
@@ -194,7 +201,8 @@ class Regrouping(Mechanism):
 
     def _next_record(self, record: RingRecord) -> RingRecord | None:
         """The record that begins a step, or first the one that enables regrouping; if due."""
-        now, is_enabled = self._state.clock.monotonic(), regroups_by_itself(record)
+        now = self._state.clock.monotonic()
+        is_enabled = regroups_by_itself(record)
         is_due = self._is_wanted or (is_enabled and now >= self._stable_at)
         if not is_due or any(record.moves) or not self._are_all_in_order():
             return None

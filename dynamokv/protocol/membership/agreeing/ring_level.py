@@ -77,7 +77,10 @@ class RingLevel(Mechanism):
         drop: Callable[[e.PeerDown], list[Effect]],
         greet: Callable[[e.PeerUp], list[Effect]],
     ) -> None:
-        self._state, self._wake, self._drop, self._greet = state, changes.wake, drop, greet
+        self._state = state
+        self._wake = changes.wake
+        self._drop = drop
+        self._greet = greet
         self.releases = KnownReleases(state)
         self._wanted = 0  # the level that this member was last asked for, as the leader
         self._way_back = state.settings.rollback_to  # empty once it has warned
@@ -87,7 +90,8 @@ class RingLevel(Mechanism):
 
     def upkeep(self, now: float) -> list[Effect]:
         """Follow the level of the record, and ask for a higher one if this member needs it."""
-        state, effects = self._state, self.releases.store() + self._warn_if_no_way_back()
+        state = self._state
+        effects = self.releases.store() + self._warn_if_no_way_back()
         features = state.features
         # Let refused members in again if the record's level has fallen.
         for peer in sorted(features.refused):
@@ -104,7 +108,8 @@ class RingLevel(Mechanism):
 
     def _warn_if_no_way_back(self) -> list[Effect]:
         """Say once that ``rollback_to`` comes too late."""
-        state, release = self._state, self._way_back
+        state = self._state
+        release = self._way_back
         # ``named_level`` is that of the release, unless the ring already needs a higher one.
         if not release or state.ring.topology is None or state.named_level == RELEASES[release]:
             return []
@@ -117,7 +122,8 @@ class RingLevel(Mechanism):
 
     def on_request(self, origin: Origin, request: RaiseLevel) -> list[Effect]:
         """Pass an application's wish on to the leader, or say why it cannot be granted."""
-        ring, effects = self._state.ring, list[Effect]()
+        ring = self._state.ring
+        effects = list[Effect]()
         if ring.record.level < request.level:
             if obstacle := self._obstacle(request.level):
                 return [e.answer(origin, Failed.because(origin.id, *obstacle))]
@@ -129,7 +135,9 @@ class RingLevel(Mechanism):
 
     def _obstacle(self, level: int) -> tuple[FailedCode, str] | None:
         """The error code and text if the ring cannot rise to this level now; None if it may."""
-        state, ring, named = self._state, self._state.ring, self._named_levels(level)
+        state = self._state
+        ring = self._state.ring
+        named = self._named_levels(level)
         for member in ring.member_ids:
             if named.get(member, level) < level:
                 return FailedCode.UNSUPPORTED, f"{ring.address_of(member)} {NOT_UPGRADED}"
@@ -153,7 +161,8 @@ class RingLevel(Mechanism):
 
     def refuse_if_too_old(self, peer: NodeId) -> list[Effect]:
         """A member has named its level. Nothing follows if that is enough."""
-        state, ring = self._state, self._state.ring
+        state = self._state
+        ring = self._state.ring
         text = why_too_old(ring.topology, state.features.levels[peer])
         if not text:
             return []
@@ -171,7 +180,8 @@ class RingLevel(Mechanism):
 
     def _next_record(self, record: RingRecord) -> RingRecord | None:
         """A wish counts once. The member that has it repeats it."""
-        wanted, self._wanted = self._wanted, 0
+        wanted = self._wanted
+        self._wanted = 0
         if wanted <= record.level or not self._all_have(wanted):
             return None
         is_held = record.regrouping_held or record.level < Feature.REGROUPING < wanted
@@ -184,7 +194,8 @@ class RingLevel(Mechanism):
     def _named_levels(self, wanted: int) -> dict[bytes, int]:
         """By member, the level that counts for it. Above ``RAISED_LEVEL``, which only an
         application asks for, that includes the last levels of members that are down."""
-        state, features = self._state, self._state.features
+        state = self._state
+        features = self._state.features
         known = features.levels if wanted <= RAISED_LEVEL else features.last_levels
         if wanted > RAISED_LEVEL and self.releases.may_count:
             known = self.releases.of_absent() | known

@@ -57,7 +57,8 @@ class Rooms(Mechanism):
     def __init__(self, state: NodeState, on_change: Callable[[], None]) -> None:
         self.known: Mapping[NodeId, MemberRoom] = {}
         self.handlers = {StoreRoom: self._on_report}
-        self._state, self._on_change = state, on_change
+        self._state = state
+        self._on_change = on_change
         self._told_at: dict[NodeId, float] = {}
 
     def why_not(self, after: RingRecord) -> str:
@@ -81,11 +82,13 @@ class Rooms(Mechanism):
 
     def tell(self, room: MemberRoom, now: float) -> list[Effect]:
         """Take this member's present room, and tell those who do not know it."""
-        state, me = self._state, self._state.node_id
+        state = self._state
+        me = self._state.node_id
         if me not in self.known or _differs(self.known[me], room):
             self._told_at.clear()
             self._note(me, room)
-        room, leader = self.known[me], state.leader()
+        room = self.known[me]
+        leader = state.leader()
         seconds = REPEAT_SECONDS if room.used >= room.limit * REPEAT_SHARE else inf
         turns = sorted(
             (peer != leader, self._told_at.get(peer, -inf), peer)
@@ -97,7 +100,9 @@ class Rooms(Mechanism):
         if not (peers := [peer for *_, peer in turns[:FANOUT]]):
             return []
         self._told_at.update(dict.fromkeys(peers, now))
-        held, stopped, large = sorted(room.held), sorted(room.stopped), room.large
+        held = sorted(room.held)
+        stopped = sorted(room.stopped)
+        large = room.large
         message = StoreRoom(room.used, room.limit, held, stopped, [*large], [*large.values()])
         return [Send(peer, message) for peer in peers]
 
@@ -113,7 +118,8 @@ class Rooms(Mechanism):
     def _on_report(self, peer: bytes, it: StoreRoom) -> list[Effect]:
         # The sender may be a newcomer of which this member has yet to learn.
         large = dict(zip(it.large, it.large_bytes, strict=False))
-        held, stopped = frozenset(it.held), frozenset(it.stopped)
+        held = frozenset(it.held)
+        stopped = frozenset(it.stopped)
         self._note(NodeId(peer), MemberRoom(it.used_bytes, it.limit_bytes, held, stopped, large))
         return []
 

@@ -47,7 +47,8 @@ class TopologyGossip:
         for_strangers: Callable[[RingRecord], RingRecord],
     ) -> None:
         self.state = state
-        self._greet, self._for_strangers = greet, for_strangers
+        self._greet = greet
+        self._for_strangers = for_strangers
         self._next_at = 0.0
 
     def tick(self, now: float) -> list[Effect]:
@@ -57,7 +58,8 @@ class TopologyGossip:
         peers = sorted(state.peers.linked - {state.node_id})
         if state.ring.topology is None or not peers or now < self._next_at:
             return []
-        first, self._next_at = not self._next_at, now + limits.GOSSIP_SECONDS
+        first = not self._next_at
+        self._next_at = now + limits.GOSSIP_SECONDS
         if first:
             # Its peers were greeted when their links came up.
             return []
@@ -90,7 +92,8 @@ class TopologyGossip:
 
     def on_known_epoch(self, peer: bytes, message: KnownEpoch) -> list[Effect]:
         """A member names the epoch that it knows."""
-        state, member = self.state, NodeId(peer)
+        state = self.state
+        member = NodeId(peer)
         # A member that greets for the first time may have had no topology when this node greeted
         # it, and then it ignored the greeting.
         is_first = member not in state.peers.greeted_by

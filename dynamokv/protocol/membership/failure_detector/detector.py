@@ -258,7 +258,8 @@ class FailureDetector:
                 self._relays.next_deadline(),
                 member_table.next_deadline(),
             )
-        out, self._out = self._out, []
+        out = self._out
+        self._out = []
         return out
 
     def _period(self, now: float, lag: float) -> None:
@@ -331,7 +332,8 @@ class FailureDetector:
             self._forget(id)
 
     def _ask_others(self, id: int, now: float) -> None:
-        asked, peers = self._asked[id], self.member_table.peers
+        asked = self._asked[id]
+        peers = self.member_table.peers
         able = [
             other
             for other, peer in peers.items()
@@ -359,7 +361,8 @@ class FailureDetector:
 
     def _on_ack(self, peer: NodeId, id: int, now: float) -> None:
         """The answer is to a probe that this node relays, from a helper, or from the target."""
-        relay, asked = self._relays.get(id), self._asked.get(id)
+        relay = self._relays.get(id)
+        asked = self._asked.get(id)
         if relay is not None and relay.target == peer:
             self._relays.pop(id)
             self._send(relay.asker, ProbeAck, relay.id)

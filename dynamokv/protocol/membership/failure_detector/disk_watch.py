@@ -73,7 +73,9 @@ class DiskWatch(Mechanism):
     upkeep_needs_ready = True
 
     def __init__(self, reach: Reachability, on_withdrawn: Callable[[NodeId], list[Effect]]) -> None:
-        self._state, self._reach, self._on_withdrawn = reach.state, reach, on_withdrawn
+        self._state = reach.state
+        self._reach = reach
+        self._on_withdrawn = on_withdrawn
         self._withdrawn: set[NodeId] = set()
         self._waited: dict[Hashable, float] = {}  # seconds, by unfinished job
         self._looked_at = self._slow_at = -inf
@@ -92,8 +94,10 @@ class DiskWatch(Mechanism):
 
     def upkeep(self, now: float) -> list[Effect]:
         """Look at the disk, and tell this member and its peers what has changed."""
-        state, waited = self._state, self._longest_wait(now)
-        is_slow, was_stalled = waited >= SLOW_SECONDS, self._stalled_at < inf
+        state = self._state
+        waited = self._longest_wait(now)
+        is_slow = waited >= SLOW_SECONDS
+        was_stalled = self._stalled_at < inf
         if is_slow:
             self._slow_at = now
         if waited >= STALL_SECONDS:
@@ -106,7 +110,8 @@ class DiskWatch(Mechanism):
         self.due = now + LOOK_SECONDS if waited or is_stalled else inf
         if not (is_stalled or was_stalled):
             return []
-        had_withdrawn, lasts = state.health.stalled, now - self._stalled_at >= WITHDRAW_SECONDS
+        had_withdrawn = state.health.stalled
+        lasts = now - self._stalled_at >= WITHDRAW_SECONDS
         withdraws = lasts and (is_slow or had_withdrawn) and self._can_be_spared()
         is_backlogged = is_stalled and state.reader.backlog_bytes() > BACKLOG_BYTES_MAX
         state.health.on_stall(withdraws=withdraws, is_backlogged=is_backlogged)
@@ -125,14 +130,18 @@ class DiskWatch(Mechanism):
     def _longest_wait(self, now: float) -> float:
         """For how many seconds the oldest unfinished job has been seen."""
         limit = LOOK_SECONDS if self.due < inf else limits.UPKEEP_SECONDS
-        passed, before = min(now - self._looked_at, limit), self._waited
-        jobs, self._looked_at = self._state.reader.disk_waits(), now
+        passed = min(now - self._looked_at, limit)
+        before = self._waited
+        jobs = self._state.reader.disk_waits()
+        self._looked_at = now
         self._waited = {job: before[job] + passed if job in before else 0.0 for job in jobs}
         return max(self._waited.values(), default=0.0)
 
     def _can_be_spared(self) -> bool:
         """Whether each majority that this member counts for is reached without it."""
-        ring, peers, me = self._state.ring, self._state.peers, self._state.node_id
+        ring = self._state.ring
+        peers = self._state.peers
+        me = self._state.node_id
         silent = {it for it in peers.slow if self._reach.is_silent(it)}
         # Sound members answer probes, have a working disk, and have lost no writes.
         sound = peers.up - silent - peers.full - peers.stalled - peers.in_doubt

@@ -275,7 +275,8 @@ class MemberTable:
         self.full: set[NodeId] = set()
         self.stalled: set[NodeId] = set()
         self.withdrawn: set[NodeId] = set()
-        self.refuses_writes, self._stall = False, b""
+        self.refuses_writes = False
+        self._stall = b""
         self.touched: dict[NodeId, None] = {}
         self._to_check: list[NodeId] = []
         self._lateness = Lateness()
@@ -315,7 +316,8 @@ class MemberTable:
         """Declare suspects down whose timeout has passed without a refutation or another sign of
         life."""
         for id in [id for id, suspicion in self.suspects.items() if suspicion.deadline <= now]:
-            peer, suspicion = self.peers[id], self.suspects[id]
+            peer = self.peers[id]
+            suspicion = self.suspects[id]
             if peer.linked or max(peer.heard_at, peer.vouched_at) > suspicion.start:
                 suspicion.start = now
             else:
@@ -353,7 +355,8 @@ class MemberTable:
 
     def take_to_check(self) -> list[NodeId]:
         """Members that were suspected since the last call."""
-        found, self._to_check = self._to_check, []
+        found = self._to_check
+        self._to_check = []
         return found
 
     def next_deadline(self) -> float:

@@ -78,10 +78,13 @@ class Reachability(Mechanism):
         self._slow_since: dict[NodeId, float] = {}
         self._full_until = -inf
         self._recheck_at = inf  # when a late peer may have fallen silent
-        peers, table = state.peers, self.detector.member_table
+        peers = state.peers
+        table = self.detector.member_table
         # The detector's table keeps these sets current: the members whose disks refuse writes,
         # those whose disks hang, and those that are not to be asked because of that.
-        peers.full, peers.stalled, peers.withdrawn = table.full, table.stalled, table.withdrawn
+        peers.full = table.full
+        peers.stalled = table.stalled
+        peers.withdrawn = table.withdrawn
         table.address_of = state.ring.address_of
         self.handlers = dict.fromkeys(PROBES, self.on_message)
 
@@ -113,7 +116,8 @@ class Reachability(Mechanism):
         as slow until the first probe is answered. A member that may have lost writes (in doubt)
         does not count, nor does one at whose address another process has answered (displaced).
         """
-        state, now = self.state, self.state.clock.monotonic()
+        state = self.state
+        now = self.state.clock.monotonic()
         late = {
             peer
             for peer in state.peers.slow
@@ -123,7 +127,8 @@ class Reachability(Mechanism):
 
     def is_silent(self, peer: NodeId) -> bool:
         """Whether a member has left a probe unanswered for a second."""
-        known, now = self.detector.member_table.peers.get(peer), self.state.clock.monotonic()
+        known = self.detector.member_table.peers.get(peer)
+        now = self.state.clock.monotonic()
         since = None if known is None else known.silent_since
         return since is not None and now - since >= limits.SLOW_MISSES_SECONDS
 
@@ -134,7 +139,8 @@ class Reachability(Mechanism):
 
     def adopt(self, member_ids: Iterable[NodeId]) -> None:
         """A new topology has these members."""
-        state, now = self.state, self.state.clock.monotonic()
+        state = self.state
+        now = self.state.clock.monotonic()
         self.detector.members(member_ids, now)
         self.missing_since = {
             peer: self.missing_since.get(peer, now)
@@ -144,7 +150,8 @@ class Reachability(Mechanism):
 
     def begin(self) -> list[Effect]:
         """Start to probe. From now on, verdicts decide where requests are sent."""
-        state, now = self.state, self.state.clock.monotonic()
+        state = self.state
+        now = self.state.clock.monotonic()
         self.is_probing = True
         out: Outgoing = []
         for peer in self.detector.member_table.peers:
@@ -222,7 +229,8 @@ class Reachability(Mechanism):
         ``hedge_after``: a read is late after it. ``answer_within`` is the timeout of a probe.
         """
         # Coordinators put the peers whose answers are late into ``peers.late``.
-        late_peers, self.state.peers.late = self.state.peers.late, {}
+        late_peers = self.state.peers.late
+        self.state.peers.late = {}
         self._recheck_at = inf
         if now >= self._full_until and self.detector.member_table.refuses_writes:
             self.detector.member_table.record_disk(full=False)
@@ -254,7 +262,8 @@ class Reachability(Mechanism):
         still be ``answer_within`` apart, so a member that freezes would get the next after half of
         that time on average. Waiting no longer than this thus delays no verdict more.
         """
-        load, longest = self.state.load, self.detector.settings.answer_within / 2
+        load = self.state.load
+        longest = self.detector.settings.answer_within / 2
         return load.answer_times.heard_at.get(peer, -inf) + min(load.hedging.percentile, longest)
 
     def _route(self, out: Outgoing, lost: NodeId | None = None) -> list[Effect]:
@@ -282,7 +291,8 @@ class Reachability(Mechanism):
 
     def _update_routing(self, peer: NodeId) -> list[Effect]:
         """Update the sets of reachable members for one peer."""
-        peers, now = self.state.peers, self.state.clock.monotonic()
+        peers = self.state.peers
+        now = self.state.clock.monotonic()
         verdict = self.member_status(peer).verdict
         if verdict is MemberVerdict.UP or peer not in self.detector.member_table.peers:
             self.missing_since.pop(peer, None)

@@ -55,7 +55,8 @@ class VitalSigns(Mechanism):
         self._told_at: dict[bytes, float] = {}
         # When a change was last noticed: the wall clock less the monotonic one, and whether the
         # store was full.
-        self._offset_ms, self._was_full = 0.0, False
+        self._offset_ms = 0.0
+        self._was_full = False
 
     @property
     def own_lead_ms(self) -> int:
@@ -83,14 +84,17 @@ class VitalSigns(Mechanism):
 
     def upkeep(self, now: float) -> list[Effect]:
         """Tell the members whose turn it is."""
-        state, told_at = self._state, self._told_at
+        state = self._state
+        told_at = self._told_at
         for known in (self.ahead_ms, self.full, self._own_lead_ms, told_at):
             for gone in known.keys() - state.peers.up:
                 del known[gone]
         # Despite its name, ``memory_full`` is set for any store that is at its size limit.
-        wall_ms, is_full = state.clock.wall_ms(), state.health.memory_full is not None
+        wall_ms = state.clock.wall_ms()
+        is_full = state.health.memory_full is not None
         if abs(wall_ms - now * 1000 - self._offset_ms) > JUMP_MS or is_full != self._was_full:
-            self._offset_ms, self._was_full = wall_ms - now * 1000, is_full
+            self._offset_ms = wall_ms - now * 1000
+            self._was_full = is_full
             told_at.clear()
         # Longest untold first. A peer that has complained of this clock is asked again at once.
         turns = sorted(
@@ -110,7 +114,8 @@ class VitalSigns(Mechanism):
         # A write is refused if it would push the hybrid logical clock too far past the wall clock.
         # A time that the hybrid clock has reached already does not push it, and so is accepted.
         is_refused = lead_ms > hybrid.drift_max_ms and message.time_ms > wall_ms_of(hybrid.last)
-        self.ahead_ms[peer], self.full[peer] = lead_ms if is_refused else 0, message.full
+        self.ahead_ms[peer] = lead_ms if is_refused else 0
+        self.full[peer] = message.full
         return [Send(peer, ClockLead(self.ahead_ms[peer]))]
 
     def _on_lead(self, peer: bytes, message: ClockLead) -> list[Effect]:

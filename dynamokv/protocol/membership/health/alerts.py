@@ -30,7 +30,8 @@ from dynamokv.types import Consistency, NodeId
 
 def why_undecidable(state: ProcessState) -> str:
     """Why the voters cannot choose a record, and what helps; empty if they can."""
-    peers, voters = state.peers, state.ring.record.voters
+    peers = state.peers
+    voters = state.ring.record.voters
     down = [state.ring.address_of(voter) for voter in voters if voter not in peers.up]
     full = [state.ring.address_of(voter) for voter in voters if voter in peers.full & peers.up]
     return undecidable(state.contact, down, len(voters), full)
@@ -39,7 +40,8 @@ def why_undecidable(state: ProcessState) -> str:
 def why_no_majority(state: NodeState) -> str:
     """Which majority is missing with members that are down, and what helps; empty if none is."""
     peers = state.peers
-    record, up = state.ring.topology, state.member_ids_up() - peers.displaced
+    record = state.ring.topology
+    up = state.member_ids_up() - peers.displaced
     if record is None or len(up) >= len(record.members):
         return ""
     counted = up - peers.in_doubt - ({state.node_id} if state.health.doubt.partitions else set())
@@ -95,7 +97,8 @@ def lacks_copies(state: NodeState) -> bool:
     """Whether partitions have fewer owners than this site is meant to have. That is one for each
     seed or member, up to ``safe_n``: further copies are extra. Hosts that come and go behind one
     name are meant to be that many."""
-    record, settings = state.ring.topology, state.settings
+    record = state.ring.topology
+    settings = state.settings
     if record is None or record.replicas >= record.safe_n:
         return False
     # Hosts leave when they exit, and find each other by one name.
@@ -107,7 +110,8 @@ def lacks_copies(state: NodeState) -> bool:
 
 def why_unavailable(state: NodeState) -> str:
     """Why some keys have too few owners, and what helps."""
-    ring, peers = state.ring, state.peers
+    ring = state.ring
+    peers = state.peers
     silent = set(ring.member_ids) - (peers.up - peers.slow - peers.displaced)
     faults = (
         (silent, "{} cannot be reached"),
@@ -160,7 +164,8 @@ def losses(before: RingRecord, after: RingRecord) -> list[str]:
     lost = {m.node_id: m.address for m in before.members if m.node_id not in accounted_for}
     if not lost:
         return []
-    names, texts = ", ".join(sorted(lost.values())), []
+    names = ", ".join(sorted(lost.values()))
+    texts = []
     if forced:
         texts.append(
             f"the ring was recovered without a majority of its voters, and has removed {names}: "

@@ -26,7 +26,8 @@ def member_changes(before: RingRecord | None, after: RingRecord) -> list[Effect]
     """A line for each member that has gone or come between two topologies."""
     if before is None:
         return []
-    old, new = addresses_of(before), addresses_of(after)
+    old = addresses_of(before)
+    new = addresses_of(after)
     changes = (old, new, "is no longer in the ring"), (new, old, "is new in the ring")
     return [
         Report("ring", "INFO", f"member {full_name(address, member)} {what}")
@@ -39,7 +40,8 @@ def member_changes(before: RingRecord | None, after: RingRecord) -> list[Effect]
 def n_changes(state: ProcessState, after: RingRecord) -> list[Effect]:
     """A line if this topology brings another ``n``. The first of a run gets a warning if it
     overrules the setting, because the operator may believe that the setting applies."""
-    before, setting = state.ring.topology, state.settings.n
+    before = state.ring.topology
+    setting = state.settings.n
     if before is not None:
         text = f"the ring's n has changed from {before.n} to {after.n}, whatever the setting n says"
         return [Report("ring", "INFO", text)] if before.n != after.n else []

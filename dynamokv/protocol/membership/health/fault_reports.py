@@ -50,9 +50,11 @@ class FaultReports(Mechanism):
     def __init__(self, life: Lifecycle) -> None:
         self.handlers = {OwnFault: self._on_report}
         self.runtime_fault: Callable[[], str] = str
-        self._life, self._state = life, life.state
+        self._life = life
+        self._state = life.state
         self._heard: dict[NodeId, tuple[OwnFault, float]] = {}  # each with its expiry
-        self._told, self._told_at = _NO_FAULT, -inf
+        self._told = _NO_FAULT
+        self._told_at = -inf
 
     def fault_of(self, member: NodeId) -> str:
         """What is wrong with a member, as words that follow its address; empty if nothing is."""
@@ -70,7 +72,8 @@ class FaultReports(Mechanism):
         report = OwnFault(self._own_fault(), bool(state.health.doubt.partitions))
         if report == self._told and (not report.text or now - self._told_at < REPEAT_SECONDS):
             return []
-        self._told, self._told_at = report, now
+        self._told = report
+        self._told_at = now
         peers = sorted(state.member_ids_up() - {state.node_id})
         return [Send(it, report) for it in peers if state.features.supports(it, Feature.OWN_FAULTS)]
 
@@ -79,7 +82,8 @@ class FaultReports(Mechanism):
         self._forget(peer)
 
     def _on_report(self, peer: bytes, report: OwnFault) -> list[Effect]:
-        state, member = self._state, NodeId(peer)
+        state = self._state
+        member = NodeId(peer)
         self._forget(member)
         if report.text and state.ring.is_member(member):
             self._heard[member] = report, state.clock.monotonic() + EXPIRY_SECONDS
@@ -112,7 +116,8 @@ class FaultReports(Mechanism):
         return f"has a clock that is {min(refused) / 1000:.0f} s behind"
 
     def _broken_link(self) -> str:
-        state, reach = self._state, self._life.reach
+        state = self._state
+        reach = self._life.reach
         before = state.clock.monotonic() - UNREACHED_SECONDS
         for peer, since in reach.missing_since.items():
             is_alive = reach.gossiped_state(peer) in (ProbedState.ALIVE, ProbedState.SLOW)

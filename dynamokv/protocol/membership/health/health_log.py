@@ -41,7 +41,8 @@ class HealthLog(Mechanism):
         self._since = {name: self._since.get(name, now) for name in faults}
         lasting = {it for it, at in self._since.items() if now - at >= WARN_SECONDS}
         lasting |= faults.keys() & {HINTS_FULL}
-        before, self._logged = self._logged, lasting
+        before = self._logged
+        self._logged = lasting
         return [
             *self._life.losses.warnings(now),
             *(Report("ring", "INFO", f"resolved: {it}") for it in sorted(before - lasting)),
@@ -49,7 +50,8 @@ class HealthLog(Mechanism):
         ]
 
     def _why_unreadable(self) -> str:
-        state, reach = self._life.state, self._life.reach
+        state = self._life.state
+        reach = self._life.reach
         # A region that owns nothing yet has a warning of its own.
         has_data = state.ring.region in state.ring.record.regions
         level = Consistency.SLOPPY_QUORUM if has_data else Consistency.ANY
@@ -57,8 +59,10 @@ class HealthLog(Mechanism):
 
     def _faults(self) -> dict[str, str]:
         """The details of each present fault, by its name."""
-        life, state = self._life, self._life.state
-        record, regions = state.ring.record, region_healths(state)
+        life = self._life
+        state = self._life.state
+        record = state.ring.record
+        regions = region_healths(state)
         # A region of which no member answers is one fault, and not one for each member.
         cut_off = {it for region in regions if region.is_cut_off for it in region.members}
         # ``missing_since`` has the members that the failure detector finds slow or down.

@@ -99,7 +99,9 @@ def judge(
     if reason := _why_unfit(life) or fault:
         ready_at = () if fault else _ready_in_doubt_at(life)
         return MemberHealth(reason, level in ready_at, (), ready_at)
-    state, members, ready_at = life.state, life.reach.answering(), _ready_at(life)
+    state = life.state
+    members = life.reach.answering()
+    ready_at = _ready_at(life)
     reached = levels_served(state, members)
     unreadable = {it: why_unreadable(state, members, it) for it in SLOPPY}
     outage = unreadable.get(level, "") if level in reached else _why_unserved(state, level)
@@ -158,7 +160,9 @@ def _other_fault(life: Lifecycle) -> str:
 
 
 def _why_no_owner(life: Lifecycle) -> str:
-    state, topology, me = life.state, life.state.ring.record, life.state.node_id
+    state = life.state
+    topology = life.state.ring.record
+    me = life.state.node_id
     # ``is_arriving``: it owns nothing, or is new and has yet to get partitions that lack copies. It
     # waits only if some are moving to it (``newcomers``), or will be (``has_share``).
     if not state.is_arriving or not (newcomers(topology)[me] or has_share(topology, me)):
@@ -170,7 +174,8 @@ def _why_no_owner(life: Lifecycle) -> str:
 def _ready_at(life: Lifecycle) -> tuple[int, ...]:
     """The levels at which this member is ready. Members that may only be restarting count."""
     state = life.state
-    now, counted = state.clock.monotonic(), life.reach.answering()
+    now = state.clock.monotonic()
+    counted = life.reach.answering()
     for peer, since in life.reach.missing_since.items():
         if peer in state.peers.seen_up and now - since < state.settings.restart_seconds:
             counted.add(peer)
@@ -179,7 +184,8 @@ def _ready_at(life: Lifecycle) -> tuple[int, ...]:
 
 def _is_starting(life: Lifecycle) -> bool:
     """Whether this member still expects members that it has not seen since its start."""
-    now, seen = life.state.clock.monotonic(), life.state.peers.seen_up
+    now = life.state.clock.monotonic()
+    seen = life.state.peers.seen_up
     return any(
         peer not in seen and now - since < START_SECONDS and not _was_missed(life, peer)
         for peer, since in life.reach.missing_since.items()
@@ -189,7 +195,8 @@ def _is_starting(life: Lifecycle) -> bool:
 def _was_missed(life: Lifecycle, peer: NodeId) -> bool:
     """Whether the ring ran without this peer before this member started. Gossip has the boot times
     of dead members too, and forgets them only if all members stop."""
-    peers, before = life.reach.detector.member_table.peers, life.state.clock.wall_ms()
+    peers = life.reach.detector.member_table.peers
+    before = life.state.clock.wall_ms()
     before -= round(START_SECONDS * 1000)
     # Gossip has the peer as down, and some member has been running for a while.
     return peers[peer].update.state == ProbedState.DOWN and any(

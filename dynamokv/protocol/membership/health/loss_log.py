@@ -40,5 +40,6 @@ class LossLog:
 
     def warnings(self, now: float) -> list[Effect]:
         """Those that have become due."""
-        before, self._due = self._due, {text: at for text, at in self._due.items() if at > now}
+        before = self._due
+        self._due = {text: at for text, at in self._due.items() if at > now}
         return [Report("ring", "WARNING", text) for text in before if text not in self._due]

@@ -48,7 +48,8 @@ def why_not_ready(life: Lifecycle) -> str:
 
 
 def _waits_for(life: Lifecycle) -> str:
-    state, health = life.state, life.state.health
+    state = life.state
+    health = life.state.health
     if life.seeker is not None:
         return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"
     if health.refusal or life.phase is Phase.CHECKING:
@@ -173,7 +174,8 @@ def _which_seed(state: NodeState, seeker: Seeker) -> str:
 
 def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
     """The progress of a member that has its place, and still copies its data."""
-    state, topology = life.state, life.state.ring.record
+    state = life.state
+    topology = life.state.ring.record
     sources = list[str]()
     to_do = "If these numbers stop changing, check cannot_give in each source's status()"
     for member in topology.members:
@@ -181,7 +183,8 @@ def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
         if done is not None:
             there = "reachable"
             if member.node_id not in state.peers.up:
-                there, to_do = "not reached", "Start the members that are not reached"
+                there = "not reached"
+                to_do = "Start the members that are not reached"
             elif member.node_id in state.peers.full:
                 there = "its disk refuses writes"
             sources.append(f"{member.address} ({'fully copied' if done else there})")

@@ -50,7 +50,8 @@ def region_healths(state: NodeState) -> list[RegionHealth]:
     if record is None or not record.regions:
         return []
     living = [member for member in record.members if member.state is not MemberState.LOST]
-    up, found = state.member_ids_up() - state.peers.displaced, []
+    up = state.member_ids_up() - state.peers.displaced
+    found = []
     for name in dict.fromkeys([*record.regions, *record.region_of.values()]):
         members = frozenset([member.node_id for member in living if member.region == name])
         stage = stage_of(record, name) if members else Stage.LEAVING

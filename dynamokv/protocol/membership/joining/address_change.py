@@ -51,7 +51,9 @@ class AddressChange:
     """
 
     def __init__(self, server: JoinServer, meetings: Meetings) -> None:
-        self.state, self._server, self._meetings = server.state, server, meetings
+        self.state = server.state
+        self._server = server
+        self._meetings = meetings
         # Settled: there is no other name of its region to ask for.
         self._is_region_settled = not self.state.settings.region
         # It has warned of serving under the region's old name; its peers have let it serve.
@@ -80,11 +82,13 @@ class AddressChange:
 
     def tick(self) -> list[Effect]:
         """Ask again, as long as the entry is wrong."""
-        state, record = self.state, self.state.ring.topology
+        state = self.state
+        record = self.state.ring.topology
         mine = record.member(state.node_id) if record else None
         if record is None or mine is None:
             return []
-        entry, named = self.correction, state.settings.region
+        entry = self.correction
+        named = state.settings.region
         self._is_region_settled |= named == mine.region
         effects: list[Effect] = []
         if not self._is_region_settled:

@@ -73,7 +73,9 @@ class AddressChecks:
 
     def on_link_up(self, link: bytes) -> list[Effect]:
         """A process listens at an address: ask for its feature level, or at once for its id."""
-        state, ring, check = self.state, self.state.ring, self._checks.get(link)
+        state = self.state
+        ring = self.state.ring
+        check = self._checks.get(link)
         if check is None:
             return []
         # ``needed_level`` returns the ring's level, 0 for none, and the reason for it.

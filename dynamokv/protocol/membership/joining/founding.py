@@ -49,10 +49,13 @@ def founding_topology(
 ) -> RingRecord:
     """The first record of a new ring, in epoch 1. Its first region is that of the founder, who is
     the first member. ``level`` is the lowest feature level of the others."""
-    settings, rng = state.settings, state.rng
-    count, now_ms = settings.partitions, state.clock.wall_ms()
+    settings = state.settings
+    rng = state.rng
+    count = settings.partitions
+    now_ms = state.clock.wall_ms()
     # ``named_level`` is the feature level that this process announces.
-    founder, level = members[0], min(level, state.named_level)
+    founder = members[0]
+    level = min(level, state.named_level)
     members = tuple([replace(it, region=it.region or founder.region) for it in members])
     # In a durable ring, only members with a data directory own data or vote.
     durable = any(it.durable for it in members if it.region == founder.region)

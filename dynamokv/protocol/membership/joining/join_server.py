@@ -130,7 +130,8 @@ class JoinServer:
 
     def _follow_move(self, known: RingMember, request: m.AnyJoinRequest) -> list[Effect]:
         """Connect to a member whose new address cannot be recorded, and pass that address on."""
-        state, peer = self.state, known.node_id
+        state = self.state
+        peer = known.node_id
         # While the voters can choose a record, the new address spreads with that.
         if not state.ring.is_member(peer) or not why_undecidable(state):
             return []
@@ -162,7 +163,8 @@ class JoinServer:
             return elsewhere
         if request.node_id in self.changes.wanted:
             return no(origin, m.JoinReason.BUSY, self._choosing(topology))
-        ring, features = self.state.ring, self.state.features
+        ring = self.state.ring
+        features = self.state.features
         if known is None and (refusal := region_names.refusal(ring, features, request)):
             return no(origin, *refusal)
         living = [it for it in topology.members if it.state is not MemberState.LOST]
@@ -253,7 +255,8 @@ class JoinServer:
 
     def _choosing(self, topology: RingRecord) -> str:
         """What a granted place waits for."""
-        voters, up = topology.voters, self.state.peers.up
+        voters = topology.voters
+        up = self.state.peers.up
         down = [it.address for it in topology.members if it.node_id in {*voters} - up]
         if 2 * len(down) < len(voters):
             choosing = "the voters are agreeing on the topology that admits this process"
@@ -343,7 +346,8 @@ class JoinServer:
             return no(origin, m.JoinReason.BUSY, with_cure(self.state, ANOTHER_REPLACEMENT))
         if unchecked := self.checks.hold_back(origin, request):
             return unchecked
-        topology, lost = self.state.ring.record, holder.node_id
+        topology = self.state.ring.record
+        lost = holder.node_id
         steps = [voting_without(self.state.peers, topology, [lost])]
         self._successor = request.node_id if holder.durable else b""
         self._replacing[holder] = NodeId(request.node_id)
@@ -352,7 +356,8 @@ class JoinServer:
 
     def report_replaced(self, topology: RingRecord) -> list[Effect]:
         """Count and log the replacements that this new topology has made."""
-        effects, living = list[Effect](), addresses_of(topology)
+        effects = list[Effect]()
+        living = addresses_of(topology)
         for lost in [it for it in self._replacing if it.node_id not in living]:
             self.state.counters["members_replaced"] += 1
             text = (
@@ -392,7 +397,8 @@ class JoinServer:
         self, origin: Origin, request: m.AnyJoinRequest, member: RingMember
     ) -> list[Effect]:
         """Refuse or postpone a request for the place of a member, unless that is gone."""
-        peers, waited = self.state.peers, self._claimed_for(request, member)
+        peers = self.state.peers
+        waited = self._claimed_for(request, member)
         if member.node_id not in peers.linked - peers.displaced:
             return []
         # The link to a host that has just died is still up, but its probes go unanswered.
@@ -405,7 +411,8 @@ class JoinServer:
 
     def _claimed_for(self, request: m.AnyJoinRequest, member: RingMember) -> float:
         """Note a request for a member's place. Returns for how many seconds it has been made."""
-        now, at = self.state.clock.monotonic(), (request.node_id, member.node_id)
+        now = self.state.clock.monotonic()
+        at = (request.node_id, member.node_id)
         self._claims = {key: it for key, it in self._claims.items() if now - it[1] < CLAIM_SECONDS}
         began = self._claims.get(at, (now, now))[0]
         self._claims[at] = began, now

@@ -127,8 +127,12 @@ class Meetings:
         give_way: Callable[[list[str], str], list[Effect]],
     ) -> None:
         self.split = ""
-        self._state, self._profile, self._remembered = profile.state, profile, remembered
-        self._check, self._topology_for, self._give_way = check, topology_for, give_way
+        self._state = profile.state
+        self._profile = profile
+        self._remembered = remembered
+        self._check = check
+        self._topology_for = topology_for
+        self._give_way = give_way
         self.asked: dict[bytes, str] = {}
         # By the links that are up: the last answer, or None before the first.
         self._answers: dict[bytes, wire.Introduction | None] = {}
@@ -141,7 +145,9 @@ class Meetings:
     @property
     def is_waiting(self) -> bool:
         """Whether an answer may be on its way that would keep this member from serving."""
-        state, answers, me = self._state, self._answers, self._profile.sketch()
+        state = self._state
+        answers = self._answers
+        me = self._profile.sketch()
         # A process at the old address may be the original, however long it takes to say so.
         # The default ``me`` only tells a link that is down from one without an answer (``None``).
         if state.health.refusal or answers.get(_link(self._old_address), me) is None:
@@ -157,7 +163,8 @@ class Meetings:
     def why_behind(self) -> str:
         """Why this member waits for a newer record; empty if it does not. That record may name the
         address to which the original has moved."""
-        me, answers = self._profile.sketch(), self._answers.items()
+        me = self._profile.sketch()
+        answers = self._answers.items()
         ahead = [self.asked[link] for link, it in answers if it and meet(me, it) is LEARN]
         ahead += map(self._state.ring.address_of, self._check.ahead())
         if not (ahead := self._remembered.usable(ahead)):
@@ -177,7 +184,8 @@ class Meetings:
     def _expects(self, links: set[bytes]) -> bool:
         """Whether it is still worth waiting for answers on these links."""
         # The usual wait, for addresses at which nobody listens, is a second.
-        state, seconds = self._state, limits.FOUND_GRACE_SECONDS
+        state = self._state
+        seconds = limits.FOUND_GRACE_SECONDS
         if len(state.ring.member_ids) == 1 and self._old_address in seeds.addresses(state).values():
             seconds = seeds.RECYCLE_SECONDS  # the original is listed, so it may be back in a moment
         elif not links.isdisjoint(self._answers):  # a link is up, so some process is there
@@ -195,7 +203,8 @@ class Meetings:
 
     def why_gone(self) -> str:
         """A warning if no seed is a member that is up, so that a new host would find no ring."""
-        state, members = self._state, addresses_of(self._state.ring.topology)
+        state = self._state
+        members = addresses_of(self._state.ring.topology)
         up = {at for peer, at in members.items() if peer in state.peers.up}
         up |= {self.asked[at] for at, it in self._answers.items() if it and it.member in members}
         if not state.seeds or not members or any(map(up.intersection, state.seeds.values())):
@@ -215,7 +224,8 @@ class Meetings:
 
     def tick(self, now: float, *, is_starting: bool) -> list[Effect]:
         """Connect to the addresses that are to be asked now, and repeat the open questions."""
-        state, members = self._state, addresses_of(self._state.ring.topology)
+        state = self._state
+        members = addresses_of(self._state.ring.topology)
         recorded = members[state.node_id]
         old_address = "" if recorded == state.settings.address else recorded
         if old_address and old_address != self._old_address:
@@ -234,7 +244,8 @@ class Meetings:
         wanted |= {old_address, *(members[peer] for peer in state.peers.displaced & members.keys())}
         wanted |= {*self._remembered.unconfirmed, self._address_of_copy()}
         wanted -= {"", state.settings.address}
-        before, self.asked = self.asked, {_link(at): at for at in sorted(wanted)}
+        before = self.asked
+        self.asked = {_link(at): at for at in sorted(wanted)}
         self._answers = {link: it for link, it in self._answers.items() if link in self.asked}
         self._heard = {at: heard for at, heard in self._heard.items() if now < heard[1]}
         return [
@@ -253,7 +264,11 @@ class Meetings:
 
     def close(self) -> list[Effect]:
         """This process is no member any more."""
-        links, self.asked, self._answers, self._heard, self.split = self.asked, {}, {}, {}, ""
+        links = self.asked
+        self.asked = {}
+        self._answers = {}
+        self._heard = {}
+        self.split = ""
         return [*map(e.Disconnect, links)]
 
     def on_link_up(self, link: bytes) -> list[Effect]:
@@ -273,7 +288,8 @@ class Meetings:
     def on_other_ring(self, link: bytes, message: m.WrongCluster) -> list[Effect]:
         """A process of another ring has refused the question. If it is a rival, it is asked again
         in a frame without a ring tag."""
-        state, address = self._state, self.asked[link]
+        state = self._state
+        address = self.asked[link]
         # ``finds_address``: no address is configured, so all hosts may have the same settings.
         # Without a cluster name, the process is ignored as one of another site.
         is_claim = state.settings.finds_address or address in seeds.addresses(state).values()
@@ -283,7 +299,8 @@ class Meetings:
 
     def on_introduction(self, peer: bytes, it: wire.Introduction) -> list[Effect]:
         """Note what a process says of itself, or a fellow of a rival, and act on the verdict."""
-        state, me = self._state, self._profile.sketch()
+        state = self._state
+        me = self._profile.sketch()
         # The address may become confirmed: by its record, because a seed has led to it, or because
         # the process there has called.
         if self.asked.get(peer) in self._remembered.unconfirmed:
@@ -302,7 +319,8 @@ class Meetings:
         if is_fellow(me, it):
             # What a fellow has at stake, this member has too.
             self._profile.share(it)
-        verdict, effects = meet(me, it), list[Effect]()
+        verdict = meet(me, it)
+        effects = list[Effect]()
         invites = state.settings.finds_address and not self.may_be_copy
         if verdict is LEARN:
             effects.append(Send(peer, state.features.topology_request))
@@ -324,7 +342,9 @@ class Meetings:
     def _judge(self, *, repeats: bool) -> list[Effect]:
         """Stop, go on or give way, by the worst verdict. Tell the others at once if that has
         changed. ``health_log`` logs a split that lasts."""
-        state, me, now = self._state, self._profile.sketch(), self._state.clock.monotonic()
+        state = self._state
+        me = self._profile.sketch()
+        now = self._state.clock.monotonic()
         met = {it.address: it for it in self._answers.values() if it}
         met |= {address: it for address, (it, _) in self._heard.items()}
         met = {address: met[address] for address in self._remembered.usable(met)}
@@ -335,7 +355,8 @@ class Meetings:
             me = self._profile.full(it for it in met.values() if is_fellow(me, it))
         verdicts = {meet(me, it): it for it in rivals}
         stronger = verdicts.get(FOLLOW) or verdicts.get(STOP)
-        rival, before = stronger or verdicts.get(TELL), self.split
+        rival = stronger or verdicts.get(TELL)
+        before = self.split
         sighted = _not_led_to(min(self._remembered.sightings)) if self._remembered.sightings else ""
         split = described(me, rival, is_stronger=bool(stronger)) if rival else sighted
         refusal = split if stronger else self._check.why_superseded()
@@ -356,7 +377,8 @@ class Meetings:
     def _stay_out(self, now: float) -> list[Effect]:
         """Serve nothing, because this member's ring runs where its seeds do not lead. They may yet
         do so. The refusal is final only if the original of this directory has answered."""
-        state, sightings = self._state, self._remembered.sightings
+        state = self._state
+        sightings = self._remembered.sightings
         original = next((at for at, it in sightings.items() if it.member == state.node_id), "")
         text = alive(original, state.node_id) if original else _not_led_to(min(sightings))
         self.split = text
@@ -368,7 +390,9 @@ class Meetings:
     def _ask_again(self, stronger: wire.Introduction | None) -> list[Effect]:
         """Repeat the questions whose answers may change. Tell the fellows of a ``stronger``
         rival."""
-        state, me, effects = self._state, self._profile.sketch(), list[Effect]()
+        state = self._state
+        me = self._profile.sketch()
+        effects = list[Effect]()
         # The peers of a superseded member count on its copy, which its record could oust.
         warns = stronger and not self._check.why_superseded()
         told: list[bytes] = [*sorted(state.member_ids_up() - {state.node_id})] if warns else []

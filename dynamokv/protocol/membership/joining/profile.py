@@ -69,7 +69,8 @@ class Profile:
     """
 
     def __init__(self, state: NodeState, stored: RingRecord | None) -> None:
-        self.state, self.has_served = state, False
+        self.state = state
+        self.has_served = False
         self._stake: int = Stake.NOTHING.value if state.seeds else Stake.INDEPENDENCE.value
         address = state.settings.address
         self._is_home = addresses_of(stored).get(state.node_id, address) == address
@@ -82,7 +83,9 @@ class Profile:
 
     def sketch(self) -> Introduction:
         """All but ``reach`` and ``stake``, which take time, and matter only between rivals."""
-        state, ring, me = self.state, self.state.ring.topology, as_newcomer(self.state)
+        state = self.state
+        ring = self.state.ring.topology
+        me = as_newcomer(self.state)
         if ring is None:
             return me
         members = addresses_of(ring)
@@ -105,7 +108,9 @@ class Profile:
 
     def full(self, fellows: Iterable[Introduction] = ()) -> Introduction:
         """All facts. A ring serves if one of these ``fellows``, other members of it, does."""
-        state, health, reach = self.state, self.state.health, Reach.MINORITY
+        state = self.state
+        health = self.state.health
+        reach = Reach.MINORITY
         # A member is ``displaced`` if another process answers at its address.
         reachable = state.peers.up - state.peers.displaced
         group = state.ring.topology and GroupService(state.ring.topology, reachable)
@@ -125,7 +130,8 @@ class Profile:
 
     def _has_traces(self) -> bool:
         """Whether anything was ever written to this store."""
-        reader, trees = self.state.reader, self.state.trees
+        reader = self.state.reader
+        trees = self.state.trees
         if any(map(trees.rows, trees.by_partition)):
             return True  # a scan would sort all keys of the memtable
         try:

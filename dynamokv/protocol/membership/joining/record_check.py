@@ -73,15 +73,19 @@ class RecordCheck:
     """
 
     def __init__(self, reach: Reachability, remembered: RememberedAddresses) -> None:
-        self._state, self._reach, self._remembered = reach.state, reach, remembered
+        self._state = reach.state
+        self._reach = reach
+        self._remembered = remembered
         self._began = self._asked_at = self._state.clock.monotonic()
         # By the links that are up: the epoch that the peer has named. The next to ask comes first.
         self._epochs: dict[NodeId, int] = {}
         # Where a peer's record has this member, and the epoch of that record.
-        self._elsewhere, self._elsewhere_epoch = "", 0
+        self._elsewhere = ""
+        self._elsewhere_epoch = 0
         self._search_ends = -inf
         # Since when only anonymous questions are answered, and whether that has lasted.
-        self._unanswered_since, self._is_passed_over = inf, False
+        self._unanswered_since = inf
+        self._is_passed_over = False
 
     @property
     def expects_answers(self) -> bool:
@@ -105,7 +109,8 @@ class RecordCheck:
     def _unheard(self) -> set[NodeId]:
         """The peers that have yet to name their epoch. Not those at whose address another process
         answers (``displaced``)."""
-        state, unconfirmed = self._state, self._remembered.unconfirmed
+        state = self._state
+        unconfirmed = self._remembered.unconfirmed
         members = addresses_of(state.ring.topology)
         peers = {it for it, at in members.items() if at not in unconfirmed}
         return peers - {state.node_id, *self._epochs, *state.peers.displaced}
@@ -160,7 +165,8 @@ class RecordCheck:
     def on_record(self, record: RingRecord) -> bool:
         """Note a record that an anonymous request has got. Returns whether it has news of a
         copy."""
-        state, mine = self._state, self._state.ring.topology
+        state = self._state
+        mine = self._state.ring.topology
         if mine is None or mine.cluster_id != record.cluster_id:
             return False
         address = addresses_of(record).get(state.node_id)
@@ -168,7 +174,8 @@ class RecordCheck:
             return False
         if self.why_superseded() and record.epoch <= self._elsewhere_epoch:
             return False
-        self._elsewhere, self._elsewhere_epoch = address, record.epoch
+        self._elsewhere = address
+        self._elsewhere_epoch = record.epoch
         now = state.clock.monotonic()
         self._search_ends = now + SEARCH_SECONDS
         if record.epoch < mine.epoch and not state.features.levels:
@@ -186,9 +193,12 @@ class RecordCheck:
 
     def tick(self, now: float, *, is_starting: bool) -> list[Effect]:
         """Repeat the open questions, and ask the peers that are silent or ahead, in turn."""
-        state, ahead, since = self._state, self.ahead(), now - SILENCE_SECONDS
+        state = self._state
+        ahead = self.ahead()
+        since = now - SILENCE_SECONDS
         if state.features.levels:
-            self._unanswered_since, self._is_passed_over = inf, False
+            self._unanswered_since = inf
+            self._is_passed_over = False
         unheard = sorted(self._unheard() & state.peers.linked) if is_starting else []
         # ``Identify`` is the greeting, which ``Identified`` answers. The 0 is its request id.
         effects: list[Effect] = [Send(peer, Identify(0)) for peer in unheard]

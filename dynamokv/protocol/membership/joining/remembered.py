@@ -74,7 +74,8 @@ class RememberedAddresses:
             successors: the addresses of another ring that this member was about to join, after a
                 split brain.
         """
-        state, members = self._state, addresses_of(stored)
+        state = self._state
+        members = addresses_of(stored)
         here = state.settings.address
         # Three rows: the addresses that an earlier run left unconfirmed; the member's last address,
         # for when the record has dropped it; and the seeds that once were members' addresses.
@@ -161,8 +162,10 @@ class RememberedAddresses:
 
     def before_adopting(self, newer: RingRecord) -> None:
         """Note the addresses that a newer record adds, and the seeds that it drops."""
-        state, new = self._state, addresses_of(newer)
-        here, old = state.settings.address, addresses_of(state.ring.topology)
+        state = self._state
+        new = addresses_of(newer)
+        here = state.settings.address
+        old = addresses_of(state.ring.topology)
         self._former_seeds |= (state.seeds.keys() & old.values()) - {*new.values()}
         # A record that has this member at its present address adds nothing unconfirmed.
         if self.unconfirmed and new.get(state.node_id) != here:
@@ -185,7 +188,8 @@ class RememberedAddresses:
         """Delete the row once all addresses are confirmed."""
         if self.unconfirmed or not self._has_row:
             return []
-        rows, self._has_row = self.rows(), False
+        rows = self.rows()
+        self._has_row = False
         return [Write(self._state.reader.stage(rows))]
 
     def _keep(self, unconfirmed: Iterable[str]) -> None:

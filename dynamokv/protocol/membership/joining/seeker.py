@@ -144,8 +144,10 @@ class Seeker:
     """
 
     def __init__(self, state: NodeState, ballots: Ballots, *, is_member: bool = False) -> None:
-        settings, now = state.settings, state.clock.monotonic()
-        self._state, self.election = state, FounderElection(state, ballots)
+        settings = state.settings
+        now = state.clock.monotonic()
+        self._state = state
+        self.election = FounderElection(state, ballots)
         self.own = {settings.address}
         self.is_founder = seeds.founding_addresses(state)[0] in self.own
         self.seeds = dict.fromkeys(seeds.addresses(state))
@@ -170,7 +172,8 @@ class Seeker:
     @property
     def expected(self) -> int:
         """The number of members with which it founds a ring."""
-        others, settings = {*seeds.addresses(self._state).values()} - self.own, self._state.settings
+        others = {*seeds.addresses(self._state).values()} - self.own
+        settings = self._state.settings
         return settings.expect_members or min(2, settings.n, 1 + len(others))
 
     @property
@@ -187,11 +190,13 @@ class Seeker:
 
     def tick(self, state: NodeState, now: float) -> list[Effect]:
         """Found the ring if that is due, or ask the seeds again."""
-        election, effects = self.election, list[Effect]()
+        election = self.election
+        effects = list[Effect]()
         if self.seeds and self.refusing.issuperset(self.seeds):
             return [e.JoinFailed(m.JoinReason.MISMATCH, self.said[min(self.seeds)])]
         if self._ring_is_gone(state, now):
-            self.leader, self._told_at = "", inf
+            self.leader = ""
+            self._told_at = inf
             if self.search is SearchState.JOINING:
                 self.search = SearchState.SEARCHING
         if self._follows_the_silent(state, now) or election.is_turn_of(self.own, now):
@@ -248,7 +253,8 @@ class Seeker:
         # Each address has just answered, but no member has for long: empty processes are there.
         # Once a DNS name has led to a member, only the addresses that it has now count.
         links = seeds.addresses(state) if self._name_lists_members else self.seeds
-        since, lately = self._told_at + GONE_SECONDS, now - limits.FOUND_GRACE_SECONDS
+        since = self._told_at + GONE_SECONDS
+        lately = now - limits.FOUND_GRACE_SECONDS
         others = (link for link in links if link in self.seeds)
         return now > since and all(self._answered_at.get(link, -inf) > lately for link in others)
 

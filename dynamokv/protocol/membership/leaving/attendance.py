@@ -43,7 +43,9 @@ class Attendance:
     """The attendance as one member sees it. Times are monotonic seconds."""
 
     def __init__(self, ring: RingMap, peers: Peers, clock: Clock) -> None:
-        self._ring, self._peers, self._clock = ring, peers, clock
+        self._ring = ring
+        self._peers = peers
+        self._clock = clock
         self._notices: dict[NodeId, tuple[StopNotice, float]] = {}  # each with its expiry
         self._awaited_until: dict[NodeId, float] = {}
         self._crashed_at: dict[NodeId, float] = {}
@@ -94,7 +96,8 @@ class Attendance:
 
     def presence(self) -> Presence:
         """Who is up, who is awaited, and who stops: ``exiting`` for good, or ``pausing``."""
-        peers, now = self._peers, self._clock.monotonic()
+        peers = self._peers
+        now = self._clock.monotonic()
         self._notices = {
             m: it for m, it in self._notices.items() if now < it[1] or m not in peers.up
         }

@@ -42,7 +42,9 @@ class Departures:
     """What one node knows about the end of members in memory. Times are monotonic seconds."""
 
     def __init__(self, ring: RingMap, peers: Peers, clock: Clock) -> None:
-        self._ring, self._peers, self._clock = ring, peers, clock
+        self._ring = ring
+        self._peers = peers
+        self._clock = clock
         self._ticked_at = clock.monotonic()
         self._linked_at: dict[NodeId, float] = {}  # when each member in memory last had a link
         self._proved_at: dict[NodeId, float] = {}  # since when its end is proved
@@ -58,7 +60,8 @@ class Departures:
 
     def confirmed(self) -> set[NodeId]:
         """Those of them that may be given up even if data is lost with them."""
-        ended, before = self.ended(), self._clock.monotonic() - CONFIRM_SECONDS
+        ended = self.ended()
+        before = self._clock.monotonic() - CONFIRM_SECONDS
         since = min((self._linked_at[member] for member in ended), default=math.inf)
         # The new processes that have asked since the first of these links broke, and not just now.
         successors = sum(since <= asked <= before for _, asked in self._newcomers.values())

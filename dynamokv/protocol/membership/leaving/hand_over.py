@@ -121,7 +121,9 @@ class HandOver:
     ) -> None:
         self.stop: OwnStop | None = None
         self.due = math.inf
-        self._state, self._changes, self._copies = state, changes, copies
+        self._state = state
+        self._changes = changes
+        self._copies = copies
         self._ask_leader = ask_leader
 
     def leaving_since(self) -> float | None:
@@ -131,7 +133,8 @@ class HandOver:
 
     def begin(self, origin: Origin, *, for_good: bool, is_guess: bool) -> list[Effect]:
         """Hand over, or wait with those that have asked before."""
-        state, now = self._state, self._state.clock.monotonic()
+        state = self._state
+        now = self._state.clock.monotonic()
         if self.stop is None or not self.stop.callers:
             # ``depends_on``: the ring has no majority of its voters, or of some owners, without it.
             if not (for_good or depends_on(state.ring.record, state.node_id, or_soon=True)):
@@ -162,14 +165,17 @@ class HandOver:
 
     def tick(self, now: float) -> list[Effect]:
         """Repeat the notice, and end the call once this member is spare, or never will be."""
-        state, stop, record = self._state, self.stop, self._state.ring.topology
+        state = self._state
+        stop = self.stop
+        record = self._state.ring.topology
         if stop is None or now < self.due:
             return []
         # A member that runs on for a whole grace period does not stop after all.
         is_over = not stop.callers and now >= stop.active_at + state.settings.grace_period
         is_member = state.ring.is_member(state.node_id)
         if record is None or not is_member or is_over or state.health.refusal:
-            self.stop, self.due = None, math.inf
+            self.stop = None
+            self.due = math.inf
             return self._end(stop, state.health.refusal if is_member else "")
         effects = self._notify(stop, record, now) if now >= stop.notify_at else []
         self.due = stop.notify_at
@@ -178,7 +184,8 @@ class HandOver:
     def _notify(self, stop: OwnStop, record: RingRecord, now: float) -> list[Effect]:
         """Tell the others that this member stops. Ask the leader for its leave, once that is
         due."""
-        state, me = self._state, self._state.node_id
+        state = self._state
+        me = self._state.node_id
         is_urgent = now - stop.began >= URGENT_SHARE * state.settings.grace_period
         notice = StopNotice(stop.for_good, is_urgent, stop.is_guess)
         peers = sorted(state.member_ids_up() - {me})
@@ -209,7 +216,8 @@ class HandOver:
 
     def _review(self, stop: OwnStop, record: RingRecord, now: float) -> list[Effect]:
         """End the call if the member is spare, waits in vain, or has made no progress for long."""
-        state, me = self._state, self._state.node_id
+        state = self._state
+        me = self._state.node_id
         # It only steps aside, and the others have their majorities without it now.
         if not (stop.for_good or depends_on(record, me)):
             return self._end(stop, "") if now - stop.began >= REPEAT_SECONDS else []
@@ -230,7 +238,8 @@ class HandOver:
 
     def _obstacle(self, stop: OwnStop, record: RingRecord) -> str:
         """Why waiting is of no use; empty if it is."""
-        state, presence = self._state, self._changes.attendance.presence()
+        state = self._state
+        presence = self._changes.attendance.presence()
         heirs = presence.heirs(home_of(record, state.node_id)) - {state.node_id}
         # ``is_idle``: its region owns no data. ``abroad`` is empty in a ring of one region.
         if not (heirs or presence.awaited or state.ring.is_idle):

@@ -33,7 +33,9 @@ def without_quorum(record: RingRecord, lost: Collection[NodeId]) -> list[int]:
 def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
     """Those of these members that can be given up together, because each of their partitions keeps
     enough owners. The first ones go before the others."""
-    left, owner_sets, found = record.region_of.keys() - lost_members(record), set(record.owners), []
+    left = record.region_of.keys() - lost_members(record)
+    owner_sets = set(record.owners)
+    found = []
     for node_id in members:
         rest = left - {node_id}
         if all(have_all_writes(record, owners, rest) for owners in owner_sets if node_id in owners):
@@ -45,10 +47,12 @@ def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
 def shrinks_to_lost(record: RingRecord, partition: int) -> bool:
     """Whether a partition is moving to fewer owners in some region, of which one is lost. That must
     not go on: the present owners can spare this member, but the fewer ones may not."""
-    move, owners = record.moves[partition], record.owners[partition]
+    move = record.moves[partition]
+    owners = record.owners[partition]
     if move is None or (len(move.next_owners) >= len(owners) and not record.regions):
         return False
-    lost, present = lost_members(record), record.by_region(owners)
+    lost = lost_members(record)
+    present = record.by_region(owners)
     return any(
         len(part) < len(present.get(region, ())) and not lost.isdisjoint(part)
         for region, part in record.by_region(move.next_owners).items()
@@ -86,7 +90,8 @@ def recover_command(contact: str, addresses: Iterable[str]) -> str:
 
 def with_what_is_left(record: RingRecord, partitions: list[int]) -> RingRecord:
     """The next record, in which these partitions have a new version, and no lost owners."""
-    epoch, versions = record.epoch + 1, list(record.versions)
+    epoch = record.epoch + 1
+    versions = list(record.versions)
     for partition in partitions:
         versions[partition] = epoch
     return without_lost_owners(replace(record, epoch=epoch, versions=tuple(versions)), partitions)
@@ -99,7 +104,8 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
     then add the missing ones, or drop those above ``n``: any of them may have the last copy of a
     write. Any stored index may lack entries then, so each fence begins a new era."""
     left = [m.node_id for m in record.members if m.state != MemberState.LOST and record.may_own(m)]
-    owners, moves = list(record.owners), list(record.moves)
+    owners = list(record.owners)
+    moves = list(record.moves)
     for partition in partitions:
         move = moves[partition]
         next_owners = move.next_owners if move is not None else ()
@@ -110,6 +116,7 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
         # Extra copies are left to the planner, which knows where they do no harm.
         most = record.owners_max if holders else record.safe_n
         parts = record.by_region(holders or left).values()
-        owners[partition], moves[partition] = sum([it[:most] for it in parts], ()), None
+        owners[partition] = sum([it[:most] for it in parts], ())
+        moves[partition] = None
     fences = [(bucket, next_era(it) if partitions else it) for bucket, it in record.fences]
     return replace(record, owners=tuple(owners), moves=tuple(moves), fences=tuple(fences))

@@ -63,14 +63,18 @@ class RegionDrops:
         recover: Callable[[Origin, ManageRequest], list[Effect]],
     ) -> None:
         self.due = math.inf
-        self._state, self._changes, self._recover = state, changes, recover
+        self._state = state
+        self._changes = changes
+        self._recover = recover
         self._waiting = RpcCaller(state.calls, self._on_answer)
         # The waiting calls that accept a loss, and when each looks at its region again.
         self._rechecks: dict[Origin, float] = {}
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         """Begin to drop the region that is named in ``request.members``, or refuse."""
-        state, record, (name, *_) = self._state, self._state.ring.record, [*request.members, ""]
+        state = self._state
+        record = self._state.ring.record
+        (name, *_) = [*request.members, ""]
         members = [it for it in record.members if it.region == name]
         if not (members and record.regions):
             names = ", ".join(map(repr, dict.fromkeys(record.region_of.values())))
@@ -97,7 +101,8 @@ class RegionDrops:
 
     def tick(self, now: float) -> list[Effect]:
         """End the calls that are done, and repeat the requests of the others."""
-        state, record = self._state, self._state.ring.topology
+        state = self._state
+        record = self._state.ring.topology
         if now < self.due or record is None:
             return []
         effects: list[Effect] = []
@@ -125,7 +130,8 @@ class RegionDrops:
 
     def on_request(self, peer: bytes, request: DropRegion) -> list[Effect]:
         """As the leader: have the members of the region marked as leaving."""
-        state, name = self._state, request.region
+        state = self._state
+        name = request.region
         if state.ring.is_member(peer) and state.leader() == state.node_id:
             steps = (lambda record: record.without_region(name),)
             wanted = Wanted(steps, lambda it: _is_leaving(it, name), Origin(peer, request.id))

@@ -85,7 +85,9 @@ class Removals:
     """The members that are away, as one node sees them. Times are monotonic seconds."""
 
     def __init__(self, state: NodeState, reach: Reachability, reports: HintReports) -> None:
-        self.state, self._reach, self._reports = state, reach, reports
+        self.state = state
+        self._reach = reach
+        self._reports = reports
         self._ticked_at = self._cut_off_since = state.clock.monotonic()
         self._away_since: dict[NodeId, float] = {}
         self._addresses: dict[NodeId, str] = {}  # of those away: a removal takes them off the ring
@@ -121,7 +123,8 @@ class Removals:
 
     def tick(self, now: float) -> list[Effect]:
         """Note who is away, and log why a member stays although its time is over."""
-        state, record = self.state, self.state.ring.topology
+        state = self.state
+        record = self.state.ring.topology
         self._returned_at = {
             peer: at for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS
         }
@@ -135,7 +138,8 @@ class Removals:
         ]
         is_cut_off = self._count(record, now)
         self._note_away_with(record, now)
-        before, self._logged = self._logged, {}
+        before = self._logged
+        self._logged = {}
         for peer in self._away_since:
             if is_cut_off or self._seconds_left(peer, now) <= 0:
                 self._logged[peer] = why = self._obstacle(record, peer, now)
@@ -147,7 +151,8 @@ class Removals:
 
     def _count(self, record: RingRecord, now: float) -> bool:
         """Advance the times. Returns whether this node has been cut off for ``remove_after``."""
-        counts, was_paused = self._reaches_most(record), self._was_paused(now)
+        counts = self._reaches_most(record)
+        was_paused = self._was_paused(now)
         if counts or was_paused:
             self._cut_off_since = now
         is_cut_off = now - self._cut_off_since >= self.state.settings.remove_after
@@ -163,7 +168,8 @@ class Removals:
 
     def _note_away_with(self, record: RingRecord, now: float) -> None:
         """Remember with whom each absent member could have formed a write quorum."""
-        away, region_of = self._away(record, also=self._displaced), record.region_of
+        away = self._away(record, also=self._displaced)
+        region_of = record.region_of
         absent = self._holders(record) - (self.state.peers.up - self._displaced) if away else set()
         owners = absent and _owners(record)
 
@@ -179,7 +185,8 @@ class Removals:
         missing = absent and absent | self._missing(record, now)
         for peer in away:
             if self._is_covered(record, peer, missing | {peer}):
-                self._away_with[peer], self._given_up_earlier[peer] = set(), (True, 0)
+                self._away_with[peer] = set()
+                self._given_up_earlier[peer] = (True, 0)
                 present = replicas_needed(Consistency.QUORUM, min(record.replicas, record.n))
                 self._quorum_then[peer] = max(self._quorum_then[peer], present)
 
@@ -262,7 +269,8 @@ class Removals:
 
     def status(self) -> dict[str, str]:
         """By member in hex: why it has not been removed, though it is away."""
-        record, now = self.state.ring.topology, self.state.clock.monotonic()
+        record = self.state.ring.topology
+        now = self.state.clock.monotonic()
         if record is None:
             return {}
         return {peer.hex(): self._why_it_stays(record, peer, now) for peer in self._away(record)}
@@ -278,7 +286,8 @@ class Removals:
 
     def _obstacle(self, record: RingRecord, peer: NodeId, now: float) -> str:
         """What forbids the removal, apart from the time; empty if this node may propose it."""
-        state, leader = self.state, self.state.leader()
+        state = self.state
+        leader = self.state.leader()
         if not self._reaches_most(record):
             return "this member does not reach most of the ring, and may be cut off itself"
         # Too few voters are up, or have disk space, to choose the next record.
@@ -350,7 +359,8 @@ class Removals:
 
     def _missing(self, record: RingRecord, now: float) -> set[NodeId]:
         """The holders whose copies cannot be counted on."""
-        state, peers = self.state, self.state.peers
+        state = self.state
+        peers = self.state.peers
         sound = (addresses_of(record).keys() & peers.up) - peers.full - peers.in_doubt
         sound -= {peer for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS}
         if state.health.doubt.partitions:
@@ -359,7 +369,8 @@ class Removals:
 
     def _holders(self, record: RingRecord) -> set[NodeId]:
         """The members that may have a copy which has counted towards a quorum."""
-        ring, owners = self.state.ring, _owners(record)
+        ring = self.state.ring
+        owners = _owners(record)
         departing = filter(self._reports.may_hold_hints, ring.departing)
         # ``stand_ins`` are the members whose hints count as copies. A ``departing`` one owns
         # nothing any more, but may still have hints.

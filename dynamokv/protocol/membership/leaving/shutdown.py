@@ -43,7 +43,8 @@ def begin(state: NodeState, mechanisms: Iterable[Mechanism]) -> list[Effect]:
 def _farewell(state: NodeState) -> list[Effect]:
     """A member in memory asks the leader to mark it as lost. If it is the only voter, no record can
     be chosen after it. So it announces the next record itself, in which the others vote."""
-    topology, me = state.ring.topology, state.node_id
+    topology = state.ring.topology
+    me = state.node_id
     others = state.member_ids_up() - {me}
     if state.settings.durable or topology is None or not state.ring.is_member(me) or not others:
         return []

@@ -71,7 +71,8 @@ class ComparisonsAbroad:
         missed a write (the keys of ``hints.missed_ms``). Owners that have just returned are left to
         ``after_link_changes``.
         """
-        state, ring = self._state, self._state.ring
+        state = self._state
+        ring = self._state.ring
         chosen = {*self.delegates(partition), *state.hints.missed_ms} - self.returned.keys()
         return [it for it in ring.other_owners(partition) if it not in ring.abroad or it in chosen]
 

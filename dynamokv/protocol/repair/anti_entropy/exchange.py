@@ -87,7 +87,10 @@ class PartitionReader:
     """
 
     def __init__(self, state: NodeState, task: str, partition: int, *, damaged: bool) -> None:
-        reader, self._budget, self._task, self.cost = state.reader, state.read_budget, task, 0
+        reader = state.reader
+        self._budget = state.read_budget
+        self._task = task
+        self.cost = 0
         self._scan = reader.scan_readable if damaged else reader.scan_heads
         self.partition = partition
         self._first, self._end = row_keys.partition_range(partition)
@@ -104,14 +107,16 @@ class PartitionReader:
             WouldBlock: the first of them are cold.
         """
         ahead = [self._ahead] if self._ahead is not None and self._ahead[0] == start else []
-        scan, self._rows = self._rows, None
+        scan = self._rows
+        self._rows = None
         # The open scan serves only if this piece continues the last one, which met no cold row.
         if not ahead or scan is None:
             scan = self._scan(start + b"\0" if ahead else start or self._first, self._end)
         # One row more is read, whose key is the one that follows.
         page = self._budget.page(self._task, scan, count + 1 - len(ahead))
         self._rows = None if page.is_cold else scan
-        rows, self.cost = ahead + page.rows, page.cost
+        rows = ahead + page.rows
+        self.cost = page.cost
         self._ahead = None if page.is_last else rows.pop()
         following = EDGE if self._ahead is None else self._ahead[0]
         return [row for row in rows if row_keys.is_data_row(row[0])], following
@@ -227,7 +232,8 @@ class ExchangeSession:
         """Before ``on_outcome``: read the own records that an answer is merged with. If they are
         cold, this raises ``WouldBlock``, and the answer comes again."""
         if type(sent) is m.Fetch and type(message) is m.Fetched:
-            state, found = self._state, dict(zip(sent.keys, message.records, strict=False))
+            state = self._state
+            found = dict(zip(sent.keys, message.records, strict=False))
             state.reader.working_set.require([*found], heads=True)
             own = state.read_budget.look_up(
                 "exchanges", lambda key: state.store.peek_for_merge(key, found[key]), [*found]
@@ -296,14 +302,18 @@ class ExchangeSession:
 
     def _on_fetched(self, sent: m.Fetch, message: m.Fetched, now: float) -> list[Effect]:
         """Merge the records that arrived. The remaining keys are fetched when these are durable."""
-        state, store, found = self._state, self._state.store, message.records
+        state = self._state
+        store = self._state.store
+        found = message.records
         if not 0 < len(found) <= len(sent.keys):
             return self.give_up()
         # Each merge reads the own record. Those that this step has no time for are fetched again.
         if self._mergeable < len(found):
-            found, self._batch_keys = found[: self._mergeable], self._mergeable
+            found = found[: self._mergeable]
+            self._batch_keys = self._mergeable
         rows: list[tuple[bytes, bytes]] = []
-        self._page_keys, self._page_changes = len(found), 0
+        self._page_keys = len(found)
+        self._page_changes = 0
         # An empty record means that the peer has none. ``merge_valid`` returns the merged record if
         # the merge changes the own one, and otherwise ``None`` or a reason (``KeptOut``).
         for key, record in zip(sent.keys, found, strict=False):
@@ -375,7 +385,8 @@ class ExchangeSession:
     def _repair(self, now: float) -> list[Effect]:
         """Fetch the next keys; when none are left, push the next ones; when both lists are empty,
         go on."""
-        background_rate, version = self._state.load.background_rate, self.version
+        background_rate = self._state.load.background_rate
+        version = self.version
         if self._fetch:
             count = min(self._batch_keys, background_rate.part_of(limits.TREE_STEP_ROWS))
             # While a stopping member hands its data over, pages are small in bytes too. The votes
@@ -389,7 +400,8 @@ class ExchangeSession:
             # The list of digests is empty, so that the peer always sends its records.
             return self._send(m.Fetch(self._state.new_id(), version, BUDGET_MS, keys, [], m.REPAIR))
         if shown := self._to_push():
-            keys, found = [*shown], [*shown.values()]
+            keys = [*shown]
+            found = [*shown.values()]
             message = m.Replicate(self._state.new_id(), version, BUDGET_MS, keys, found, m.REPAIR)
             background_rate.spend(now, message_bytes(message), len(message.keys))
             return self._send(message)
@@ -405,7 +417,8 @@ class ExchangeSession:
         visible records are read. They are durable, and a peer must not learn of a write that this
         store may still lose."""
         self._push = [key for key in self._push if key not in self._equal]
-        keys, budget = self._push[: self._batch_keys], self._state.read_budget
+        keys = self._push[: self._batch_keys]
+        budget = self._state.read_budget
         page = budget.look_up("exchanges", self._visible, keys, limits.SCAN_PAGE_BYTES)
         self._page_keys = len(page.rows)
         return {key: record for key, record in page.rows if record}

@@ -76,8 +76,10 @@ class ExchangeResponder:
     def on_question(self, peer: bytes, question: merkle.Question) -> list[Effect]:
         """Answer a question about hashes at once; queue a listing of keys."""
         state = self.state
-        trees, partition = state.trees, question.partition
-        tree, damaged = trees.tree(partition), partition in trees.unreadable
+        trees = state.trees
+        partition = question.partition
+        tree = trees.tree(partition)
+        damaged = partition in trees.unreadable
         known = damaged or tree is not None
         if type(question) is merkle.CompareRoot and damaged:
             # A damaged partition has no tree. Answer only a peer whose copy is damaged too, which
@@ -115,7 +117,8 @@ class ExchangeResponder:
     def on_roots(self, peer: bytes, question: merkle.CompareRoots) -> list[Effect]:
         """Tell a member which of many partitions have equal roots. Those in which this node may
         have lost acknowledged writes are left out: to equal such a copy proves nothing."""
-        state, trees = self.state, self.state.trees
+        state = self.state
+        trees = self.state.trees
         if not self.state.ring.is_member(peer):
             return []
         pairs = zip(question.partitions, question.roots, strict=False)
@@ -130,12 +133,15 @@ class ExchangeResponder:
     def step(self, now: float) -> list[Effect]:
         """Read the next rows for the listings, the oldest one first. ``left`` is this step's budget
         in rows. The task *rests* for a while after its reads have waited for the disk."""
-        effects, left = self._notify(now), limits.TREE_STEP_ROWS
+        effects = self._notify(now)
+        left = limits.TREE_STEP_ROWS
         rate = self.state.load.background_rate
         while left > 0 and self._jobs and not rate.is_resting(now, _TASK):
             left -= limits.TREE_BEGIN_ROWS
             at, job = next(iter(self._jobs.items()))
-            (peer, id), listing, reading = at, job.listing, job.reading
+            (peer, id) = at
+            listing = job.listing
+            reading = job.reading
             try:
                 rows, following = reading.piece(listing.start, max(1, left))
                 found = listing.on_rows(rows, following)

@@ -50,7 +50,8 @@ class RootComparison:
         if peer in self._calls.open:
             return []
         # ``trees.by_partition`` has the Merkle trees that are built.
-        differing, trees = self._differing.setdefault(peer, set()), self._state.trees
+        differing = self._differing.setdefault(peer, set())
+        trees = self._state.trees
         new = [p for p in partitions if p not in differing and p in trees.by_partition]
         if len(new) <= limits.EXCHANGES_PER_PEER:
             return []

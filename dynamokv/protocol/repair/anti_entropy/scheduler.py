@@ -168,7 +168,9 @@ class AntiEntropyScheduler(Mechanism):
         lacks_room: Callable[[int, Sequence[bytes]], bool],
     ) -> None:
         self.state = state
-        self.on_equal, self.on_step, self.is_held_back = on_equal, on_step, is_held_back
+        self.on_equal = on_equal
+        self.on_step = on_step
+        self.is_held_back = is_held_back
         self.lacks_room = lacks_room
         self.responder = ExchangeResponder(state)
         self._abroad = ComparisonsAbroad(state)
@@ -255,7 +257,8 @@ class AntiEntropyScheduler(Mechanism):
     def forget_caught_up(self) -> None:
         """Forget that an owner has missed writes, once it is up and all comparisons with it have
         ended. Only the metric of the replication lag depends on this."""
-        state, missed = self.state, self.state.hints.missed_ms
+        state = self.state
+        missed = self.state.hints.missed_ms
         for peer in [*missed]:
             # ``unhinted``: partitions in which some owner has missed a write that has no hint.
             is_down = peer not in state.peers.up
@@ -267,7 +270,8 @@ class AntiEntropyScheduler(Mechanism):
         """The age in seconds of the oldest write of this member that an owner in this region, or in
         any, may still lack; 0 if there is none."""
         state = self.state
-        now, now_ms = state.clock.monotonic(), state.clock.wall_ms()
+        now = state.clock.monotonic()
+        now_ms = state.clock.wall_ms()
         self.forget_caught_up()
         region_of = state.ring.topology.region_of if state.ring.topology is not None else {}
         hinted = [(owner, stats.oldest_ms) for owner, stats in state.hints.by_target.items()]
@@ -348,7 +352,8 @@ class AntiEntropyScheduler(Mechanism):
         """Compare the partitions whose owners have changed with the new ones."""
         if not changed:
             return
-        state, self._startable = self.state, True
+        state = self.state
+        self._startable = True
         self._roots.on_topology_changed(changed)
         pairs = chain(self.sessions, self._later)
         due = {partition for _, partition in pairs}.union(*self._scheduled.values())
@@ -361,7 +366,8 @@ class AntiEntropyScheduler(Mechanism):
         self._scheduled = {peer: left for peer, left in self._scheduled.items() if left}
         self._under_way = +self._under_way  # drops the counts of zero
         self._later = {at: soon for at, soon in self._later.items() if at[1] not in changed}
-        before, self._scheduled = self._scheduled, {}
+        before = self._scheduled
+        self._scheduled = {}
         for partition in changed:
             if partition in state.trees.unreadable:
                 # Forget which owners have sent their copies of this damaged partition.
@@ -402,7 +408,8 @@ class AntiEntropyScheduler(Mechanism):
             self.state.trees.unreadable.now(partition)
         self.schedule_doubted()
         # Each write advances the hybrid clock.
-        before, self._written_at = self._written_at, self.state.hybrid.last
+        before = self._written_at
+        self._written_at = self.state.hybrid.last
         # Without writes, the roots are almost certainly equal. The round then takes as long, but
         # goes in a few large steps of one message each. Writes have to be hashed first, so with
         # them, a step is the smallest that goes in one message.
@@ -415,7 +422,8 @@ class AntiEntropyScheduler(Mechanism):
     def _start(self, now: float) -> list[Effect]:
         """Start scheduled comparisons within the limits, unless foreground requests are being
         delayed."""
-        state, effects = self.state, list[Effect]()
+        state = self.state
+        effects = list[Effect]()
         background_rate = state.load.background_rate
         if not background_rate.may_work(now):
             self._start_at = now + background_rate.pause(now)
@@ -505,7 +513,9 @@ class AntiEntropyScheduler(Mechanism):
     def _on_question_from_abroad(self, peer: NodeId, question: Question) -> list[Effect]:
         """An owner in another region has to try again, while the records that it would compare are
         on their way: as hints, or in this node's own exchange with it."""
-        state, partition, now = self.state, question.partition, self.state.clock.monotonic()
+        state = self.state
+        partition = question.partition
+        now = self.state.clock.monotonic()
         if type(question) is CompareRoot and peer in state.ring.owners_of(partition):
             own = self.sessions.get((peer, partition))
             # Both sides have started. That of the lower id goes on, and this one compares later.
@@ -518,7 +528,8 @@ class AntiEntropyScheduler(Mechanism):
         return self.responder.on_question(peer, question)
 
     def _on_outcome(self, call: Rpc[ExchangeSession], answer: RpcResult) -> list[Effect]:
-        session, now = call.subject, self.state.clock.monotonic()
+        session = call.subject
+        now = self.state.clock.monotonic()
         if type(answer) is Fetched and self.lacks_room(session.partition, answer.records):
             self._drop(session)
             self._schedule(session.peer, session.partition)
@@ -560,7 +571,8 @@ class AntiEntropyScheduler(Mechanism):
     def _after_step(self, session: ExchangeSession, effects: list[Effect]) -> list[Effect]:
         """If the session has ended, count it, and schedule the next one where a difference may
         remain."""
-        peer, partition = session.peer, session.partition
+        peer = session.peer
+        partition = session.partition
         self.on_step(peer, partition, session.failed, session.over)
         if not session.over or self.sessions.get((peer, partition)) is not session:
             return effects
@@ -587,7 +599,9 @@ class AntiEntropyScheduler(Mechanism):
 
     def _follow_up(self, session: ExchangeSession) -> None:
         """Schedule the exchanges that are due because of how this one has ended."""
-        peer, partition, failed = session.peer, session.partition, session.failed
+        peer = session.peer
+        partition = session.partition
+        failed = session.failed
         now = self.state.clock.monotonic()
         moves = self.state.ring.is_moving(partition)
         is_abroad = peer in self.state.ring.abroad

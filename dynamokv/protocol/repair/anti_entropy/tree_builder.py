@@ -45,7 +45,8 @@ class TreeBuilder(BackgroundTask):
     to try it again.
     """
 
-    name, step_seconds = "trees", limits.TREE_STEP_SECONDS
+    name = "trees"
+    step_seconds = limits.TREE_STEP_SECONDS
 
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
@@ -55,7 +56,8 @@ class TreeBuilder(BackgroundTask):
             state.settings.tree_check_interval or POLL_SECONDS
         )
         # The last partition verified by interval, and the wall time up to which slots are done.
-        self._last_checked, self._scrubbed_ms = -1, state.clock.wall_ms() - LOOK_BACK_MS
+        self._last_checked = -1
+        self._scrubbed_ms = state.clock.wall_ms() - LOOK_BACK_MS
 
     @property
     def due(self) -> float:
@@ -73,7 +75,8 @@ class TreeBuilder(BackgroundTask):
         self._step_at = at
 
     def step(self, now: float) -> list[Effect]:
-        trees, effects = self.state.trees, list[Effect]()
+        trees = self.state.trees
+        effects = list[Effect]()
         # This task *rests* for a while after its reads have waited for the disk.
         # Nothing is read while background work has to yield to client requests.
         rate = self.state.load.background_rate
@@ -116,8 +119,10 @@ class TreeBuilder(BackgroundTask):
 
     def _begin_slot(self, now: float) -> TreeBuild | None:
         """Scrub the partition of the next slot, if that has begun."""
-        state, partitions = self.state, len(self.state.ring.owners)
-        slot_ms, wall_ms = PASS_MS // partitions, state.clock.wall_ms()
+        state = self.state
+        partitions = len(self.state.ring.owners)
+        slot_ms = PASS_MS // partitions
+        wall_ms = state.clock.wall_ms()
         self._check_at = now + min(POLL_SECONDS, slot_ms / 1000 / 2)
         # A clock that jumps neither stops the scrub, nor causes more than one further pass.
         slot = max(self._scrubbed_ms, wall_ms - PASS_MS) // slot_ms + 1
@@ -150,7 +155,8 @@ class TreeBuilder(BackgroundTask):
 
     def _finish(self, build: TreeBuild, effects: list[Effect], now: float) -> None:
         """Put the new tree in place. If an earlier one differs from it, that one was wrong."""
-        trees, counters = self.state.trees, self.state.counters
+        trees = self.state.trees
+        counters = self.state.counters
         before = trees.finish()
         self.failed.pop(build.partition, None)
         counters["trees_built"] += 1

@@ -192,7 +192,8 @@ def _keep_for_owners(state: NodeState, found: dict[bytes, bytes]) -> list[Row]:
 
 def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
     """The members that are up and may be sent the hints for a target, the best one first."""
-    ring, members = state.ring, [target]
+    ring = state.ring
+    members = [target]
     if state.node_id in ring.departing:
         # Only members that may vote are fit: the others are in memory beside durable ones, or in a
         # region without data. ``peers.full`` are those whose disks refuse writes.
@@ -205,7 +206,8 @@ def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
 def read_hints(state: NodeState, keys: Iterable[bytes]) -> list[bytes]:
     """What this member's durable hints hold of these keys, as far as one answer has room. Raises
     ``StorageError``."""
-    replicas, hints = state.ring.replicas, state.hints
+    replicas = state.ring.replicas
+    hints = state.hints
     return records.fitting(
         hints.durable_record(key, replicas(row_keys.partition_of(key))) for key in keys
     )
@@ -264,13 +266,15 @@ class HintDelivery(Mechanism):
         # ``ignores=()``: even a ``Refresh``, which normally leaves a call open, ends it.
         self.calls = RpcCaller(state.calls, self._on_outcome, ignores=(), require=self._require)
         self.due = 0.0
-        self._look_again_at, self._look_pause = math.inf, LOOK_FIRST_SECONDS
+        self._look_again_at = math.inf
+        self._look_pause = LOOK_FIRST_SECONDS
         self.gated = {m.Hint: serve_hint, m.Renewal: serve_hint, m.FetchHints: serve_fetch_hints}
         self.events = {HintsRefused: self.on_refused}
 
     def tick(self, now: float) -> list[Effect]:
         """Count the hints if that is needed, then send the pages that are due."""
-        state, hints = self.state, self.state.hints
+        state = self.state
+        hints = self.state.hints
         if now < self.due:
             return []
         self.due = state.deadlines.next_upkeep(now)
@@ -310,7 +314,8 @@ class HintDelivery(Mechanism):
 
     def deliver(self, target: NodeId) -> list[Effect]:
         """Send the next page, if a receiver is up, and the last page is acknowledged."""
-        state, hints = self.state, self.state.hints
+        state = self.state
+        hints = self.state.hints
         if target not in hints.by_target or not hints.counted or state.health.refusal:
             return []
         now = state.clock.monotonic()
@@ -389,8 +394,10 @@ class HintDelivery(Mechanism):
     def _on_taken(self, target: NodeId, progress: DeliveryProgress) -> list[Effect]:
         """The receiver stores the records durably, or knows that they were deleted. Delete the
         hints, and send the next page."""
-        state, page = self.state, progress.page
-        progress.cursor, progress.failures = page.next, 0
+        state = self.state
+        page = progress.page
+        progress.cursor = page.next
+        progress.failures = 0
         progress.items = min(progress.items * 2, limits.HINT_PAGE_ITEMS)
         state.counters["hints_delivered"] += len(page.rows)
         return self._store(state.hints.forget(page.rows)) + self.deliver(target)
@@ -448,7 +455,8 @@ class HintDelivery(Mechanism):
         """Delete the *strays*: hints whose key has moved to other owners. One with data becomes a
         hint for every present owner. One by reference is not needed, because its row stays until an
         owner has it."""
-        state, hints = self.state, self.state.hints
+        state = self.state
+        hints = self.state.hints
         kept: dict[bytes, bytes] = {}
         for at, value in strays:
             hint = StoredHint.read(at, value)

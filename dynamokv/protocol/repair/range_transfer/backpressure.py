@@ -30,7 +30,8 @@ def set_pace(
         begins: none did before, and they have yet to be copied. The rate then starts low.
         is_hurried: a member is about to stop, and hands its partitions over.
     """
-    topology, background_rate = state.ring.record, state.load.background_rate
+    topology = state.ring.record
+    background_rate = state.load.background_rate
     has_leaver = any(member.state is MemberState.LEAVING for member in topology.members)
     # With a deadline, the rate may exceed a low configured limit.
     background_rate.has_deadline = is_hurried and has_leaver
@@ -68,7 +69,8 @@ def adapt_rate(state: ProcessState, now: float, lag: float) -> list[Effect]:
 def _receivers(state: ProcessState) -> set[NodeId]:
     """The new owners of this node's partitions."""
     ring = state.ring
-    found, moves = set[NodeId](), ring.topology.moves if ring.topology is not None else ()
+    found = set[NodeId]()
+    moves = ring.topology.moves if ring.topology is not None else ()
     for owners, move in zip(ring.owners, moves, strict=True):
         if move is not None and state.node_id in owners:
             found.update(set(move.next_owners).difference(owners))

@@ -60,7 +60,8 @@ class CatchUp(Mechanism):
         """Queue the copied partitions whose moves have become joint."""
         for partition in sorted(changed):
             self.behind.pop(partition, None)
-            source, copy = self.sources.pop(partition, None), self._copies.moving.get(partition)
+            source = self.sources.pop(partition, None)
+            copy = self._copies.moving.get(partition)
             if source is not None and copy is not None and copy.joint:
                 self.behind[partition] = source
                 self.due = min(self.due, self.state.clock.monotonic())
@@ -70,7 +71,8 @@ class CatchUp(Mechanism):
 
     def _ask(self, now: float) -> list[Effect]:
         """Ask one source for its next page, if the rate limit of background work allows it."""
-        state, rate = self.state, self.state.load.background_rate
+        state = self.state
+        rate = self.state.load.background_rate
         self.due = math.inf
         if self._page is not None or not self.behind:
             return []
@@ -93,7 +95,8 @@ class CatchUp(Mechanism):
     def _on_outcome(self, _: Rpc[NodeId], message: RpcResult) -> list[Effect]:
         """The request has its answer, or has timed out. Merge the fetched records, like any others
         from a peer."""
-        state, now = self.state, self.state.clock.monotonic()
+        state = self.state
+        now = self.state.clock.monotonic()
         if type(message) is not ChangesFetched:
             # No retry is needed: anti-entropy finds the same rows.
             return self._end_page(b"")
@@ -114,7 +117,9 @@ class CatchUp(Mechanism):
         """End the catch-up of the partitions before the key ``following``, and ask for the next
         page. ``b""`` ends it for all partitions of the request: they are done, or it has failed."""
         assert self._page is not None
-        request, self._page, self._start = self._page, None, following
+        request = self._page
+        self._page = None
+        self._start = following
         for partition in request.partitions:
             # The first test holds for ``b""``, and for a source that makes no progress.
             if following <= request.start or partition.to_bytes(2) < following[:2]:

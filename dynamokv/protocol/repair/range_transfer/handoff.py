@@ -78,7 +78,8 @@ class OwnershipHandoff(BackgroundTask):
         on_released: called when a partition's rows may be deleted.
     """
 
-    name, retry_seconds = "handoff", (RETRY_SECONDS, RETRY_SECONDS)
+    name = "handoff"
+    retry_seconds = (RETRY_SECONDS, RETRY_SECONDS)
 
     def __init__(self, state: NodeState, on_released: Callable[[], None]) -> None:
         super().__init__(state)
@@ -104,7 +105,8 @@ class OwnershipHandoff(BackgroundTask):
 
     def step(self, now: float) -> list[Effect]:
         """Send the next page, once the last one has its answers."""
-        state, rate = self.state, self.state.load.background_rate
+        state = self.state
+        rate = self.state.load.background_rate
         owed = state.custody.owed() if state.ring.topology is not None else []
         if not owed or self._calls.open:
             return self.sleep()
@@ -128,18 +130,21 @@ class OwnershipHandoff(BackgroundTask):
     def _has_all_rows(self, partition: int) -> bool:
         """Whether the writes of earlier topologies are in the store. They are once the present one
         is. A full disk refuses it, so there it is enough that no write is under way."""
-        state, rows = self.state, row_keys.partition_range(partition)
+        state = self.state
+        rows = row_keys.partition_range(partition)
         is_stored = state.ring.stored_epoch >= state.ring.epoch
         is_full = state.node_id in state.peers.full
         return is_stored or (is_full and not state.reader.is_changing(*rows))
 
     def _send(self, partitions: list[int], now: float) -> list[Effect]:
         """Read a page from the first of these partitions, and send each owner its part."""
-        state, effects = self.state, list[Effect]()
+        state = self.state
+        effects = list[Effect]()
         self._page = page = _Shipment()
         parts: dict[NodeId, dict[bytes, bytes]] = {}
         # What is left of the page, in rows and in bytes.
-        left, room = limits.COLLECT_STEP_ROWS, limits.HINT_PAGE_BYTES
+        left = limits.COLLECT_STEP_ROWS
+        room = limits.HINT_PAGE_BYTES
         for partition in partitions:
             if left <= 0 or room <= 0:
                 break
@@ -155,7 +160,8 @@ class OwnershipHandoff(BackgroundTask):
             if not (sound := {key: it for key, it in read.rows if _is_sound(it)}):
                 self._advance(partition, read.following)
             elif receivers := self._receivers(partition):
-                page.following[partition], page.receivers[partition] = read.following, receivers
+                page.following[partition] = read.following
+                page.receivers[partition] = receivers
                 for owner in receivers:
                     parts.setdefault(owner, {}).update(sound)
             else:
@@ -183,7 +189,8 @@ class OwnershipHandoff(BackgroundTask):
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
         """An owner has answered, or failed to. After the last one, each partition goes on if it has
         a receipt from any of its receivers."""
-        page, effects = self._page, list[Effect]()
+        page = self._page
+        effects = list[Effect]()
         if is_receipt(answer, of_owner=True):
             page.receipts.add(call.peer)
         elif type(answer) is m.Refused:

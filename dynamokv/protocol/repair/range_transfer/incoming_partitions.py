@@ -130,7 +130,8 @@ class PartitionCopies:
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """Begin, continue or end copies, as the new topology says."""
-        state, topology = self.state, self.state.ring.topology
+        state = self.state
+        topology = self.state.ring.topology
         if topology is None:
             self.moving.clear()
             return
@@ -143,7 +144,8 @@ class PartitionCopies:
         self._stored = {p: mark for p, mark in self._stored.items() if p not in changed}
         for partition in changed:
             self.moving.pop(partition, None)
-            move, owns = topology.moves[partition], state.node_id in topology.owners[partition]
+            move = topology.moves[partition]
+            owns = state.node_id in topology.owners[partition]
             if move is not None and state.node_id in move.next_owners:
                 joint = move.phase is MovePhase.JOINT
                 # An owner that stays has nothing to copy, but proves its copy in the joint phase.
@@ -192,7 +194,8 @@ class PartitionCopies:
             for partition, copy in self.moving.items()
             if copy.done or self._check_done(partition, copy, now)
         }
-        deletable, pause = self.leftovers.deletable(), self.state.load.background_rate.pause(now)
+        deletable = self.leftovers.deletable()
+        pause = self.state.load.background_rate.pause(now)
         waits = min(pause, limits.UPKEEP_SECONDS) if deletable else limits.UPKEEP_SECONDS
         self.due = now + waits if deletable or self.moving else math.inf
         return effects + self._report_done(done, now) if done else effects
@@ -201,7 +204,8 @@ class PartitionCopies:
         """Delete some leftovers. Those that no copy waits for yield to more urgent work: building
         missing Merkle trees, sending streams, and the hand-over of a member that is about to
         stop."""
-        trees, leftovers = self.state.trees, self.leftovers
+        trees = self.state.trees
+        leftovers = self.leftovers
         began = {p: copy.began for p, copy in self.moving.items() if p in leftovers.partitions}
         is_building = trees.unknown and trees.build is not None
         yields = (is_building or now < max(self.sends_until, self._hurried_until)) and not began
@@ -263,9 +267,11 @@ class PartitionCopies:
     def _tell_sources(self) -> list[Effect]:
         """Tell the owners that give partitions up which of them this node has copied from them, so
         that they need not send all their rows again before they delete them."""
-        state, copied = self.state, defaultdict[NodeId, list[int]](list)
+        state = self.state
+        copied = defaultdict[NodeId, list[int]](list)
         for partition in self._stored:
-            copy, next_owners = self.moving[partition], state.ring.groups(partition)[-1]
+            copy = self.moving[partition]
+            next_owners = state.ring.groups(partition)[-1]
             for owner in sorted(copy.sources.difference(next_owners)):
                 copied[owner].append(partition)
         return [
@@ -276,7 +282,8 @@ class PartitionCopies:
 
     def _check_done(self, partition: int, copy: PartitionCopy, now: float) -> bool:
         """Whether the copy is done now."""
-        state, topology = self.state, self.state.ring.record
+        state = self.state
+        topology = self.state.ring.record
         if not (copy.equal or copy.joint) or not state.ring.holds(partition):
             return False
         # A copy is not done while it may lack writes that this node has acknowledged as an owner.
@@ -306,7 +313,8 @@ class PartitionCopies:
 
     def _is_proved(self, partition: int, copy: PartitionCopy) -> bool:
         """Whether this copy has equalled those of enough owners."""
-        state, ring = self.state, self.state.ring
+        state = self.state
+        ring = self.state.ring
         sources = copy.equal & state.horizons.heard
         if not copy.joint:
             return bool(sources)

@@ -103,7 +103,9 @@ class Leftovers:
 
         They can count as the new copy, because no tombstone is collected while a partition moves.
         """
-        state, me, rows = self.state, self.state.node_id, list[Row]()
+        state = self.state
+        me = self.state.node_id
+        rows = list[Row]()
         ring = state.ring
         for partition, move in enumerate(following.moves) if ring.topology is not None else ():
             if move is None or move.began != ring.epoch + 1 or not ring.is_moving(partition):
@@ -125,7 +127,8 @@ class Leftovers:
         Args:
             began: partitions that this node is about to copy, with the epochs of their moves.
         """
-        state, left = self.state, limits.COLLECT_STEP_ROWS
+        state = self.state
+        left = limits.COLLECT_STEP_ROWS
         # The topology that took a partition away has to be on the disk first. After a crash, this
         # node could otherwise be an owner without its rows.
         if state.ring.stored_epoch < state.ring.epoch:
@@ -184,7 +187,8 @@ class Leftovers:
     def _delete(self, partition: int, page: list[bytes]) -> list[Effect]:
         """Drop a partition as one range. That needs no deletion marker for each row, for which a
         full disk has no room. If the drop has failed, or the engine has none, delete this page."""
-        state, now = self.state, self.state.clock.monotonic()
+        state = self.state
+        now = self.state.clock.monotonic()
         self._held_before.add(partition)
         if partition in self._dropped:
             state.load.background_rate.spend(now, 0, len(page))

@@ -70,7 +70,8 @@ class Offers:
 
     def ask(self, owners: Sequence[NodeId], now: float) -> list[Effect]:
         """Ask those of these owners whose offer is unknown."""
-        state, features = self._state, self._state.features
+        state = self._state
+        features = self._state.features
         unknown = [owner for owner in owners if owner not in self._offered]
         effects: list[Effect] = []
         for owner in unknown:

@@ -72,8 +72,11 @@ class RoomGuard(Mechanism):
         on_room: Callable[[], None],
         awaits_share: Callable[[], bool],
     ) -> None:
-        self._state, self._copies, self._reports = state, copies, reports
-        self._on_room, self._awaits_share = on_room, awaits_share
+        self._state = state
+        self._copies = copies
+        self._reports = reports
+        self._on_room = on_room
+        self._awaits_share = awaits_share
         self._store = state.store.room
         self._owned = self._held = self._stopped = frozenset[int]()
         self._has_held_back = self._has_seen_record = False
@@ -105,7 +108,8 @@ class RoomGuard(Mechanism):
         return is_refused
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        state, me = self._state, self._state.node_id
+        state = self._state
+        me = self._state.node_id
         if self._store is None or (record := state.ring.topology) is None:
             return
         owned = [p for p, owners in enumerate(record.owners) if me in owners]
@@ -117,7 +121,8 @@ class RoomGuard(Mechanism):
     def _owned_before(self, record: RingRecord) -> list[int]:
         """The partitions that move to this member, and were its own until then. A restart forgets
         that, so a member of two then assumes it of all whose rows it has kept."""
-        state, moving = self._state, self._copies.moving
+        state = self._state
+        moving = self._copies.moving
         if self._has_seen_record:
             return [it for it in moving if it in self._owned]
         is_pair = len(residents_of(home_of(record, state.node_id))) == 2
@@ -125,7 +130,9 @@ class RoomGuard(Mechanism):
 
     def upkeep(self, now: float) -> list[Effect]:
         """Measure the room, and stop or resume the copies."""
-        state, store, copies = self._state, self._store, self._copies
+        state = self._state
+        store = self._store
+        copies = self._copies
         if store is None or store.limit_bytes == inf or not state.ring.is_member(state.node_id):
             return []
         copied = [p for p, copy in copies.moving.items() if copy.done or copy.joint]
@@ -135,7 +142,8 @@ class RoomGuard(Mechanism):
         if self._has_held_back:
             self._has_held_back = False
             self._on_room()
-        left, unfinished = self._bytes_left(), filter(self._is_unfinished, copies.moving)
+        left = self._bytes_left()
+        unfinished = filter(self._is_unfinished, copies.moving)
         short = frozenset([p for p in unfinished if self._refused.get(p, 0) >= left])
         is_stuck = short and leftovers.isdisjoint(copies.leftovers.deletable())
         self._short_since = min(self._short_since, now) if is_stuck else inf
@@ -153,7 +161,8 @@ class RoomGuard(Mechanism):
 
     def _stop(self, partitions: frozenset[int]) -> list[Effect]:
         """These copies are stopped now, and no others."""
-        new, self._stopped = partitions - self._stopped, partitions
+        new = partitions - self._stopped
+        self._stopped = partitions
         if not new:
             return []
         assert self._store is not None
@@ -190,5 +199,6 @@ class RoomGuard(Mechanism):
 
     def _stored_by(self, partition: int) -> int:
         """The most bytes that one of the partition's owners stores."""
-        known, owners = self._reports.known, self._state.ring.owners[partition]
+        known = self._reports.known
+        owners = self._state.ring.owners[partition]
         return max([known[it].used for it in owners if it in known], default=0)

@@ -66,7 +66,8 @@ class StreamSource(Mechanism):
     def offer(self, state: NodeState, peer: bytes, message: blocks.AskStreams) -> list[Effect]:
         """Name the partitions that have rows, that this member imports, or whose size is not known
         yet because their Merkle tree is still being built."""
-        trees, least = state.trees, state.settings.stream_rows_min
+        trees = state.trees
+        least = state.settings.stream_rows_min
         offered = [
             partition
             for partition in range(len(state.ring.owners))
@@ -114,7 +115,8 @@ class StreamSource(Mechanism):
     ) -> list[Effect]:
         """Send a page of the noted rows, with the key at which the next page begins, or ``b""``
         after the last one."""
-        budget, count = state.read_budget, state.settings.scan_page_items
+        budget = state.read_budget
+        count = state.settings.scan_page_items
         keys = [*islice(self._written(peer, ask), count + 1)]
         # The read budget may end the page early. Its ``paced`` delays the answer if the reads have
         # waited for the disk, which slows the receiver down.

@@ -165,7 +165,9 @@ class StreamReceiver(Mechanism):
         self.by_partition: dict[int, PartitionStream] = {}
         self.catch_up = CatchUp(state, copies, on_caught_up)
         self.due = math.inf
-        self._on_ended, self._may_write, self._lacks_room = on_ended, may_write, lacks_room
+        self._on_ended = on_ended
+        self._may_write = may_write
+        self._lacks_room = lacks_room
         self._copies = copies
         # Which owners can stream which partitions, and how many blocks may be requested at a time.
         self._offers = Offers(state)
@@ -183,7 +185,8 @@ class StreamReceiver(Mechanism):
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """End the streams of changed partitions, and begin those of new copies."""
-        moving, streams = self._copies.moving, self.by_partition
+        moving = self._copies.moving
+        streams = self.by_partition
         for partition in [p for p in streams if p in changed or p not in moving]:
             self._forget(streams.pop(partition))
             # Its request may have filled the window, and no outcome will start the next stream.
@@ -266,7 +269,8 @@ class StreamReceiver(Mechanism):
         Owners are first asked for their *offers*, the partitions that they can stream. A partition
         that none offers is left to anti-entropy.
         """
-        state, effects = self.state, list[Effect]()
+        state = self.state
+        effects = list[Effect]()
         self._paused = {source: until for source, until in self._paused.items() if until > now}
         # The sources that get no further request in this step.
         busy = set(self._paused)
@@ -275,7 +279,8 @@ class StreamReceiver(Mechanism):
                 continue
             if not self._window.is_open or now < self._fetch_at:
                 break
-            partition, importer = stream.partition, self._importer(stream)
+            partition = stream.partition
+            importer = self._importer(stream)
             owners_up = [it for it in state.ring.owners[partition] if it in state.peers.up]
             owners = nearest(state.ring, state.round_trips, owners_up)
             if not owners:
@@ -302,7 +307,8 @@ class StreamReceiver(Mechanism):
 
     def _choose_source(self, stream: PartitionStream, offering: list[NodeId]) -> NodeId:
         """One of these owners, another after each failure; or else the partition's importer."""
-        state, partition = self.state, stream.partition
+        state = self.state
+        partition = stream.partition
         offering = [owner for owner in offering if owner not in state.peers.slow] or offering
         stream.owner = offering[(partition + stream.failures) % len(offering)]
         importer = self._offers.sources(self._importer(stream), partition)
@@ -319,7 +325,8 @@ class StreamReceiver(Mechanism):
 
     def _ask(self, stream: PartitionStream, source: NodeId, now: float) -> list[Effect]:
         """Request the next block of a stream, whose size follows the background rate."""
-        state, rate = self.state, self.state.load.background_rate
+        state = self.state
+        rate = self.state.load.background_rate
         pieces = self._pieces + (self._table.pieces if self._table is not None else [])
         if self._lacks_room(stream.partition, sum(len(piece.block.data) for piece in pieces)):
             self._fetch_at = now + RETRY_SECONDS
@@ -352,7 +359,9 @@ class StreamReceiver(Mechanism):
         return self._calls.send(stream, source, message, seconds)
 
     def _on_block(self, call: Rpc[PartitionStream], message: RpcResult) -> list[Effect]:
-        stream, source, asked = call.subject, call.peer, call.request
+        stream = call.subject
+        source = call.peer
+        asked = call.request
         now = self.state.clock.monotonic()
         if message is NoAnswer.TIMEOUT:
             self._window.adapt(source, now - call.began, now)
@@ -403,15 +412,18 @@ class StreamReceiver(Mechanism):
         return any(it.source == it.owner or not has_direct_blocks for it in unfinished)
 
     def on_built(self, event: e.TableBuilt) -> list[Effect]:
-        table, now = self._table, self.state.clock.monotonic()
+        table = self._table
+        now = self.state.clock.monotonic()
         assert table is not None
         if event.error:
             return self._give_up(table, event.error, now) + self._fetch_and_build(now)
-        table.summaries, table.due = event.summaries, now
+        table.summaries = event.summaries
+        table.due = now
         return self._fetch_and_build(now)
 
     def _install(self, table: _Table, now: float) -> list[Effect]:
-        state, summaries = self.state, table.summaries
+        state = self.state
+        summaries = table.summaries
         if not all(self._is_running(piece.stream) for piece in table.pieces):
             return [e.DiscardTable(), *self._give_up(table, "", now)]
         # As in any record from a peer, timestamps advance the clock, unless they are too far ahead.
@@ -423,7 +435,8 @@ class StreamReceiver(Mechanism):
         return [e.InstallTable(_ranges(table.pieces))]
 
     def on_installed(self, event: e.TableInstalled) -> list[Effect]:
-        table, now = self._table, self.state.clock.monotonic()
+        table = self._table
+        now = self.state.clock.monotonic()
         assert table is not None
         effects: list[Effect] = []
         if event.done:

@@ -53,8 +53,10 @@ class CatchingUp(Mechanism):
         """Let the partitions that have caught up count in quorums again."""
         if now < self.due:
             return []
-        state, doubt = self._state, self._state.health.doubt
-        self._reviewed_at, doubt.has_news = now, False
+        state = self._state
+        doubt = self._state.health.doubt
+        self._reviewed_at = now
+        doubt.has_news = False
         own = _own_partitions(state)
         caught_up = [partition for partition in own if self._has_caught_up(partition)]
         # Partitions that this member does not own come last. By then it has heard from the other
@@ -63,7 +65,8 @@ class CatchingUp(Mechanism):
         return self._report(now)
 
     def _has_caught_up(self, partition: int) -> bool:
-        state, ring = self._state, self._state.ring
+        state = self._state
+        ring = self._state.ring
         # ``holds`` is false at a future owner that has not begun its copy.
         if not ring.holds(partition) or _owners_to_compare(state, partition):
             return False
@@ -73,7 +76,8 @@ class CatchingUp(Mechanism):
 
     def _report(self, now: float) -> list[Effect]:
         """Log the beginning and the end of a recovery, and reminders in between."""
-        state, before = self._state, self._reported_at
+        state = self._state
+        before = self._reported_at
         if not state.health.doubt.partitions:
             self._reported_at = None
             text = "this member has caught up, is no longer in doubt, and counts in quorums again"
@@ -87,7 +91,8 @@ class CatchingUp(Mechanism):
 
 def _own_partitions(state: NodeState) -> list[int]:
     """The partitions in doubt that this member owns, or is about to."""
-    topology, me = state.ring.topology, state.node_id
+    topology = state.ring.topology
+    me = state.node_id
     if topology is None:
         return []
     return [

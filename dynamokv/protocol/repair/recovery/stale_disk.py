@@ -91,7 +91,8 @@ class StaleDiskDetection(Mechanism):
         on_heard: Callable[[], None],
     ) -> None:
         self.awaited: set[NodeId] = set()
-        self._state, self.high_water = state, high_water
+        self._state = state
+        self.high_water = high_water
         self._on_loss = on_loss
         self._on_heard = on_heard
         # Identifies this run of the process, so that answers to an earlier run are ignored.
@@ -113,7 +114,8 @@ class StaleDiskDetection(Mechanism):
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         """Choose the witnesses."""
-        state, ring = self._state, self._state.ring
+        state = self._state
+        ring = self._state.ring
         # All members with which this one owns some partition.
         shared = {one for owners in set(ring.owners) if state.node_id in owners for one in owners}
         # Each ``Mark`` also says whether its sender is in doubt, which ``peers.in_doubt`` records.
@@ -212,7 +214,9 @@ class StaleDiskDetection(Mechanism):
 
     def upkeep(self, now: float) -> list[Effect]:
         """Raise the counters if there may have been writes, and repeat what was not answered."""
-        state, peers, trees = self._state, self._state.peers, self._state.trees
+        state = self._state
+        peers = self._state.peers
+        trees = self._state.trees
         self.awaited &= peers.unheard & peers.linked
         # The Merkle trees see each write, except in partitions whose tree is still unknown.
         if trees.was_written or trees.unknown or state.health.doubt.partitions:
@@ -231,7 +235,8 @@ class StaleDiskDetection(Mechanism):
         if not state.features.supports(peer, Feature.MARKS):
             # A member of an earlier release is no witness. If its release is unknown, wait.
             return self._stop_waiting_for(peer) if state.features.lacks(peer, Feature.MARKS) else []
-        counters, in_doubt = self.high_water[peer], bool(state.health.doubt.partitions)
+        counters = self.high_water[peer]
+        in_doubt = bool(state.health.doubt.partitions)
         if counters.confirmed is None:
             # A mark of 0 only asks what the witness remembers. If the counter rose before the first
             # answer, a restored store could count past that value, and go unnoticed.
@@ -239,13 +244,15 @@ class StaleDiskDetection(Mechanism):
         is_current = counters.confirmed == counters.told and not counters.should_rise
         if is_current or not state.health.writable:
             return []
-        counters.told, counters.should_rise = counters.told + 1, False
+        counters.told = counters.told + 1
+        counters.should_rise = False
         # The counter is sent only once it is durable, and with it all earlier writes.
         return [self._store(peer, Send(peer, Mark(self._run, counters.told, in_doubt)), None)]
 
     def on_mark(self, peer: bytes, message: Mark) -> list[Effect]:
         """As a witness: remember a member's counter, and answer with the highest one so far."""
-        state, peer = self._state, NodeId(peer)
+        state = self._state
+        peer = NodeId(peer)
         if not state.ring.is_member(peer):
             # It may be a former member, which will learn that from the topology.
             return [Send(peer, Marked(message.run, mark=0, epoch=state.ring.epoch))]
@@ -266,10 +273,12 @@ class StaleDiskDetection(Mechanism):
 
     def on_marked(self, peer: bytes, message: Marked) -> list[Effect]:
         """Compare what a witness remembers with what the store holds."""
-        state, peer = self._state, NodeId(peer)
+        state = self._state
+        peer = NodeId(peer)
         if message.run != self._run or not state.ring.is_member(peer):
             return []
-        counters, effects = self.high_water[peer], list[Effect]()
+        counters = self.high_water[peer]
+        effects = list[Effect]()
         if message.mark > counters.told:
             # The store has gone back in time.
             counters.told = message.mark

@@ -32,13 +32,15 @@ def doubt_after_loss(
     Args:
         complete: the moving partitions of which this member has proved its copy complete.
     """
-    before, doubted = ring.topology, []
+    before = ring.topology
+    doubted = []
     if before is None:
         return
     # ``incomplete`` lists the partitions of which fewer than N - W + 1 owners of some region are
     # still members. A write quorum may then have consisted of former members only.
     for partition in GroupService(before, addresses_of(after).keys()).incomplete():
-        owners, move = set(after.owners[partition]), before.moves[partition]
+        owners = set(after.owners[partition])
+        move = before.moves[partition]
         # The last group of owners whose quorums are known to include every acknowledged write: the
         # next owners, if this member has completed its copy in a move to them, and otherwise the
         # owners before the loss.

@@ -101,7 +101,8 @@ class BusyRoundDriver(RoundDriver):
         return self._after_pause()
 
     def _pause(self, then: Callable[[], list[Effect]]) -> list[Effect]:
-        self.due, self._after_pause = self.state.clock.monotonic() + PAUSE_SECONDS, then
+        self.due = self.state.clock.monotonic() + PAUSE_SECONDS
+        self._after_pause = then
         return []
 
     def _settled(self) -> list[Effect]:
@@ -109,7 +110,8 @@ class BusyRoundDriver(RoundDriver):
         return self._pause(self._list_busy_keys)
 
     def _list_busy_keys(self) -> list[Effect]:
-        room, adopted = BUSY_BYTES_MAX, self.state.horizons.adopted
+        room = BUSY_BYTES_MAX
+        adopted = self.state.horizons.adopted
         # The list is bounded. Partitions with the lowest horizons come first, so each gets a turn.
         for partition in sorted(self.left, key=lambda p: (adopted.get(p, 0), p)):
             keys = self._notes.changed(partition)

@@ -138,7 +138,8 @@ class TombstoneCollector(Mechanism):
         if changed:
             self.sweeper.cancel(changed)
             self.resync.cancel_all()
-        state, moved = self.state, self._moving
+        state = self.state
+        moved = self._moving
         self._moving = set(filter(ring.is_moving, changed | moved)) if ring.owners else set()
         # A partition with rows gets a round after each move. Long vector clocks are pruned only
         # below a horizon, and its new owners may have inherited none.
@@ -153,7 +154,8 @@ class TombstoneCollector(Mechanism):
         It does so even while the disk refuses writes. A disk that is full of expired values may
         still take the small rows of a round, and nothing else would ever free it.
         """
-        state, topology = self.state, self.state.ring.topology
+        state = self.state
+        topology = self.state.ring.topology
         if self._driver is not None or topology is None:
             return []
         grace_ms = round(state.settings.tombstone_grace * 1000)
@@ -168,7 +170,8 @@ class TombstoneCollector(Mechanism):
             return []
         others = [member for member in state.ring.member_ids if member != state.node_id]
         arguments = self._calls, self.serve_round, time, partitions
-        is_busy, features = self._is_busy(partitions), state.features
+        is_busy = self._is_busy(partitions)
+        features = state.features
         if is_busy and all(features.supports(member, Feature.BUSY_ROUNDS) for member in others):
             self._driver = BusyRoundDriver(state, self._notes, *arguments)
         else:
@@ -187,7 +190,8 @@ class TombstoneCollector(Mechanism):
     def _collectable(self, time: int) -> list[int]:
         """Partitions that this member drives, and that have a dead row below this time. One that
         still has such rows below its present horizon is swept first."""
-        state, sweeper = self.state, self.sweeper
+        state = self.state
+        sweeper = self.sweeper
         found = []
         latest = max([time, *state.horizons.collected.values()])
         for partition, owners in enumerate(state.ring.owners):
@@ -204,7 +208,8 @@ class TombstoneCollector(Mechanism):
 
     def _with_long_contexts(self, time: int) -> list[int]:
         """Partitions that this member drives, in which this horizon would shorten a context."""
-        state, ring = self.state, self.state.ring
+        state = self.state
+        ring = self.state.ring
         # ``horizons.wanted`` has, by partition, the time that a horizon must pass to be of use.
         wanted = [p for p, above in state.horizons.wanted.items() if above < time]
         return [p for p in wanted if ring.owners[p][0] == state.node_id and not ring.is_moving(p)]
@@ -234,7 +239,8 @@ class TombstoneCollector(Mechanism):
         The answer waits until the step's promise is durable, and all earlier writes are applied.
         Otherwise a power cut could break a promise that others rely on.
         """
-        state, ring = self.state, self.state.ring
+        state = self.state
+        ring = self.state.ring
         if not ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
             return []
@@ -281,7 +287,8 @@ class TombstoneCollector(Mechanism):
             # ``Send``, or as a ``WriteBarrier`` if this member is the driver itself.
             state.counters["rounds_refused"] += 1
             return [e.Write(e.NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
-        is_busy, asked = type(message) is BusyRound, message.partitions
+        is_busy = type(message) is BusyRound
+        asked = message.partitions
         same = asked if is_busy else self._same(peer, message, asked)
         # ``custody.holds``: this member has hints of the partition, or rows from when it owned it.
         # They may hold an acknowledged write that no owner has, and that a horizon would refuse.
@@ -300,7 +307,8 @@ class TombstoneCollector(Mechanism):
         self, peer: bytes, message: Round | BusyRound, partitions: list[int]
     ) -> list[Effect]:
         """Store the horizons where this round's fence still stands. ``_adopted`` continues."""
-        horizons, time = self.state.horizons, message.time
+        horizons = self.state.horizons
+        time = message.time
         rows = [
             horizons.adopt(p, time)
             for p in partitions
@@ -315,8 +323,10 @@ class TombstoneCollector(Mechanism):
         Such a read may have got a deleted value from one owner. If another dropped the tombstone
         before it answered, the read would return that value. ``_barrier`` holds the answer back.
         """
-        state, now = self.state, self.state.clock.monotonic()
-        adopted, time = state.horizons.adopted, message.time
+        state = self.state
+        now = self.state.clock.monotonic()
+        adopted = state.horizons.adopted
+        time = message.time
         done = [
             p
             for p in message.partitions
@@ -357,7 +367,8 @@ class TombstoneCollector(Mechanism):
     def _confirm(self, peer: bytes, message: Round | BusyRound, drawn: int) -> list[Effect]:
         """Agree to the partitions that equal the driver's, and whose fences have stood throughout.
         Fences are numbered, and ``drawn`` was the last number when ``CONFIRM`` arrived."""
-        horizons, time = self.state.horizons, message.time
+        horizons = self.state.horizons
+        time = message.time
         fenced = [p for p in message.partitions if horizons.is_fenced(p, time, peer, drawn)]
         if peer == self.state.node_id:
             # The driver confirms first. ``on_fenced`` then sends its roots to the other owners.

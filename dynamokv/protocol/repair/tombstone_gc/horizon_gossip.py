@@ -83,7 +83,9 @@ class HorizonGossip:
 
     def on_horizons(self, peer: bytes, message: Horizons) -> list[Effect]:
         """Catch up where the peer's statement is ahead, and answer where it is behind."""
-        state, ring, horizons = self.state, self.state.ring, self.state.horizons
+        state = self.state
+        ring = self.state.ring
+        horizons = self.state.horizons
         if not ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
             return []
@@ -139,7 +141,8 @@ class HorizonGossip:
         """Handle the partitions whose horizons are behind the peer's: fence those with the same
         records, and resynchronize the others. Returns the fenced ones' indexes in the message."""
         ring = self.state.ring
-        horizons, same = self.state.horizons, []
+        horizons = self.state.horizons
+        same = []
         for at, (partition, root) in enumerate(zip(message.partitions, message.trees, strict=True)):
             horizon = message.horizons[at]
             if horizon <= horizons.adopted.get(partition, 0) or not self._both_own(partition, peer):
@@ -159,7 +162,8 @@ class HorizonGossip:
     def on_write_barrier(self, peer: bytes, message: Horizons, drawn: int) -> list[Effect]:
         """All writes from before the fence are applied. Adopt the horizons of partitions that still
         equal the peer's."""
-        state, horizons = self.state, self.state.horizons
+        state = self.state
+        horizons = self.state.horizons
         rows: list[Row] = []
         times: dict[int, int] = {}
         for at, partition in enumerate(message.partitions):

@@ -69,7 +69,8 @@ class ChangeNotes:
             self._end(partition)
 
     def _root_below(self, time: int, partition: int, busy: set[bytes]) -> bytes | None:
-        tree, visible = self._state.trees.tree(partition), self._state.reader.visible_head
+        tree = self._state.trees.tree(partition)
+        visible = self._state.reader.visible_head
         # The notes are lost if the tree was dropped or replaced, as after a damaged row.
         if tree is None or (noted := tree.notes()) is None:
             return None

@@ -66,7 +66,8 @@ class ReadBarrier:
         """Answers that are due, each with the peer that it is for."""
         if now < self.due:
             return []
-        released, waiting = [], []
+        released = []
+        waiting = []
         for held in self._held:
             peer, (id, partitions), before, until = held
             read = self._reads.partitions_read(partitions, before)

@@ -57,7 +57,9 @@ class Resync(BackgroundTask):
         # The queue: by partition, the peer to ask and its horizon.
         self._waiting: dict[int, tuple[bytes, int]] = {}
         # The partition in progress, with its peer and that peer's horizon.
-        self._partition, self._peer, self._horizon = 0, b"", 0
+        self._partition = 0
+        self._peer = b""
+        self._horizon = 0
         self._cursor = b""  # the first key of the next page; empty after the last page
         # The keys of the page in progress, and the peer's records of them: ``b""`` for none, and
         # ``records.SAME`` for one that equals this member's.
@@ -88,7 +90,8 @@ class Resync(BackgroundTask):
         """Ask the peer about the next rows that have versions below the horizon."""
         if not self._cursor:
             return self._end()
-        state, partition = self.state, self._partition
+        state = self.state
+        partition = self._partition
         rows = partial(state.reader.scan, self._cursor, row_keys.partition_range(partition)[1])
         if not self.has_turn(now) or not (page := self.scan(partition, rows, limits.CATCH_UP_ROWS)):
             return []
@@ -148,7 +151,8 @@ class Resync(BackgroundTask):
                     self._cursor = self._keys[len(found)]
                 # A peer that has lost data meanwhile has dropped its horizon. Then a version that
                 # it lacks need not have been deleted.
-                time, partitions = self._horizon, [self._partition]
+                time = self._horizon
+                partitions = [self._partition]
                 step = RoundStep.HOLD  # compares no Merkle roots, so their list is empty
                 epoch = self.state.ring.epoch
                 return self._ask(Round(self.state.new_id(), epoch, step, time, partitions, []))

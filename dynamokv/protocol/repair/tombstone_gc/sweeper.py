@@ -48,7 +48,8 @@ class TombstoneSweeper(BackgroundTask):
         """Whether the owners should agree to raise the horizon to this time. A scan that would find
         few dead rows postpones that agreement, and not the sweep: owners that kept different dead
         rows would have different Merkle trees."""
-        state, index = self.state, self.state.trees.expiry_index(partition)
+        state = self.state
+        index = self.state.trees.expiry_index(partition)
         lacks_room = state.peers.full or state.health.memory_full
         # Such a scan waits for a multiple of ``grace``, and not at all if a member is full.
         grace = 0 if lacks_room else state.settings.tombstone_grace
@@ -75,7 +76,8 @@ class TombstoneSweeper(BackgroundTask):
     def step(self, now: float) -> list[Effect]:
         if not self.has_turn(now):
             return []
-        effects, left = list[Effect](), limits.COLLECT_STEP_ROWS
+        effects = list[Effect]()
+        left = limits.COLLECT_STEP_ROWS
         while self._sweeps and left > 0:
             # Beginning with a partition costs as much as reading some rows.
             left -= limits.TREE_BEGIN_ROWS + self._sweep(next(iter(self._sweeps)), left, effects)
@@ -101,7 +103,8 @@ class TombstoneSweeper(BackgroundTask):
 
     def _sweep(self, partition: int, count: int, effects: list[Effect]) -> int:
         """Read up to ``count`` rows, and delete the dead ones. Returns the cost, in rows."""
-        index, horizon = self.state.trees.expiry_index(partition), self._horizon(partition)
+        index = self.state.trees.expiry_index(partition)
+        horizon = self._horizon(partition)
         # The index is built with the Merkle tree. The partition is swept when it has one again.
         if index is None:
             del self._sweeps[partition]
@@ -134,7 +137,8 @@ class TombstoneSweeper(BackgroundTask):
     ) -> list[bytes]:
         """The dead rows of a scan. Those that can be collected later are added to the index.
         ``collectable_at`` is the horizon at which a row is dead, or ``None`` if it never is."""
-        dead, staged = [], self.state.reader.staged
+        dead = []
+        staged = self.state.reader.staged
         for key, record in page:
             at = collectable_at(record)
             # A *staged* key has a write on its way to the disk, which the scan has not seen.

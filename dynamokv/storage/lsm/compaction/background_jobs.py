@@ -261,7 +261,8 @@ class BackgroundJobs:
         return view.level0_tables < options.slow_tables
 
     def _next_compaction(self, tree: LevelTree) -> Merge | TreeEdit | None:
-        free_bytes, shortage = self.free_bytes(), self._shortage
+        free_bytes = self.free_bytes()
+        shortage = self._shortage
         job = pick(tree, self._store.options, frozenset(self._damaged), free_bytes)
         if shortage and isinstance(job, Merge) and shortage.rules_out(job, free_bytes):
             self.trouble["merge"] = shortage.failure  # so that no writer waits for it
@@ -328,7 +329,8 @@ class BackgroundJobs:
         if isinstance(job, Salvage):
             # Tables are opened by path, so in a directory that was moved, sound ones look missing.
             self._store.check_directory()
-        task, free_bytes = self._task(job), self.free_bytes()
+        task = self._task(job)
+        free_bytes = self.free_bytes()
         outcome = self._perform_merge(task)
         if isinstance(outcome, JobFailed):
             if outcome.full and isinstance(job, Merge):
@@ -385,7 +387,8 @@ class BackgroundJobs:
             )
 
     def _task(self, job: Job) -> CompactionTask:
-        rate, format = self._bytes_per_second(job), format_for(job, self._store.options)
+        rate = self._bytes_per_second(job)
+        format = format_for(job, self._store.options)
         return CompactionTask(job, self._salt().hex(), format, int(rate) if rate < inf else 0)
 
     def _bytes_per_second(self, job: Job) -> float:

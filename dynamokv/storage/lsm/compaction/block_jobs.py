@@ -50,7 +50,8 @@ def check(job: Ingest, block: Block) -> tuple[list[Row], BlockSummary]:
     """
     keys, found = decode_block(block)
     tree = Tree(job.tree_seed)
-    latest, has_own = 0, False
+    latest = 0
+    has_own = False
     for key, record in zip(keys, found, strict=True):
         context = records.check(record)
         latest = max(latest, *context.values(), 0)

@@ -234,7 +234,8 @@ def _moves_freely(tree: LevelTree, level: int, table: TableMeta) -> bool:
     """Whether a trivial move is possible and sensible. No table of the next level may overlap. A
     table of mostly deletion markers with nothing left to hide is rewritten instead, which drops
     them."""
-    first, last = table.first_key, table.last_key
+    first = table.first_key
+    last = table.last_key
     if _overlapping_sorted(tree.levels[level + 1], first, last):
         return False
     mostly_deletions = table.deletions * 2 > table.rows
@@ -295,7 +296,8 @@ def _similar_size_windows(runs: list[_Run], options: LSMOptions) -> Iterator[lis
         smallest = largest = runs[start].size_bytes
         end = start
         for run in runs[start : start + options.stop_tables]:
-            smallest, largest = min(smallest, run.size_bytes), max(largest, run.size_bytes)
+            smallest = min(smallest, run.size_bytes)
+            largest = max(largest, run.size_bytes)
             if not run.free or largest > LIKE_SIZE * smallest:
                 break
             end += 1

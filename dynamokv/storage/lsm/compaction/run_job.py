@@ -288,12 +288,14 @@ class _JobRun:
         if not self._has_deferred:
             new.add(rows)
             return
-        part, size_bytes = list[Row](), 0
+        part = list[Row]()
+        size_bytes = 0
         for row in loaded(rows):
             part.append(row)
             if (size_bytes := size_bytes + len(row[1] or b"")) >= COPY_BYTES:
                 new.add(part)
-                part, size_bytes = [], 0
+                part = []
+                size_bytes = 0
         new.add(part)
 
     def _ingest(self, job: Ingest) -> None:
@@ -348,7 +350,8 @@ class _JobRun:
 
     def _open(self, meta: TableMeta, *, damaged_ok: bool = False) -> Table:
         path = self._directory / file_name(FileType.TABLE, meta.number)
-        files, blocks = self._open_files, self._block_cache
+        files = self._open_files
+        blocks = self._block_cache
         table = Table(files, path, meta, blocks=blocks, parts=self._parts, damaged_ok=damaged_ok)
         table.pin(index=False, filter=False)
         return table

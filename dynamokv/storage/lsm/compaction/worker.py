@@ -45,7 +45,9 @@ PARENT_CHECK_MS: Final = 1000
 
 def main(arguments: Sequence[str]) -> NoReturn:
     """Run tasks until the parent closes the channel."""
-    directory, parent, niceness = Path(arguments[0]), int(arguments[1]), int(arguments[2])
+    directory = Path(arguments[0])
+    parent = int(arguments[1])
+    niceness = int(arguments[2])
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())  # the thread that started it blocks some
     os.nice(niceness)

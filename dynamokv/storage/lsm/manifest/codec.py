@@ -94,7 +94,8 @@ def _table_fields(table: TableMeta) -> list[Any]:
 def _added(value: Any) -> tuple[int, TableMeta]:
     level, number, size, digest, rows, deletions, first, last, oldest, newest, dropped = value
     digest = _bytes(digest)
-    first, last = _bytes(first), _bytes(last)
+    first = _bytes(first)
+    last = _bytes(last)
     if len(digest) != DIGEST_BYTES or first > last:
         raise ValueError(f"the manifest entry of SSTable {number!r} has inconsistent fields")
     table = TableMeta(

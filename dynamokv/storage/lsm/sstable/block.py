@@ -119,11 +119,13 @@ def decode_blocks(blocks: Iterable[bytes]) -> list[Row]:
         count, deleted_count = _head_of(block)
         columns = (_narrow if len(block) <= _NARROW_MAX else _wide)(2 * count + 2)
         offsets = iter(columns.unpack_from(block, _HEAD_BYTES + count))
-        start, value_start = next(offsets), next(offsets)
+        start = next(offsets)
+        value_start = next(offsets)
         for end in offsets:
             value_end = next(offsets)
             rows.append((block[start:end], block[value_start:value_end]))
-            start, value_start = end, value_end
+            start = end
+            value_start = value_end
         if deleted_count:
             for row in _deleted(block, count, deleted_count):
                 rows[row - count] = (rows[row - count][0], None)

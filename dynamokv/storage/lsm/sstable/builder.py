@@ -124,7 +124,8 @@ class TableBuilder:
         self._check_order(keys)
         sizes = [len(k) + ROW_BYTES if v is None else len(k) + len(v) + ROW_BYTES for k, v in rows]
         start = self._ends[-1] if self._ends else self._cut
-        large, least = [], min(self._format.block_bytes, heads.LARGE_BYTES)
+        large = []
+        least = min(self._format.block_bytes, heads.LARGE_BYTES)
         if max(sizes) >= least:
             large = [at for at, size in enumerate(sizes, len(self._keys)) if size >= least]
         self._keys += keys
@@ -193,7 +194,9 @@ class TableBuilder:
     def _add_blocks(self, large: list[int]) -> None:
         """Write the full blocks among the buffered rows. Each row at one of the positions ``large``
         gets a block of its own, so that its neighbours stay cheap to read."""
-        ends, size, done = self._ends, self._format.block_bytes, 0
+        ends = self._ends
+        size = self._format.block_bytes
+        done = 0
         for stop in (*large, len(ends)):
             while (end := bisect_left(ends, self._cut + size, done, stop) + 1) <= stop:
                 self._add_block(end, done)
@@ -228,7 +231,8 @@ class TableBuilder:
         """Append index, filter and properties, and return where they are."""
         compression = self._format.compression
         index = BlockIndex(self._last_keys, [*self._offsets, self._offset])
-        whole, filter = encode_index(index), bloom_filter.encode(self._filter())
+        whole = encode_index(index)
+        filter = bloom_filter.encode(self._filter())
         index_offset = self._append_piece(PieceKind.INDEX, whole, compression)
         # The bits of a Bloom filter are nearly random, so they do not compress.
         filter_offset = self._append_piece(PieceKind.FILTER, filter, Compression.NONE)

@@ -113,7 +113,8 @@ class TableFile:
 
     def close(self) -> None:
         """Close the file. No thread may be reading it."""
-        was_closed, self._is_closed = self._is_closed, True
+        was_closed = self._is_closed
+        self._is_closed = True
         if not was_closed and (file := self._files.forget(self.number)) is not None:
             file.close()
 
@@ -157,7 +158,9 @@ class TableFile:
         caller may never need it.
         """
         offsets = index.offsets[first : min(stop, first + READ_BLOCKS) + 1]
-        start, blocks, room = offsets[0], list[bytes](), READ_BYTES
+        start = offsets[0]
+        blocks = list[bytes]()
+        room = READ_BYTES
         offsets = offsets[: bisect_right(offsets, start + READ_BYTES)]
         if len(offsets) > 2:
             with suppress(CorruptionError):

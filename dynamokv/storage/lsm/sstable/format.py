@@ -237,7 +237,8 @@ def search_index(payload: bytes, key: bytes) -> tuple[int, int, int, bytes]:
     ``key``; of the last entry if there is none."""
     (count,) = _U32.unpack_from(payload)
     key_offsets = 12 + 8 * count
-    low, high = 0, count - 1
+    low = 0
+    high = count - 1
     while low < high:
         middle = (low + high) >> 1
         start, end = _two_key_offsets(payload, key_offsets + 4 * middle)

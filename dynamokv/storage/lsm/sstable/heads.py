@@ -65,7 +65,8 @@ class HeadWriter:
 
     def __init__(self) -> None:
         self.entries = bytearray()
-        self._headed_bytes_min, self._plain_bytes_max = 1 << 63, 0
+        self._headed_bytes_min = 1 << 63
+        self._plain_bytes_max = 0
 
     def add(self, offset: int, stored_bytes: int, value: bytes | None) -> None:
         """Note a block. ``value``: that of its row, if it has only one."""
@@ -82,13 +83,16 @@ class HeadWriter:
 
     def encode(self, seed: int, offset: int, compression: Compression) -> bytes:
         """Layout, pages and their index, for this offset of the file with this seed."""
-        pieces, last_blocks, offsets = [], [], [offset + _LAYOUT_BYTES]
+        pieces = []
+        last_blocks = []
+        offsets = [offset + _LAYOUT_BYTES]
         for at in range(0, len(self.entries), page_bytes := PAGE_HEADS * _ENTRY.size):
             page = bytes(self.entries[at : at + page_bytes])
             pieces.append(encode_piece(seed, offsets[-1], PieceKind.HEAD_PAGE, page, compression))
             offsets.append(offsets[-1] + len(pieces[-1]))
             last_blocks.append(page[-_ENTRY.size : -ROW_HEAD_BYTES])
-        start, index = offsets[-1], encode_index(BlockIndex(last_blocks, offsets))
+        start = offsets[-1]
+        index = encode_index(BlockIndex(last_blocks, offsets))
         pieces.append(encode_piece(seed, start, PieceKind.HEAD_INDEX, index, Compression.NONE))
         end = start + len(pieces[-1])
         layout = _LAYOUT.pack(start, end, self._headed_bytes_min, self._plain_bytes_max)
@@ -113,8 +117,11 @@ class HeadReader:
     __slots__ = ("_cache", "_file", "_index", "_layout", "_page", "_page_at")
 
     def __init__(self, file: TableFile, layout: HeadLayout, cache: BlockCache) -> None:
-        self._file, self._layout, self._cache = file, layout, cache
-        self._index, self._page_at = b"", 0
+        self._file = file
+        self._layout = layout
+        self._cache = cache
+        self._index = b""
+        self._page_at = 0
         self._page: dict[int, bytes] = {}
 
     def has_head(self, offset: int, end: int) -> bool:

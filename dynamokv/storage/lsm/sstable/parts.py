@@ -63,7 +63,8 @@ _LAYOUT_BYTES: Final = PIECE_BYTES + _LAYOUT.size
 _CHECKSUM_BYTES: Final = 8
 _WORD_BYTES: Final = 8
 _ENDS_WITH_LAST_KEY: Final = (PieceKind.INDEX, PieceKind.TOP_INDEX)
-_TOP_INDEX, _INDEX_PART = PieceKind.TOP_INDEX, PieceKind.INDEX_PART
+_TOP_INDEX = PieceKind.TOP_INDEX
+_INDEX_PART = PieceKind.INDEX_PART
 _Block: TypeAlias = tuple[int, int, bytes]
 _word_at = Struct(">Q").unpack_from
 
@@ -81,7 +82,8 @@ def encode_parts(
 
     if index.encoded_bytes <= offset * RAW_SHARE_MAX:
         compression = Compression.NONE
-    keys, top_keys = index.last_keys, []
+    keys = index.last_keys
+    top_keys = []
     step = max(PART_BYTES * len(keys) // index.encoded_bytes, isqrt(len(keys)))
     for at in range(0, len(keys), step):
         part = BlockIndex(keys[at : at + step], index.offsets[at : at + step + 1])
@@ -196,7 +198,8 @@ class TableParts:
     def filter_word(self, hash: int) -> int:
         """The word of the Bloom filter for a hash. If it is damaged: 0, which excludes no key."""
         self.check()
-        file, layout = self._file, self._layout
+        file = self._file
+        layout = self._layout
         footer = file.footer()
         at = hash % (file.filter_bytes // _WORD_BYTES) * _WORD_BYTES
         try:

@@ -74,7 +74,10 @@ class _Deferred:
     __slots__ = ("_block", "_cache", "_file", "_index")
 
     def __init__(self, file: TableFile, index: BlockIndex, block: int, cache: BlockCache) -> None:
-        self._file, self._index, self._block, self._cache = file, index, block, cache
+        self._file = file
+        self._index = index
+        self._block = block
+        self._cache = cache
 
     def __len__(self) -> int:
         return self._index.offsets[self._block + 1] - self._index.offsets[self._block]
@@ -189,9 +192,12 @@ class Table:
 
     def pin(self, *, index: bool, filter: bool) -> None:
         """Choose what stays in memory, and release the rest. At first, both do."""
-        self._pins_index, self._pins_filter = index, filter
+        self._pins_index = index
+        self._pins_filter = filter
         if self._index and not index:
-            self._index, self._first_keys, self._keys_at = None, {}, {}
+            self._index = None
+            self._first_keys = {}
+            self._keys_at = {}
             self._count_memory()
         if self.words and not filter:
             self.words = None
@@ -218,7 +224,9 @@ class Table:
             return MISSING
         if index := self._index or self._pinned_index():
             at = bisect_left(index.last_keys, key)
-            offset, end, last_key = index.offsets[at], index.offsets[at + 1], index.last_keys[at]
+            offset = index.offsets[at]
+            end = index.offsets[at + 1]
+            last_key = index.last_keys[at]
         else:
             offset, end, last_key = self.parts.locate(key)
         if heads := self.heads:
@@ -261,7 +269,8 @@ class Table:
     def _kept(self, start: bytes, end: bytes | None) -> list[Range]:
         """The parts of a range that may have rows, in order. What was dropped is never read."""
         first, following = self.file.keys
-        start, end = max(start, first), following if end is None else min(end, following)
+        start = max(start, first)
+        end = following if end is None else min(end, following)
         kept = []
         for low, high in sorted(it for it in self.meta.dropped if it[0] < end and start < it[1]):
             kept.append((start, low))
@@ -289,7 +298,8 @@ class Table:
             else:
                 until = _next_large(index, block, stop, heads) if heads else stop
                 blocks = self.file.read_blocks(index, block, until)
-                rows, count = decode_blocks(blocks), len(blocks)
+                rows = decode_blocks(blocks)
+                count = len(blocks)
             if len(last_keys) <= FEW_BLOCKS:
                 first_keys[block] = rows[0][0]
             block += count
@@ -341,7 +351,9 @@ class Table:
     def _walk_blocks(
         self, start: bytes, end: bytes, large: LargeValues, *, reverse: bool
     ) -> Iterator[list[Row]]:
-        index, heads, cache = None, self._head_reader(large), self._blocks
+        index = None
+        heads = self._head_reader(large)
+        cache = self._blocks
         while start < end:
             # The range of a block ends with its last key and a zero byte.
             key = end.removesuffix(b"\0") if reverse else start
@@ -443,7 +455,8 @@ class Table:
         return bloom_filter.build(hashes, len(hashes), REBUILT_BITS)
 
     def _count_memory(self) -> None:
-        words, index = self.words, self._index
+        words = self.words
+        index = self._index
         size = len(words) * words.itemsize if words else 0
         if index:
             self.index_bytes = index.encoded_bytes + DECODED_ENTRY_BYTES * len(index.last_keys)

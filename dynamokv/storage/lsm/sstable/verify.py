@@ -65,7 +65,8 @@ def _findings(file: TableFile, meta: TableMeta) -> Iterator[tuple[Range, str]]:
         words = file.read_filter()
     except TableDamaged as damage:
         yield file.keys, damage.reason
-    counts, layout = _Counts(), read_head_layout(file)
+    counts = _Counts()
+    layout = read_head_layout(file)
     heads = HeadReader(file, layout, Cache(0)) if layout else None
     for block in range(len(index.last_keys)):
         try:

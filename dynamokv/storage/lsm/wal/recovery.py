@@ -109,7 +109,8 @@ class _Recovery:
             elif item.end == len(data) and not item.gave_up:
                 end = item.offset
                 found.cut_bytes += item.end - item.offset
-                self._tail, self._tail_file = item, name
+                self._tail = item
+                self._tail_file = name
             else:
                 self._fault(
                     name, item.offset, f"{item.end - item.offset} bytes are not a valid record"
@@ -132,7 +133,8 @@ class _Recovery:
 
     def _check_previous_tail(self, *, missed: bool) -> None:
         """Decide on the tail of the previous log: if a record is missing now, it was damage."""
-        tail, self._tail = self._tail, None
+        tail = self._tail
+        self._tail = None
         if tail is not None and missed:
             size = tail.end - tail.offset
             self.found.cut_bytes -= size

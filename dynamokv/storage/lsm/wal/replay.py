@@ -50,7 +50,8 @@ def replay(
     if header.fault is not None:
         raise CorruptionError(header.fault)
     replayer = _Replayer(salt_seed(header.salt), first_sequence, rows)
-    at, wanted = HEADER_BYTES, PIECE_BYTES
+    at = HEADER_BYTES
+    wanted = PIECE_BYTES
     while at < size_bytes:
         wanted = min(wanted, size_bytes - at)
         data = file.read_at(at, wanted)
@@ -66,7 +67,8 @@ def replay(
             raise CorruptionError(f"the write-ahead log has no valid record at offset {at}")
         if wanted > WHOLE_BYTES_MAX:
             replayer.apply_long_record(file, at, data)
-            used, wanted = wanted, PIECE_BYTES
+            used = wanted
+            wanted = PIECE_BYTES
         at += used
     return replayer.sequence
 
@@ -79,9 +81,12 @@ class _Replayer:
 
     def apply_records(self, data: bytes) -> int:
         """Apply all whole records in ``data``. Returns their total size."""
-        seed, sequence, rows = self._seed, self.sequence, self._rows
+        seed = self._seed
+        sequence = self.sequence
+        rows = self._rows
         unpack = HEAD.unpack_from
-        offset, size = 0, len(data)
+        offset = 0
+        size = len(data)
         # Only a record without rows is shorter than ``HEAD``. It is left for
         # ``apply_short_record``.
         last = size - HEAD.size

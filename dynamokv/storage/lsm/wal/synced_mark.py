@@ -40,7 +40,8 @@ def encode_mark(sequence: int, *, damaged: bool) -> bytes:
 
 def decode_mark(data: bytes) -> tuple[int, bool]:
     """The sequence and the flag; 0 and False for bytes that are no mark."""
-    fields, checksum = data[: _FIELDS.size], data[_FIELDS.size :]
+    fields = data[: _FIELDS.size]
+    checksum = data[_FIELDS.size :]
     if checksum != xxh3_64_digest(fields) or fields[0] != VERSION:
         return 0, False
     _, damaged, sequence = _FIELDS.unpack(fields)
@@ -59,7 +60,8 @@ class SyncedMark:
         self._files = files
         self._path = directory / SYNCED
         self._lock = threading.Lock()
-        self.sequence, self.damaged = 0, False
+        self.sequence = 0
+        self.damaged = False
 
     def read(self) -> None:
         """Raises ``OSError`` for an error that may be temporary."""

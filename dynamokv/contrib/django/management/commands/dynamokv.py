@@ -58,7 +58,8 @@ def _cache_of(alias: str | None, is_session: bool, version: int | None) -> site.
     if alias not in ours:
         cure = f"pass --cache with one of {ours}" if ours else "set the BACKEND of one"
         raise ConfigError(f"CACHES has no dynamokv cache named {alias!r}: {cure}")
-    cache, prefix = caches[alias], _session_prefix() if is_session else ""
+    cache = caches[alias]
+    prefix = _session_prefix() if is_session else ""
     return site.SiteCache(
         config=cache._source.config(),
         bucket=bucket_name(cache.key_prefix),

@@ -51,7 +51,8 @@ class OwnedChannels(QueuedSessions[bytes]):
 
     def __init__(self, state: ProcessState) -> None:
         super().__init__(state)
-        self._ring, self._peers = state.ring, state.peers
+        self._ring = state.ring
+        self._peers = state.peers
         # By channel, its subscriptions as (session, handle). The inner dict is an ordered set.
         self._subscribers: dict[bytes, dict[tuple[FeedSession[bytes], int], None]] = {}
         # When the last message of each chain came, by (publisher, number). It is kept even for a
@@ -60,13 +61,15 @@ class OwnedChannels(QueuedSessions[bytes]):
 
     def fan_out(self, publish: wire.Publish) -> wire.Published | Failed:
         """Queue a message for all subscribers of its channel. The caller sets the answer's id."""
-        ring, name = self._ring, publish.names[0]
+        ring = self._ring
+        name = publish.names[0]
         # ``groups`` are the owners, and in a joint move also the next owners. Each needs a
         # majority.
         if not is_majority(self._peers.up, ring.groups(partition_of(ring.locate(name)[0]))):
             return Failed.because(0, FailedCode.UNAVAILABLE, NO_MAJORITY)
         self._counters["messages_published"] += 1
-        taken, now = self._taken, self._clock.monotonic()
+        taken = self._taken
+        now = self._clock.monotonic()
         if publish.previous and taken.pop((publish.publisher, publish.previous), None) is None:
             publish = publish._replace(previous=publish.previous | wire.ELSEWHERE)
         taken[publish.publisher, publish.number] = now

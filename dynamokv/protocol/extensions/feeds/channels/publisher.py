@@ -114,7 +114,8 @@ class ChannelPublisher:
         if len(self.calls) >= CALLS_MAX or self._bytes >= bytes_max:
             text = f"{len(self.calls):,} messages wait to be published, in {self._bytes:,} bytes"
             return [answer(origin, m.Failed.because(origin.id, m.FailedCode.OVERLOADED, text))]
-        id, now = self._state.new_id(), self._state.clock.monotonic()
+        id = self._state.new_id()
+        now = self._state.clock.monotonic()
         if not request.publisher:
             numbers = self._state.requests.message_numbers
             # ``give`` fills in the publisher's id, the number and the previous one. The id is
@@ -129,7 +130,8 @@ class ChannelPublisher:
 
     def receive(self, member: bytes, message: Any) -> list[Effect]:
         """An answer whose id is in ``calls``. ``flush`` sends what has to be sent again."""
-        call, kind = self.calls[message.id], type(message)
+        call = self.calls[message.id]
+        kind = type(message)
         if kind is m.Published:
             return self._end(call, message)
         if member != call.member:
@@ -171,7 +173,8 @@ class ChannelPublisher:
 
     def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
         """Send a call, fail it, or leave it waiting."""
-        state, peers = self._state, self._state.peers
+        state = self._state
+        peers = self._state.peers
         if call.epoch > state.ring.epoch or now < call.pause:
             return []
         for owner in owners_in_order(state.ring, call.request.names[0]):
@@ -213,7 +216,8 @@ class ChannelPublisher:
         """Let a call wait to be sent again; with a reason, to another member."""
         if why:
             call.tried[call.member] = why
-        call.member, call.late = b"", inf
+        call.member = b""
+        call.late = inf
         self._unsent.add(call.id)
 
     def _expire(self, now: float) -> list[Effect]:

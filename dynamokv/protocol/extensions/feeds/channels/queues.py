@@ -63,7 +63,8 @@ class QueuedSessions(FeedSessions[T]):
 
     def __init__(self, state: ProcessState) -> None:
         super().__init__(state.clock)
-        self._counters, self._scale = state.counters, state.settings.queue_scale
+        self._counters = state.counters
+        self._scale = state.settings.queue_scale
         self._queues: dict[FeedSession[T], _SessionQueue] = {}
         self._bytes = 0
 
@@ -86,7 +87,8 @@ class QueuedSessions(FeedSessions[T]):
         queue = self._queues.get(session)
         if queue is None:
             return [], []
-        taken, size = list(queue.marks), 0
+        taken = list(queue.marks)
+        size = 0
         queue.marks.clear()
         while queue.entries and not is_full(size):
             taken.append(self._pop(queue))

@@ -86,7 +86,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
 
     def __init__(self, state: NodeState, reach: Reachability) -> None:
         super().__init__(state)
-        self.state, self._reach = state, reach
+        self.state = state
+        self._reach = reach
         self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, self)
         self._epoch = state.ring.epoch
         self._by_name: dict[bytes, SubscribedChannel] = {}
@@ -225,7 +226,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
 
     def _place(self, channel: SubscribedChannel) -> None:
         """Find the owners of a channel, and subscribe at those that are new."""
-        state, before = self.state, channel.owners
+        state = self.state
+        before = channel.owners
         channel.groups = state.ring.groups(partition_of(state.ring.locate(channel.name)[0]))
         channel.owners = owners_in_order(state.ring, channel.name)
         for owner in before:

@@ -154,7 +154,8 @@ class KeySessions(FeedSessions[KeyWatch]):
         )
 
     def subscribe(self, session: FeedSession[KeyWatch], handle: int, name: bytes) -> KeyWatch:
-        watch, now = self._by_name.get(name), self.state.clock.monotonic()
+        watch = self._by_name.get(name)
+        now = self.state.clock.monotonic()
         if watch is None:
             watch = KeyWatch(self.state.new_id(), name, self.state.ring.locate(name)[0])
             self._by_name[name] = self._by_handle[watch.handle] = watch
@@ -175,8 +176,11 @@ class KeySessions(FeedSessions[KeyWatch]):
                 self._end(watch)
 
     def contents(self, session: FeedSession[KeyWatch], now: float) -> Contents:
-        secret, size = self.state.ring.record.context_key, 0
-        handles, found, seals = list[int](), list[bytes](), list[bytes]()
+        secret = self.state.ring.record.context_key
+        size = 0
+        handles = list[int]()
+        found = list[bytes]()
+        seals = list[bytes]()
         for handle in list(session.changed):
             if is_full(size):
                 break
@@ -215,7 +219,8 @@ class KeySessions(FeedSessions[KeyWatch]):
 
     def on_news(self, owner: NodeId, news: News, confirmed: float) -> None:
         """An owner has answered a poll with the copies that have changed, as of ``confirmed``."""
-        asked, reported = self._asked[owner], []
+        asked = self._asked[owner]
+        reported = []
         for handle, record in zip(news.handles, news.records, strict=True):
             watch = self._by_handle.get(handle)
             if watch is not None:
@@ -289,7 +294,8 @@ class KeySessions(FeedSessions[KeyWatch]):
         if confirmed < watch.confirmed:
             return
         self._bytes += len(record) - len(watch.record or b"")
-        watch.record, watch.confirmed = record, confirmed
+        watch.record = record
+        watch.confirmed = confirmed
         # A get that follows must not show less, though the write may not have ended yet.
         self.state.leases.show_no_older(watch.key, record)
         if self._unsettled.pop(watch, None):
@@ -344,7 +350,8 @@ class KeySessions(FeedSessions[KeyWatch]):
     def _place(self, watch: KeyWatch) -> None:
         """Find the owners of a key. None of them has reported it yet."""
         watch.groups = self.state.ring.groups(partition_of(watch.key))
-        watch.copies, watch.witnesses = {}, []
+        watch.copies = {}
+        watch.witnesses = []
         self._by_groups.setdefault(watch.groups, {})[watch] = None
         self._unsettle(watch)
 

@@ -44,7 +44,8 @@ class WatchedReplicas(FeedSessions[bytes]):
     def __init__(self, state: NodeState) -> None:
         super().__init__(state.clock)
         # By row key, its subscriptions as (session, handle). The store reports writes of these.
-        self.state, self._watchers = state, state.store.watched
+        self.state = state
+        self._watchers = state.store.watched
         # By session, the handles that its last answer could not read, and the cold ones of those.
         self._unread: dict[FeedSession[bytes], list[int]] = {}
         self._cold: dict[FeedSession[bytes], list[int]] = {}
@@ -92,8 +93,12 @@ class WatchedReplicas(FeedSessions[bytes]):
     def contents(self, session: FeedSession[bytes], now: float) -> Contents:
         """The changed records of a session, as many as fill a frame, and the handles left out."""
         again = [it for it in self._unread.pop(session, ()) if it in session.subjects]
-        handles, found, unread, size = list[int](), list[bytes](), list[int](), 0
-        attempt, cold = self.state.reader.working_set.attempt, list[int]()
+        handles = list[int]()
+        found = list[bytes]()
+        unread = list[int]()
+        size = 0
+        attempt = self.state.reader.working_set.attempt
+        cold = list[int]()
         for handle in dict.fromkeys([*again, *session.changed]):
             if is_full(size):
                 session.changed[handle] = None
@@ -120,7 +125,8 @@ class WatchedReplicas(FeedSessions[bytes]):
 
     def _read(self, key: bytes, only_cached: bool) -> bytes | None:
         """The durable record of a key; None if it is unreadable, or may not count in a quorum."""
-        state, partition = self.state, partition_of(key)
+        state = self.state
+        partition = partition_of(key)
         if state.health.why_not(eligibility.COUNT, (partition,)):
             return None
         read = state.reader.cached if only_cached else state.reader.visible

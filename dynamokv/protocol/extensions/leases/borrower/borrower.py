@@ -138,10 +138,14 @@ class Borrower:
             wire.LoanRefused: self._on_refused,
             wire.Recall: self._on_recall,
         }
-        self._state, self._gate, self._table = state, gate, gate.table
+        self._state = state
+        self._gate = gate
+        self._table = gate.table
         # The id of this run, and the number of its last request.
-        self._run, self._number = state.load.queue_delay.life, 0
-        self._scale, now = state.settings.lease_time_scale, state.clock.monotonic()
+        self._run = state.load.queue_delay.life
+        self._number = 0
+        self._scale = state.settings.lease_time_scale
+        now = state.clock.monotonic()
         self.demand = Demand(now)
         self._period = limits.READ_LEASE_SECONDS / 4
         self._not_before = now + AGE_SECONDS_MIN * self._scale
@@ -161,7 +165,8 @@ class Borrower:
     def why_not(self) -> str:
         """Why a member lends nothing to this process; empty if it has the loans that it wants.
         Any thread may ask."""
-        state, now = self._state, self._state.clock.monotonic()
+        state = self._state
+        now = self._state.clock.monotonic()
         for peer in state.ring.member_ids:
             until, reason = self._refusals.get(peer, (-inf, 0))
             if now < until + limits.UPKEEP_SECONDS:
@@ -232,7 +237,8 @@ class Borrower:
 
     def _renew(self, lender: bytes, now: float) -> list[Effect]:
         """Ask for more time and the wanted keys, or return the loan."""
-        loan, state = self.loans[lender], self._state
+        loan = self.loans[lender]
+        state = self._state
         used, hits, unused = self._sample(loan, now)
         cost = COST / self._worth(lender) if loan.names else 1
         loan.savings = min(loan.savings + hits - cost, SAVINGS_MAX)
@@ -255,10 +261,13 @@ class Borrower:
 
     def _sample(self, loan: _Borrowed, now: float) -> tuple[list[bytes], int, list[bytes]]:
         """Of the next keys: those that were read since, how often, and those that are dropped."""
-        used, hits, unused = list[bytes](), 0, list[bytes]()
+        used = list[bytes]()
+        hits = 0
+        unused = list[bytes]()
         idle_since = now - limits.READ_LEASE_IDLE_SECONDS * self._scale
         for name in [*islice(loan.names, SAMPLE_KEYS)]:
-            count, last = self._table.last_use(name) & COUNT_MASK, loan.names.pop(name)
+            count = self._table.last_use(name) & COUNT_MASK
+            last = loan.names.pop(name)
             loan.names[name] = now if count else last
             hits += count
             if count:

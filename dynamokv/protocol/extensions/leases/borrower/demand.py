@@ -48,7 +48,8 @@ class Demand:
 
     def frequent(self, now: float) -> Iterator[tuple[bytes, float]]:
         """The keys that have just had ``READS_MIN`` misses, and within how many seconds."""
-        before, self._counted = self._counted, now
+        before = self._counted
+        self._counted = now
         for _ in range(len(self._latest)):
             name = self._latest.popleft()
             since, reads = self._reads.pop(name, (before, 0))

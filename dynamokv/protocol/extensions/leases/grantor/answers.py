@@ -123,7 +123,8 @@ class HeldAnswers:
         self.due = inf
         self._state = state
         self._grants = grants
-        self._copies, self._loans = copies, copies.loans
+        self._copies = copies
+        self._loans = copies.loans
         # A ``read_lease`` of 0 switches leases off, and then no holder is ever late.
         self._late = state.settings.read_lease * LATE_SHARE or inf
 
@@ -133,7 +134,8 @@ class HeldAnswers:
         """Answer a request that has its quorum, now or when the holders have confirmed it."""
         state = self._state
         # ``shared_owners`` is set if all partitions have the same owners.
-        now, owners = state.clock.monotonic(), state.ring.shared_owners or self._owners(shown.keys)
+        now = state.clock.monotonic()
+        owners = state.ring.shared_owners or self._owners(shown.keys)
         if shown.keys and is_barrier_row(shown.keys[0]):
             # A barrier stands for any write of a crashed coordinator. So all copies are dropped.
             self._copies.clear()
@@ -178,14 +180,16 @@ class HeldAnswers:
         except (IndexError, ValueError) as error:
             self._state.counters["poison_records"] += 1
             return e.refuse(peer, request.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
-        now, origin = self._state.clock.monotonic(), Origin(peer, request.id)
+        now = self._state.clock.monotonic()
+        origin = Origin(peer, request.id)
         operation = e.Coordinated(id, origin, request, now)
         shown = e.AcknowledgedRecords(request.keys, request.records, confirmed=(), awaited=())
         return self.answer(operation, m.Replicated(request.id), shown)
 
     def confirm(self, request: Any, peer: bytes, message: m.Message) -> list[Effect]:
         """Answer as a replica, and wait for the holders that go without this coordinator."""
-        state, origin = self._state, Origin(peer, request.id)
+        state = self._state
+        origin = Origin(peer, request.id)
         operation = _Confirmation(state.new_id(), origin, request, state.clock.monotonic())
         # ``it.without`` are the owners whose leases that holder goes without. The coordinator,
         # ``peer``, itself waits for all other holders, so they count as confirmed here.
@@ -196,7 +200,8 @@ class HeldAnswers:
         return self.answer(operation, message, shown)
 
     def _on_recalled(self, id: int) -> list[Effect]:
-        state, held = self._state, self.held.get(id)
+        state = self._state
+        held = self.held.get(id)
         return [] if held is None else self._without(state.node_id, held, state.clock.monotonic())
 
     def excuse(self, peer: bytes, id: int) -> list[Effect]:
@@ -223,7 +228,8 @@ class HeldAnswers:
         if holder in held.asked or held.leases[holder].is_assumed:
             return []
         held.asked.append(holder)
-        keys, digests = [*held.shown.keys], [*map(records.digest, held.shown.records)]
+        keys = [*held.shown.keys]
+        digests = [*map(records.digest, held.shown.records)]
         # A Prepare carries no records, only the digests of those that its sender has.
         if keys and not digests:
             digests = held.operation.request.digests
@@ -231,7 +237,8 @@ class HeldAnswers:
 
     def on_reply(self, holder: NodeId, message: Any) -> list[Effect]:
         """An owner has answered a request whose own answer is held."""
-        held, kind = self.held[message.id], type(message)
+        held = self.held[message.id]
+        kind = type(message)
         # This member's own entry stands for its recalls, which its disk cannot confirm.
         if holder not in held.leases or holder == self._state.node_id:
             return []
@@ -254,7 +261,8 @@ class HeldAnswers:
             # ``due``: as long after the quorum as the quorum took, or later for a far holder. Only
             # the wait beyond it counts. At a renewal, ``Grants._judge`` takes the mean of these
             # waits, and pauses a holder that was slow again and again.
-            trips, due = self._state.round_trips, 2 * since - operation.began
+            trips = self._state.round_trips
+            due = 2 * since - operation.began
             if trips.distances:
                 due = max(due, trips.patience(since, (holder,)))
             lease.waits.append(now - due if now > due else 0.0)
@@ -272,7 +280,8 @@ class HeldAnswers:
         self, operation: e.Coordinated, message: m.Message, shown: e.AcknowledgedRecords
     ) -> list[Effect]:
         """Send the answer, and let holders read its keys locally again."""
-        copies, origin = self._copies, operation.origin
+        copies = self._copies
+        origin = operation.origin
         if shown.is_read and copies.partitions:
             # The quorum has shown the current records. Settle and cache the keys of which this
             # member has stored the same.
@@ -337,7 +346,8 @@ class HeldAnswers:
             self._grants.end(holder)
 
     def _remind_or_fail(self, held: _Held, now: float) -> list[Effect]:
-        operation, late = held.operation, held.since + self._state.patience(self._late, held.leases)
+        operation = held.operation
+        late = held.since + self._state.patience(self._late, held.leases)
         if now >= operation.deadline:
             return self._fail(held, now)
         ends = [lease.until for lease in held.leases.values()]
@@ -355,5 +365,6 @@ class HeldAnswers:
                 self._grants.pause(holder, now)
         if type(held.operation) is _Confirmation:
             return []  # The time of its coordinator is over too.
-        origin, code = held.operation.origin, code_without_answer(held.operation.request)
+        origin = held.operation.origin
+        code = code_without_answer(held.operation.request)
         return [answer(origin, m.Failed.because(origin.id, code, TIME_IS_OVER))]

@@ -45,7 +45,9 @@ class Grantor:
     """One member as a grantor. ``handlers``, ``gated`` and ``events`` are as in a mechanism."""
 
     def __init__(self, state: ExtendedState) -> None:
-        self._state, self._grants, self._answers = state, state.leases.grants, state.leases.answers
+        self._state = state
+        self._grants = state.leases.grants
+        self._answers = state.leases.answers
         self.handlers: dict[type[Any], Any] = {
             wire.LeaseRequest: self._on_request,
             wire.PartialLeaseRequest: self._on_request,
@@ -92,7 +94,9 @@ class Grantor:
         self, peer: bytes, request: wire.LeaseRequest | wire.PartialLeaseRequest
     ) -> list[Effect]:
         """Grant or refuse a lease. A request that is ignored comes again with the next renewal."""
-        state, ring, holder = self._state, self._state.ring, NodeId(peer)
+        state = self._state
+        ring = self._state.ring
+        holder = NodeId(peer)
         now = state.clock.monotonic()
         # Both need the same topology, and it has to be on the disk, so that this member knows after
         # a restart whose leases to assume.
@@ -104,7 +108,8 @@ class Grantor:
             return []
         if holder in self._grants.outdated:
             state.deadlines.report()  # tick soon: a move may have waited for this renewal
-        lease, effects = self._grants.leases.get(holder), list[Effect]()
+        lease = self._grants.leases.get(holder)
+        effects = list[Effect]()
         if lease is not None and lease.run != request.run:
             if lease.until > now:  # workers may still read the table of the holder's earlier run
                 return []
@@ -112,7 +117,8 @@ class Grantor:
         return effects + self._grants.on_request(holder, request, now)
 
     def _on_returned(self, peer: bytes, message: wire.LeaseReturned) -> list[Effect]:
-        state, holder = self._state, NodeId(peer)
+        state = self._state
+        holder = NodeId(peer)
         if not self._grants.is_returned(holder, message):
             return []
         if holder in self._grants.outdated:

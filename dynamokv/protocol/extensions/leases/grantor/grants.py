@@ -86,7 +86,9 @@ class GrantedLease(StallBudget):
     """
 
     def __init__(self, run: int, generation: int, until: float) -> None:
-        self.run, self.generation, self.until = run, generation, until
+        self.run = run
+        self.generation = generation
+        self.until = until
         self.number = self.strikes = self.behind_writes = 0
         self.without: frozenset[bytes] = frozenset()
         self.takes_notices = False
@@ -182,7 +184,8 @@ class Grants:
 
     def on_due(self, event: GrantDue) -> list[Effect]:
         """Send a grant that has waited for the earlier writes."""
-        lease, grant = self.leases.get(NodeId(event.holder)), event.grant
+        lease = self.leases.get(NodeId(event.holder))
+        grant = event.grant
         # A later request may have left out yet another owner. Then grants go on waiting.
         if lease and lease.generation == grant.generation and lease.behind_writes <= grant.number:
             lease.behind_writes = 0
@@ -210,7 +213,8 @@ class Grants:
         """The notices that wait for these peers, which get another message now."""
         effects: list[Effect] = []
         for peer in filter(self.untold.__contains__, peers):
-            lease, digests = self.leases[peer], self.untold.pop(peer)
+            lease = self.leases[peer]
+            digests = self.untold.pop(peer)
             notice = wire.WritesSettled(lease.run, 0, [*digests], [*digests.values()])
             effects.append(Send(peer, notice))
         return effects
@@ -225,11 +229,13 @@ class Grants:
         lease.waits = []
         lease.excused = {id: until for id, until in lease.excused.items() if now < until}
         if lease.strikes >= STRIKES_MAX or lease.stalled > lease_seconds:
-            lease.strikes, lease.stalled = 0, 0.0
+            lease.strikes = 0
+            lease.stalled = 0.0
             self.pause(holder, now)
 
     def _refusal(self, holder: NodeId, now: float) -> wire.LeaseRefused | None:
-        settings, pause_ms = self._state.settings, limits.READ_LEASE_IDLE_SECONDS * 1000
+        settings = self._state.settings
+        pause_ms = limits.READ_LEASE_IDLE_SECONDS * 1000
         if not settings.read_lease:
             return wire.LeaseRefused(wire.RefusalReason.SWITCHED_OFF, pause_ms)
         # A write must have the time to outwait the lease of a holder that has died.

@@ -43,7 +43,8 @@ from dynamokv.wire.messages import read_leases as wire
 def summary_of(state: ExtendedState, id: int, partitions: list[int]) -> wire.StoreSummary:
     """This member's summary. Each list has an entry for each partition, with a bit mask of
     branches for ``busy`` and ``decided``."""
-    settled, summary = state.leases.copies.settled, wire.StoreSummary(id, [], [], [], [], [])
+    settled = state.leases.copies.settled
+    summary = wire.StoreSummary(id, [], [], [], [], [])
     settled.seed = state.trees.seed
     # Just after a start, or while borrowers drop all their records, no branch proves anything.
     is_unsure = state.health.in_grace or state.leases.loans.total()
@@ -79,7 +80,8 @@ def _promise(state: ExtendedState, partition: int) -> tuple[bytes, int]:
 def have_one_ballot(summaries: list[wire.StoreSummary], at: int) -> bool:
     """Whether the summaries of all owners rule out a proposal that none of them has, in the
     partition at this position."""
-    ballots, promised = {it.ballots[at] for it in summaries}, {it.promised[at] for it in summaries}
+    ballots = {it.ballots[at] for it in summaries}
+    promised = {it.promised[at] for it in summaries}
     return (
         len(ballots) == 1
         and wire.Promised.IN_USE in promised
@@ -111,7 +113,8 @@ def take_ballots(state: ExtendedState, peer: bytes, message: wire.TakeBallots) -
     """Have all owners promise an own ballot that is not below the given one."""
     if not (_may_serve(state, peer, message) and state.health.writable):
         return []
-    own, shared = dict[int, bytes](), dict[NodeId, dict[int, bytes]]()
+    own = dict[int, bytes]()
+    shared = dict[NodeId, dict[int, bytes]]()
     for partition, highest in zip(message.partitions, message.ballots, strict=True):
         # After this, ``ballot`` returns an own ballot that is not below ``highest``.
         state.proposer.on_rival(partition, highest)

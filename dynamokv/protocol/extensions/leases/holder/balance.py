@@ -60,7 +60,8 @@ class Stakes(NamedTuple):
 def stakes_of(state: ProcessState, shares: Mapping[frozenset[NodeId], Sized]) -> Stakes:
     """The average over a holder's partitions. ``shares`` has these by their other owners.
     ``trips.distances`` has the round trips to the far members only, in seconds."""
-    trips, partitions = state.round_trips, sum(map(len, shares.values()))
+    trips = state.round_trips
+    partitions = sum(map(len, shares.values()))
     if not (trips.distances and partitions and state.ring.topology):
         return Stakes()
     places = {it.node_id: (it.region, it.zone) for it in state.ring.topology.members}
@@ -90,7 +91,8 @@ class Balance:
     """
 
     def __init__(self, least: float) -> None:
-        self.pays, self.stakes = False, Stakes()
+        self.pays = False
+        self.stakes = Stakes()
         self._least = least
         self.deficit = self._amount = self._paused_until = 0.0
         self._pause = PAUSE_SECONDS[0]
@@ -100,9 +102,11 @@ class Balance:
         gain = reads - writes * TRIAL_COST + self._by_distance(reads, writes)
         self._add(gain)
         if self._amount <= 0:
-            self.pays, self._amount = False, 0.0
+            self.pays = False
+            self._amount = 0.0
         elif not self.pays and self._amount >= self._least and now >= self._paused_until:
-            self.pays, self._amount = True, ADVANCE
+            self.pays = True
+            self._amount = ADVANCE
         self.deficit = 0.0 if self.pays else self.deficit * DEFICIT_DECAY - gain
 
     def count(self, hits: int, writes: int, renewals: int, now: float) -> None:
@@ -111,7 +115,9 @@ class Balance:
         if self._amount >= 2 * ADVANCE:
             self._pause = PAUSE_SECONDS[0]
         elif self._amount < 0:
-            self.pays, self._amount, self._paused_until = False, 0.0, now + self._pause
+            self.pays = False
+            self._amount = 0.0
+            self._paused_until = now + self._pause
             self._pause = min(2 * self._pause, PAUSE_SECONDS[1])
 
     def _by_distance(self, reads: int, writes: int) -> float:

@@ -73,7 +73,8 @@ class Comparisons:
     """The comparisons of one holder, one at a time."""
 
     def __init__(self, state: ExtendedState) -> None:
-        self._state, self._settled = state, state.leases.copies.settled
+        self._state = state
+        self._settled = state.leases.copies.settled
         self._queue: deque[tuple[frozenset[NodeId], list[int]]] = deque()
         self._question: _OpenQuestion | None = None
         self._losses = -1
@@ -81,12 +82,15 @@ class Comparisons:
 
     def tick(self, now: float) -> list[Effect]:
         """Begin a pass, or go on with one. Call it with each renewal."""
-        settled, lease_seconds = self._settled, self._state.settings.read_lease
+        settled = self._settled
+        lease_seconds = self._state.settings.read_lease
         if len(settled.unsettled) > UNSETTLED_MAX:
             settled.prune()
         if self._losses != settled.losses:
-            self._losses, self._question = settled.losses, None
-            self._pause, self._next_pass = PAUSE_LEASES[0], now
+            self._losses = settled.losses
+            self._question = None
+            self._pause = PAUSE_LEASES[0]
+            self._next_pass = now
             self._queue.clear()
         if self._question is not None and now < self._question.began + lease_seconds:
             return []
@@ -98,7 +102,8 @@ class Comparisons:
 
     def _plan(self, overdue: float) -> None:
         """Queue the partitions with a branch in doubt, or a key in doubt since before that time."""
-        state, settled = self._state, self._settled
+        state = self._state
+        settled = self._settled
         settled.prune()
         lingering = {partition_of(key) for key, it in settled.unsettled.items() if it < overdue}
         # ``copies.partitions`` have their leases, though perhaps ``without`` some absent owners.
@@ -115,9 +120,11 @@ class Comparisons:
 
     def _ask(self, now: float) -> list[Effect]:
         """Send the next question. Partitions without other owners are concluded at once."""
-        state, self._question = self._state, None
+        state = self._state
+        self._question = None
         for _ in range(min(len(self._queue), QUESTIONS_AT_ONCE)):
-            (grantors, partitions), id = self._queue.popleft(), state.new_id()
+            (grantors, partitions) = self._queue.popleft()
+            id = state.new_id()
             own = summary_of(state, id, partitions)
             question = _OpenQuestion(id, now, partitions, grantors, {state.node_id: own})
             if grantors:
@@ -140,10 +147,14 @@ class Comparisons:
 
     def _conclude(self, question: _OpenQuestion) -> list[Effect]:
         """Note the current and the decided branches, as bit masks, and ask for missing ballots."""
-        state, summaries = self._state, [*question.summaries.values()]
-        found, wanted = dict[int, tuple[int, int]](), dict[NodeId, dict[int, bytes]]()
+        state = self._state
+        summaries = [*question.summaries.values()]
+        found = dict[int, tuple[int, int]]()
+        wanted = dict[NodeId, dict[int, bytes]]()
         for at, partition in enumerate(question.partitions):
-            owners, equal, decided = state.ring.owners[partition], _equal(summaries, at), 0
+            owners = state.ring.owners[partition]
+            equal = _equal(summaries, at)
+            decided = 0
             for summary in summaries:
                 decided |= summary.decided[at]
             # All owners have answered, and some equal branch is not known to be decided.
@@ -167,7 +178,8 @@ class Comparisons:
 
 def _equal(summaries: list[StoreSummary], at: int) -> int:
     """A bit for each branch that is the same in all summaries, and is being written in none."""
-    equal, own = ALL_BRANCHES, summaries[0].branches[at]
+    equal = ALL_BRANCHES
+    own = summaries[0].branches[at]
     for summary in summaries:
         equal &= ~summary.busy[at]
         if len(summary.branches[at]) != len(own):

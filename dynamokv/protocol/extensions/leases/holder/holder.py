@@ -86,7 +86,8 @@ back. The leases are returned at more than that many, and are asked for again at
 LAGS: Final = "this member's event loop is often blocked, so writes would wait for it"
 NOT_READ: Final = "this member's keys are not being read"
 
-_UNTIL, _UNTIL_MS = attrgetter("until"), attrgetter("until_ms")
+_UNTIL = attrgetter("until")
+_UNTIL_MS = attrgetter("until_ms")
 
 _REFUSALS: Final[dict[int, str]] = {
     wire.RefusalReason.SWITCHED_OFF: "has read_lease=0",
@@ -111,9 +112,11 @@ class _HeldLease:
     __slots__ = ("after", "generation", "late_until", "lease_seconds", "until", "until_ms")
 
     def __init__(self, after: int, late_until: float = -inf) -> None:
-        self.after, self.late_until = after, late_until
+        self.after = after
+        self.late_until = late_until
         self.generation: tuple[int, int] | None = None
-        self.until, self.until_ms = -inf, 0
+        self.until = -inf
+        self.until_ms = 0
         self.lease_seconds = inf
 
 
@@ -137,7 +140,8 @@ class LeaseHolder:
             wire.StoreSummary: self.comparisons.on_summary,
         }
         self._state = state
-        self._gate, self._table = gate, gate.table
+        self._gate = gate
+        self._table = gate.table
         # The id of this member's run.
         self._run = state.load.queue_delay.life
         self._lease_seconds = state.settings.read_lease
@@ -217,11 +221,13 @@ class LeaseHolder:
 
     def _choose(self, now: float) -> list[Effect]:
         """Decide whose leases to ask for, and whom to go without."""
-        state, peers = self._state, sorted(frozenset[NodeId]().union(*self._shares))
+        state = self._state
+        peers = sorted(frozenset[NodeId]().union(*self._shares))
         away = {peer: text for peer in peers if (text := self._why_away(peer))}
         refusing = {peer: text for peer, (until, text) in self._refusals.items() if now < until}
         late = {peer: "grants late" for peer in peers if self._is_late(peer, now)}
-        without, reasons = frozenset(away | late), late | away | refusing
+        without = frozenset(away | late)
+        reasons = late | away | refusing
         shares = []
         # A late grantor is still asked, so that it can prove itself, but its lease does not count.
         # The second test only finds the reason for the status, if these partitions get no leases.
@@ -237,7 +243,8 @@ class LeaseHolder:
 
     def _judge_lag(self, *, has_delayed_writes: bool) -> None:
         strikes = self._strikes + LAG_STRIKES if has_delayed_writes else self._strikes - 1
-        self._strikes, did_lag = min(max(strikes, 0), 2 * LAG_STRIKES), self._lags
+        self._strikes = min(max(strikes, 0), 2 * LAG_STRIKES)
+        did_lag = self._lags
         self._lags = self._strikes > (0 if did_lag else LAG_STRIKES)
         self._state.counters["lease_returns"] += self._lags and not did_lag
 
@@ -252,7 +259,8 @@ class LeaseHolder:
         if misses or hits or others:
             self._last_read = now
         if (distances := self._state.round_trips.distances) is not self._weighed:
-            self._stakes, self._weighed = balance.stakes_of(self._state, self._shares), distances
+            self._stakes = balance.stakes_of(self._state, self._shares)
+            self._weighed = distances
         self._balance.stakes = self._stakes
         # ``unsettling`` are the writes, mostly atomic ones, after which a key is no copy. The
         # ``allowance`` is a token bucket of new keys in the table, which each hit adds to.
@@ -278,7 +286,8 @@ class LeaseHolder:
         if not self._balance.pays:
             return "leases would cost more than they save: too few reads"
         # The last level counts also while a member is down.
-        levels, needed = state.features.last_levels, Feature.READ_LEASES
+        levels = state.features.last_levels
+        needed = Feature.READ_LEASES
         outdated = [peer for peer in state.ring.member_ids if levels.get(peer, needed) < needed]
         return f"{state.ring.address_of(min(outdated))} runs an earlier release" if outdated else ""
 
@@ -303,7 +312,8 @@ class LeaseHolder:
 
     def _can_spare(self, owners: frozenset[NodeId], absent: Iterable[NodeId]) -> bool:
         """Whether these other owners, less the absent ones, make a majority with this member."""
-        rest, supports = owners.difference(absent), self._state.features.supports
+        rest = owners.difference(absent)
+        supports = self._state.features.supports
         # ``owners`` and ``rest`` both lack this member, so half of the others is enough.
         is_majority = 2 * len(rest) >= len(owners)
         return rest == owners or (
@@ -317,12 +327,15 @@ class LeaseHolder:
         without: frozenset[NodeId] = frozenset(),
     ) -> list[Effect]:
         """Ask these sets of owners for their leases, and return all others."""
-        state, shares = self._state, [*shares]
+        state = self._state
+        shares = [*shares]
         wanted = sorted(frozenset().union(*shares))
         returned = [peer for peer in self._grantors if peer not in wanted]
         had_granted = [self._grantors.pop(peer).generation for peer in returned]
-        was_asking, self._is_asking = self._is_asking, bool(shares)
-        before, state.leases.copies.without = state.leases.copies.without, without
+        was_asking = self._is_asking
+        self._is_asking = bool(shares)
+        before = state.leases.copies.without
+        state.leases.copies.without = without
         # The grantors have to wait in place of a further owner, so their earlier grants do not
         # count.
         if without - before:
@@ -350,7 +363,8 @@ class LeaseHolder:
 
     def _granted(self) -> dict[NodeId, _HeldLease]:
         """The grantors whose leases count."""
-        without, grantors = self._state.leases.copies.without, self._grantors.items()
+        without = self._state.leases.copies.without
+        grantors = self._grantors.items()
         return {peer: it for peer, it in grantors if it.generation and peer not in without}
 
     def _reset(self) -> None:
@@ -380,7 +394,8 @@ class LeaseHolder:
         self._gate.set(self._state.node_id, until if self._state.leases.leased else None)
 
     def on_granted(self, peer: bytes, message: wire.LeaseGranted) -> list[Effect]:
-        grantor, sent = self._grantors.get(NodeId(peer)), self._sent.get(message.number)
+        grantor = self._grantors.get(NodeId(peer))
+        sent = self._sent.get(message.number)
         if grantor is None or sent is None or message.run != self._run:
             return []
         if message.number <= grantor.after:
@@ -388,8 +403,11 @@ class LeaseHolder:
         generation = message.grantor_run, message.generation
         is_first_of_topology = grantor.after <= self._outdated < message.number
         grantor.after = message.number
-        before, grantor.generation = grantor.generation, generation
-        copies, now, is_extended = self._state.leases.copies, self._state.clock.monotonic(), False
+        before = grantor.generation
+        grantor.generation = generation
+        copies = self._state.leases.copies
+        now = self._state.clock.monotonic()
+        is_extended = False
         if before not in (None, generation):
             if peer not in copies.without:
                 self._reset()
@@ -428,7 +446,9 @@ class LeaseHolder:
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """These partitions have other owners or moves."""
-        state, self._shares, self._weighed = self._state, {}, None
+        state = self._state
+        self._shares = {}
+        self._weighed = None
         for partition, owners in enumerate(state.ring.owners):
             if state.node_id not in owners:
                 continue
@@ -438,7 +458,9 @@ class LeaseHolder:
                 if others.issubset(state.ring.member_ids):
                     self._shares.setdefault(others, []).append(partition)
         self._runs = {peer: run for peer, run in self._runs.items() if state.ring.is_member(peer)}
-        ring, self._outdated, before = state.ring, self._number, self._basis
+        ring = state.ring
+        self._outdated = self._number
+        before = self._basis
         record = ring.topology  # A newcomer that has lost its place has none.
         self._basis = record and (
             record.cluster_id, record.recoveries, ring.member_ids, ring.clears
@@ -467,7 +489,8 @@ class LeaseHolder:
     def _rest(self) -> list[Effect]:
         """Return all leases, and stop the timer until the next miss."""
         effects = self._ask((), self._state.clock.monotonic())
-        self.due, self.why_not = inf, NOT_READ
+        self.due = inf
+        self.why_not = NOT_READ
         self._balance = balance.Balance(self._state.settings.lease_reads_min)
         self._state.leases.copies.follow_writes(follows=False)
         return effects

@@ -98,7 +98,8 @@ class LeasedCopies:
 
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
         self.table = table
-        self.settled, self.loans = SettledKeys(), Loans(state)
+        self.settled = SettledKeys()
+        self.loans = Loans(state)
         self.distrust_borrowed: Callable[[bytes], None] = lambda _: None
         self.partitions: set[int] = set()
         self.until = -inf, 0
@@ -106,7 +107,8 @@ class LeasedCopies:
         self.since = inf
         self.writes = self.unsettling = self.table_reads = self.store_reads = self.allowance = 0
         self.ended: deque[tuple[Sequence[bytes], list[int]]] = deque(maxlen=ENDED_MAX)
-        self._state, self._clock = state, state.clock
+        self._state = state
+        self._clock = state.clock
         self._reader = reader
 
     def seconds_left(self) -> float:
@@ -163,7 +165,8 @@ class LeasedCopies:
         read = self._reader.visible_head if head else self._reader.visible
         # With ``may_retry``, a cold row raises ``WouldBlock``, and is not waited for. The error is
         # passed on only if the step really can be repeated.
-        could_retry, rows.may_retry = rows.may_retry, True
+        could_retry = rows.may_retry
+        rows.may_retry = True
         try:
             return read(key) or b""
         except WouldBlock:
@@ -223,7 +226,9 @@ class LeasedCopies:
             self.clear()
         if self.loans.lent:
             self.loans.recall(dict(rows))
-        settled, leased, now = self.settled, self.partitions, self._clock.monotonic()
+        settled = self.settled
+        leased = self.partitions
+        now = self._clock.monotonic()
         for key, record in rows:
             # Without leases no branch is current, so only atomic keys have a state that lasts.
             if is_atomic_row(key) or (leased and (record is None or key in settled.unsettled)):
@@ -267,7 +272,8 @@ class LeasedCopies:
 
     def after_write(self, keys: Iterable[bytes], digests: Iterable[int]) -> bool:
         """Settle the records of writes that have ended. Returns whether the table has had any."""
-        settled, is_in_use = self.settled, False
+        settled = self.settled
+        is_in_use = False
         for key, digest in zip(keys, digests, strict=True):
             if key not in settled.missed and (record := self._record_with(key, digest)):
                 settled.unsettled.pop(key, None)

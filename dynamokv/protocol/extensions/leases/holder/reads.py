@@ -51,8 +51,10 @@ class LocalReads:
         holder: LeaseHolder | None,
         borrower: Borrower | None,
     ) -> None:
-        self._state, self._copies = state, state.leases.copies
-        self._holder, self._borrower = holder, borrower
+        self._state = state
+        self._copies = state.leases.copies
+        self._holder = holder
+        self._borrower = borrower
         self._sources = gate.ends if gate else {}  # empty without a lease or a loan
         self.requests = READS if holder else frozenset()
         self.own_reads = self.reads_for_others = 0
@@ -73,7 +75,8 @@ class LocalReads:
 
     def read(self, origin: Origin, request: Any) -> list[Effect] | None:
         """Answer a request from the copies; ``None`` if that is not possible."""
-        state, names = self._state, request.names
+        state = self._state
+        names = request.names
         assert self._holder is not None
         # A reply names one set of owners. A sender with an old topology may mix keys of several.
         if self._sources and (origin.peer == LOCAL or state.ring.locate_all(names)[1]):
@@ -98,7 +101,8 @@ class LocalReads:
         return None
 
     def _is_leased(self, name: bytes) -> bool:
-        copies, key = self._copies, self._state.ring.locate(name)[0]
+        copies = self._copies
+        key = self._state.ring.locate(name)[0]
         return partition_of(key) in copies.partitions and copies.seconds_left() > 0
 
     def stored_copy(self, name: bytes) -> bytes | None:
@@ -113,7 +117,8 @@ class LocalReads:
 
     def may_list_alone(self, request: ListRange) -> bool:
         """Whether the own store has every item of a range that a quorum would list."""
-        ring, copies = self._state.ring, self._copies
+        ring = self._state.ring
+        copies = self._copies
         # With regions, a write at a regional level waits for no holder.
         # ``MAJORITIES`` are the levels that ask a majority. ``ring.regional`` count only one
         # region.
@@ -126,7 +131,8 @@ class LocalReads:
 
     def _on_drop(self, peer: bytes, message: DropCopies) -> list[Effect]:
         """Confirm when the copies are gone, also those that this member has lent."""
-        leases, done = self._state.leases, list[Effect]([Send(peer, CopiesDropped(message.id))])
+        leases = self._state.leases
+        done = list[Effect]([Send(peer, CopiesDropped(message.id))])
         # A message without keys is for all copies.
         if message.keys:
             self._copies.drop_others(message.keys, message.record_digests)

@@ -75,7 +75,8 @@ class Lender:
     """Answers the borrowers of one member."""
 
     def __init__(self, state: ExtendedState, holder: LeaseHolder | None) -> None:
-        self._state, self._loans = state, state.leases.loans
+        self._state = state
+        self._loans = state.leases.loans
         self._lease_seconds = state.settings.read_lease
         self._holder = holder if state.settings.read_loans else None
         self._has_row = False
@@ -99,7 +100,9 @@ class Lender:
 
     def on_request(self, peer: bytes, request: LoanRequest) -> list[Effect]:
         """Grant, renew or refuse a loan. A request that is ignored comes again."""
-        state, loans, now = self._state, self._loans, self._state.clock.monotonic()
+        state = self._state
+        loans = self._loans
+        now = self._state.clock.monotonic()
         if refusal := self._refusal(request.run, now):
             return [Send(peer, refusal)]
         assert self._holder is not None
@@ -118,7 +121,8 @@ class Lender:
         patience = state.patience(self._lease_seconds * OVERDUE_SHARE, (peer,))
         if request.number <= loan.number or loans.is_overdue(loan, now - patience):
             return []
-        loan.peer, loan.number = peer, request.number
+        loan.peer = peer
+        loan.number = request.number
         loan.until = max(loan.until, state.leases.copies.until[0])
         loans.take_back(loan, [state.ring.locate(name)[0] for name in request.unused])
         if state.store.note_reads is not None:
@@ -131,7 +135,8 @@ class Lender:
         return [Send(peer, grant)]
 
     def _refusal(self, run: int, now: float) -> LoanRefused | None:
-        loans, pause_ms = self._loans, round(REFUSAL_MS * self._state.settings.lease_time_scale)
+        loans = self._loans
+        pause_ms = round(REFUSAL_MS * self._state.settings.lease_time_scale)
         if self._holder is None:
             return LoanRefused(NoLoan.SWITCHED_OFF, pause_ms)
         if self._state.load.has_rate_limits:
@@ -149,9 +154,12 @@ class Lender:
     def _lend(self, loan: Loan, request: LoanRequest) -> dict[bytes, bytes]:
         """The copies of those wanted keys that are worth lending, by name. ``spans_ms`` has the
         time in which the borrower has read each several times."""
-        state, copies, lent = self._state, self._state.leases.copies, dict[bytes, bytes]()
+        state = self._state
+        copies = self._state.leases.copies
+        lent = dict[bytes, bytes]()
         in_all = sum(len(it.keys) for it in self._loans.running.values())
-        room, size = min(LENT_MAX - in_all, limits.LOAN_KEYS_MAX - len(loan.keys)), 0
+        room = min(LENT_MAX - in_all, limits.LOAN_KEYS_MAX - len(loan.keys))
+        size = 0
         wall_ms = max(state.clock.wall_ms(), wall_ms_of(state.hybrid.last))
         for name, span_ms in zip(request.wanted, request.spans_ms, strict=True):
             key = state.ring.locate(name)[0]
@@ -178,7 +186,9 @@ class Lender:
         """Forget the loans that nobody renews, and delete the lending row once nobody reads. That
         waits until the disk is in use anyway: a row that is left over only makes the run after a
         crash wait for one lease time."""
-        state, loans, effects = self._state, self._loans, list[Effect]()
+        state = self._state
+        loans = self._loans
+        effects = list[Effect]()
         forgotten_before = now - GAP_LEASES * self._lease_seconds
         for loan in [it for it in loans.running.values() if it.until < forgotten_before]:
             effects += loans.end(loan)
@@ -190,7 +200,8 @@ class Lender:
         return effects if is_kept else effects + self.close()
 
     def _write_row(self) -> list[Effect]:
-        reader, self._has_row = self._state.reader, True
+        reader = self._state.reader
+        self._has_row = True
         if LENDING_ROW in reader.staged:
             return []
         return [Write(reader.stage([(LENDING_ROW, LENDING)]), synced=True)]

@@ -77,8 +77,11 @@ class Loan(StallBudget):
     """
 
     def __init__(self, run: int, generation: int, until: float) -> None:
-        self.run, self.generation, self.until = run, generation, until
-        self.peer, self.number = b"", 0
+        self.run = run
+        self.generation = generation
+        self.until = until
+        self.peer = b""
+        self.number = 0
         self.keys: set[bytes] = set()
 
 
@@ -112,11 +115,13 @@ class Loans:
         self.unsent: list[Effect] = []
         self.pauses = Pauses[int](PAUSE_SECONDS, state.settings.lease_time_scale)
         self.due = inf
-        self._state, self._lease_seconds = state, state.settings.read_lease
+        self._state = state
+        self._lease_seconds = state.settings.read_lease
         # For ``after``: the ids of the awaited recalls, and what follows them.
         self._waiting: list[tuple[set[int], Callable[[], list[Effect]]]] = []
         # When a loan was last outwaited, and the seconds by which the own ticks have come late.
-        self._outwaited, self._own_stalls = -inf, 0.0
+        self._outwaited = -inf
+        self._own_stalls = 0.0
 
     def row(self) -> Row:
         return LENDING_ROW, LENDING if self.running else None
@@ -155,22 +160,26 @@ class Loans:
         self.lent.clear()
         for loan in self.running.values():
             if loan.keys:
-                keys, loan.keys = loan.keys, set()
+                keys = loan.keys
+                loan.keys = set()
                 self._ask(loan, keys, [], is_total=True)
 
     def _ask(
         self, loan: Loan, keys: set[bytes], names: list[bytes], *, is_total: bool = False
     ) -> None:
         state = self._state
-        id, now = state.new_id(), state.clock.monotonic()
+        id = state.new_id()
+        now = state.clock.monotonic()
         self._note_own_stall(now)
         self.recalls[id] = _Recall(loan, loan.peer, keys, now, is_total, self._own_stalls)
         self.unsent.append(Send(loan.peer, Recall(id, names)))
-        self.due, state.deadlines.idle_until = now, -inf
+        self.due = now
+        state.deadlines.idle_until = -inf
 
     def flush(self) -> list[Effect]:
         """The recalls to send. If no step asks for them, the next tick does."""
-        effects, self.unsent[:] = self.unsent[:], ()
+        effects = self.unsent[:]
+        self.unsent[:] = ()
         self._note_own_stall(now := self._state.clock.monotonic())
         ends = [recall.loan.until for recall in self.recalls.values()]
         # With leases turned off, there is only the end of the earlier run's loans to wait for.
@@ -234,7 +243,8 @@ class Loans:
     def _finish(self, ids: Iterable[int]) -> list[Effect]:
         for id in ids:
             del self.recalls[id]
-        effects, is_over = self.flush(), self.recalls.keys().isdisjoint
+        effects = self.flush()
+        is_over = self.recalls.keys().isdisjoint
         ready = [then for recalls, then in self._waiting if is_over(recalls)]
         self._waiting = [it for it in self._waiting if not is_over(it[0])]
         return effects + [effect for then in ready for effect in then()]
@@ -258,7 +268,8 @@ class Loans:
         return effects
 
     def _on_outwaited(self, loan: Loan, now: float) -> None:
-        counters, (least, most) = self._state.counters, SERIES_LEASES
+        counters = self._state.counters
+        (least, most) = SERIES_LEASES
         counters["loan_waits"] += 1
         if loan.run not in self.pauses:
             if least < (now - self._outwaited) / self._lease_seconds < most:
