@@ -151,7 +151,7 @@ def restore(
             writes.flush()  # so that nothing is written after this call has ended
             raise
         writes.finish()
-        progress(Progress(1.0, manifest.keys, 0))
+        progress(Progress(done=1.0, keys=manifest.keys, copied=0))
     return Restored(name, writes.written, writes.kept, writes.expired)
 
 
@@ -192,7 +192,7 @@ def verify(
         manifest = catalog.manifest(name)
         for _ in BackupReader(catalog, manifest).rows(progress):
             pass
-        progress(Progress(1.0, manifest.keys, 0))
+        progress(Progress(done=1.0, keys=manifest.keys, copied=0))
     return name, manifest.keys
 
 

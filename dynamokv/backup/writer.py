@@ -164,7 +164,7 @@ class BackupWriter:
         """Pack the records, and then the keys, which now know where these are."""
         if not self._entries:
             return
-        new = Frame("", 0, 0, 0)
+        new = Frame(file="", offset=0, length=0, records=0)
         if self._records:
             body = frames.frame(self._records)
             new = Frame(self._name("data"), len(self._data), len(body), len(self._records))

@@ -65,7 +65,9 @@ _ATOMIC: Final = atomic_name(b"", b"")[0]
 NO_ACTOR: Final = Actor(bytes(ACTOR_BYTES))
 
 UNSETTLED_HEAD: Final = records.encode(
-    KeyState((Version(Dot(NO_ACTOR, 1), b"", False, 0),), {NO_ACTOR: 1})
+    KeyState(
+        (Version(dot=Dot(NO_ACTOR, 1), value=b"", tombstone=False, expires_ms=0),), {NO_ACTOR: 1}
+    )
 )
 """Is listed for a key whose row in a snapshot does not tell its value: a transaction holds it, or
 its copies differ. It equals no head of a ring."""
@@ -205,7 +207,15 @@ class RingRows:
     def _request(
         self, content: Content, start: bytes, until: int, prefix: bytes = b""
     ) -> m.ReadPage:
-        return m.ReadPage(0, 0, self.scope.budget_ms, start, until, prefix, int(content))
+        return m.ReadPage(
+            id=0,
+            version=0,
+            budget_ms=self.scope.budget_ms,
+            start=start,
+            until=until,
+            prefix=prefix,
+            content=int(content),
+        )
 
     def _run(self, call: Callable[[], Call[T]]) -> T:
         """Read records, and pause unless the last page came from a member at ease."""
@@ -266,7 +276,7 @@ def _record_of(done: m.AtomicDone) -> bytes:
 
 def single_version(time: int, value: bytes, expires_ms: int) -> bytes:
     """A record with one value, for a file or for ``RingWrites``. No ring ever stores it."""
-    version = Version(Dot(NO_ACTOR, time), value, False, expires_ms)
+    version = Version(Dot(NO_ACTOR, time), value, tombstone=False, expires_ms=expires_ms)
     return records.encode(KeyState((version,), {NO_ACTOR: time}))
 
 

@@ -554,7 +554,10 @@ def _versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
     for version in copied_versions(saved, found, wall_ms):
         if found and is_set(version.value):
             values = sets.siblings_of(found.state.items, records.context_of(held))
-            versions += [Version(_NO_DOT, value, False, found.expires_ms) for value in values]
+            versions += [
+                Version(_NO_DOT, value, tombstone=False, expires_ms=found.expires_ms)
+                for value in values
+            ]
         else:
             versions.append(version)
     return versions

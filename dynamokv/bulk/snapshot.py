@@ -263,7 +263,17 @@ class RingSnapshot:
         budget_ms = budget_ms or self._store.scope.budget_ms
         id = self._ids.get(member, b"")
         return SnapshotRequest(
-            0, 0, budget_ms, member, self._ring.epoch, int(step), id, 0, [], b"", []
+            id=0,
+            version=0,
+            budget_ms=budget_ms,
+            member=member,
+            known_epoch=self._ring.epoch,
+            step=int(step),
+            snapshot=id,
+            pause_ms=0,
+            listed=[],
+            start=b"",
+            keys=[],
         )
 
     def _successes(self, replies: dict[NodeId, Any]) -> dict[NodeId, SnapshotReply]:

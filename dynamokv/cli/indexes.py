@@ -143,7 +143,7 @@ def _create(client: connection.Store, arguments: argparse.Namespace) -> int:
         unique=arguments.unique,
     )
     bucket = _bucket(client, arguments)
-    latest = [IndexReport(0, 0, 0, [])]
+    latest = [IndexReport(items=0, missing=0, stale=0, duplicates=[])]
     try:
         with _progress(bucket, "items read") as show:
 
@@ -207,7 +207,7 @@ def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBu
     ring = Internals(client)
     name = fsencode(arguments.bucket)
     with suppress(QuorumError, Overloaded):
-        if bucket_scope(ring.scope, name, False).prefix in ring.bucket_prefixes(
+        if bucket_scope(ring.scope, name, atomic=False).prefix in ring.bucket_prefixes(
             SAMPLE_KEYS, PAGE_MS
         ):
             print(

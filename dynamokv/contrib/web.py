@@ -129,7 +129,9 @@ def answer(
 
 def failure(path: str, error: Exception) -> Response:
     """The answer if the member could not be asked."""
-    return readiness(False, str(error)) if path == "/readyz" else _json(503, str(error))
+    return (
+        readiness(ready=False, reason=str(error)) if path == "/readyz" else _json(503, str(error))
+    )
 
 
 def page_without_slash(mount: bytes) -> Response:

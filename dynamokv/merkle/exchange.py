@@ -139,7 +139,9 @@ class Exchange:
         # The key ranges of the page that are still to be compared, the next one last.
         self._ranges: list[tuple[bytes, bytes]] = []
         self.salt = new_id()
-        self.next: Next = Ask(CompareRoot(self.salt, version, partition, tree.root()))
+        self.next: Next = Ask(
+            CompareRoot(id=self.salt, version=version, partition=partition, root=tree.root())
+        )
 
     def on_answer(self, answer: Answer) -> Next:
         """Handle an answer. A late or repeated answer to an earlier question is ignored.
@@ -278,7 +280,7 @@ def answer(tree: Sums, question: CompareRoot | CompareLeaves) -> Branches | Diff
     """
     if isinstance(question, CompareRoot):
         if question.root == tree.root():
-            return Differing(question.id, [])
+            return Differing(id=question.id, leaves=[])
         return Branches(question.id, tree.branches())
     branches = question.branches
     if any(branch >= FAN_OUT for branch in branches):
@@ -349,7 +351,7 @@ class Listing:
 
     def _answer(self, end: bytes) -> Compared:
         missing = [index for index, found in enumerate(self._found) if not found]
-        return Compared(self._question.id, end, self._keys, missing)
+        return Compared(id=self._question.id, end=end, keys=self._keys, missing=missing)
 
 
 class RangeListing:

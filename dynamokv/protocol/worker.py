@@ -218,7 +218,14 @@ class WorkerNode:
         if not is_expected and type(message) not in _ALWAYS_WAIT:
             # The member has been away for longer than a restart takes, so fail at once and do not
             # block the application. The numbers say that 1 answer was needed, and 0 came.
-            failed = m.Failed(ticket, m.FailedCode.UNAVAILABLE, 1, 0, [], self.why_not_ready())
+            failed = m.Failed(
+                id=ticket,
+                code=m.FailedCode.UNAVAILABLE,
+                needed=1,
+                got=0,
+                failed=[],
+                detail=self.why_not_ready(),
+            )
             return [e.Reply(ticket, failed)]
         if type(message) in FEED_REQUESTS:
             return self._feeds.begin(ticket, message)
@@ -424,7 +431,9 @@ class WorkerNode:
                 text = _LATE if self.linked else self.why_not_ready()
                 text = text if call.lookup is None else _UNKNOWN
                 # The fields: id (set by ``_reply``), code, answers needed and got, failed, detail.
-                effects += self._reply(id, call, m.Failed(0, code, 1, 0, [], text))
+                effects += self._reply(
+                    id, call, m.Failed(id=0, code=code, needed=1, got=0, failed=[], detail=text)
+                )
         deadlines = [call.deadline for call in self._calls.values()]
         self._next_deadline = min(deadlines, default=inf)
         return effects + self._send_waiting()

@@ -151,7 +151,14 @@ def _read(
             asked = groups[:at_once]
             groups = groups[at_once:]
             requests = [
-                m.GetRequest(0, 0, left_ms, level, sealed, [names[wanted[at]] for at in group])
+                m.GetRequest(
+                    id=0,
+                    version=0,
+                    budget_ms=left_ms,
+                    level=level,
+                    sealed=sealed,
+                    names=[names[wanted[at]] for at in group],
+                )
                 for group in asked
             ]
             answered = [*zip(asked, (yield requests), strict=True)]

@@ -220,7 +220,7 @@ class Inbox:
             del source.adders[future]
             self._adders[future].remove(source)
             if not self._adders[future]:
-                self._end_adding(future, True)
+                self._end_adding(future, result=True)
 
     def fail(self, source: InboxChannel, error: DynamoKVError) -> None:
         """Give an error to the callers that depend on this channel."""
@@ -238,7 +238,7 @@ class Inbox:
             return
         awaited = {it for it in sources if it.is_wanted and (it.error or not it.stands)}
         if not awaited:
-            settle(future, True)
+            settle(future, result=True)
             return
         self._adders[future] = awaited
         for source in awaited:
@@ -260,7 +260,7 @@ class Inbox:
         self._lapsed = []
         self._listen(lapsed)
         if self._queue:
-            self._wake(future, True)
+            self._wake(future, result=True)
 
     def _admits(self, future: Future) -> bool:
         if self._is_closed or self.scheduler.closed:
@@ -275,11 +275,11 @@ class Inbox:
                 self._wake(future, error)
                 return
             del self._troubled[source]
-        self._wake(future, False)
+        self._wake(future, result=False)
 
     def _wake_getters(self) -> None:
         for future in list(self._getters):
-            self._wake(future, True)
+            self._wake(future, result=True)
 
     def _wake(self, future: Future, result: bool | DynamoKVError) -> None:
         if timer := self._getters.pop(future, None):

@@ -116,7 +116,9 @@ def _read(options: Writing, name: bytes) -> Call[tuple[Writing, CounterParts, by
     """The options with the time that is left, the parts of a counter, and their context."""
     monotonic = options.scope.clock.monotonic
     began = monotonic()
-    reply = yield m.GetRequest(0, 0, options.budget_ms, options.level, True, [name])
+    reply = yield m.GetRequest(
+        id=0, version=0, budget_ms=options.budget_ms, level=options.level, sealed=True, names=[name]
+    )
     if type(reply) is not m.GetDone:
         raise error_of(reply)
     if not reply.has_owner:

@@ -160,7 +160,9 @@ class Internals:
     def set_counter(self, name: bytes, count: Count | None, level: int) -> Call[None]:
         """Give a counter this count and expiry, or delete it, after ``require_key_kinds``. The call
         may be repeated after any error, and several may run in ``together``."""
-        options = Writing(self.scope, 0, level, False, self.scope.budget_ms)
+        options = Writing(
+            scope=self.scope, ttl_ms=0, level=level, sloppy=False, budget_ms=self.scope.budget_ms
+        )
         return assign(options, name, count)
 
     def declared_index(self, bucket: Key, page_ms: int) -> Call[bytes | None]:

@@ -204,7 +204,13 @@ class IndexBuild(IndexCheck):
     def _request(self, start: bytes, until: int) -> m.ReadPage:
         items = self._items
         return m.ReadPage(
-            0, 0, items.budget_ms, start, until, items.prefix, Content.UNANIMOUS.value
+            id=0,
+            version=0,
+            budget_ms=items.budget_ms,
+            start=start,
+            until=until,
+            prefix=items.prefix,
+            content=Content.UNANIMOUS.value,
         )
 
     def _next_page(self) -> Call[m.Page]:
@@ -301,7 +307,13 @@ class IndexBuild(IndexCheck):
         now = dict[bytes, bytes]()
         while start <= last:
             page = yield m.Scan(
-                0, 0, items.budget_ms, False, start, partition_of(last) + 1, items.prefix
+                id=0,
+                version=0,
+                budget_ms=items.budget_ms,
+                own=False,
+                start=start,
+                until=partition_of(last) + 1,
+                prefix=items.prefix,
             )
             if type(page) is m.Failed:
                 raise error_of(page)

@@ -140,7 +140,19 @@ class IndexCatalog(NamedTuple):
             return self._with(StoredIndex(*found[:5], "dropping", found.created), version)
         if found or not (name and self.version):
             return self
-        return self._with(StoredIndex(name, None, None, (), False, "dropping", 1, True), version)
+        return self._with(
+            StoredIndex(
+                name=name,
+                field=None,
+                each=None,
+                sort_by=(),
+                unique=False,
+                state="dropping",
+                created=1,
+                was_declared=True,
+            ),
+            version,
+        )
 
     def with_dropped(self, index: StoredIndex) -> IndexCatalog:
         """With only the memory of this very index, if it is dropping."""

@@ -86,7 +86,7 @@ def ask_metrics(scope: Scope) -> Call[dict[str, Any]]:
 
 
 def _ask(scope: Scope) -> Call[dict[str, Any]]:
-    reply = yield m.StatusRequest(0, 0, scope.budget_ms)
+    reply = yield m.StatusRequest(id=0, version=0, budget_ms=scope.budget_ms)
     if type(reply) is not m.StatusReply:
         raise error_of(reply)
     try:

@@ -77,7 +77,14 @@ def _needs_mark(pages: Pages, keys: int, large: LargeEntries) -> Call[bool]:
 
 def mark_cleared(scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()) -> Call[bool]:
     """Clear these keys by a mark. False if the ring can make none now; then nothing has changed."""
-    request = ClearRequest(0, 0, scope.budget_ms, scope.prefix + prefix, [*lengths], 0)
+    request = ClearRequest(
+        id=0,
+        version=0,
+        budget_ms=scope.budget_ms,
+        prefix=scope.prefix + prefix,
+        lengths=[*lengths],
+        after=0,
+    )
     deadline = scope.clock.monotonic() + TIMEOUTS * scope.budget_ms / 1000
     while scope.clock.monotonic() < deadline:
         reply = yield request

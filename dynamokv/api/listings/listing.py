@@ -168,7 +168,7 @@ class Pages:
             self.skip_neighbours(page.keys[-1][row_keys.ROW_PREFIX_BYTES :])
         keys = [*compress(page.keys, wanted)]
         found = [*compress(page.records, wanted)]
-        return m.Scanned(page.id, page.following, keys, found)
+        return m.Scanned(id=page.id, following=page.following, keys=keys, records=found)
 
     def _is_wanted(self, name: bytes) -> bool:
         kind = key_kinds.kind_of(name)
@@ -210,7 +210,15 @@ class Pages:
         return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 
     def _request(self, start: bytes, until: int) -> m.Scan:
-        return m.Scan(0, 0, self._scope.budget_ms, False, start, until, self._prefix)
+        return m.Scan(
+            id=0,
+            version=0,
+            budget_ms=self._scope.budget_ms,
+            own=False,
+            start=start,
+            until=until,
+            prefix=self._prefix,
+        )
 
 
 class PartitionKeys:

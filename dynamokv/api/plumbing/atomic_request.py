@@ -64,8 +64,7 @@ def ask(
     budget_ms = scope.budget_of(timeout)
     until = now() + budget_ms / 1000
     token = token or (NO_TOKEN if action in _HARMLESS else _token_of(scope, request))
-    pending = None
-    indexed = None
+    pending = indexed = None
     was_refused = False
     try:
         if action in _CHANGES and scope.intercept is None:

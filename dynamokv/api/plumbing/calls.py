@@ -424,7 +424,9 @@ def read_expiring(
     budget_ms = scope.budget_of(timeout)
     name = scope.name(key)
     started = scope.clock.monotonic()
-    reply = yield m.GetRequest(0, 0, budget_ms, level, True, [name])
+    reply = yield m.GetRequest(
+        id=0, version=0, budget_ms=budget_ms, level=level, sealed=True, names=[name]
+    )
     if type(reply) is not m.GetDone:
         raise error_of(reply)
     return entry_in(scope, name, reply, 0, default, started)
@@ -665,7 +667,16 @@ def publish(scope: Scope, channel: Key, value: Any, timeout: Duration | None) ->
     """Pass a value to the subscribers of a channel. The core numbers the message."""
     names = [scope.name(channel)]
     encoded = encode_value(value, scope.serializer)
-    reply = yield m.Publish(0, 0, scope.budget_of(timeout), names, encoded, 0, 0, 0)
+    reply = yield m.Publish(
+        id=0,
+        version=0,
+        budget_ms=scope.budget_of(timeout),
+        names=names,
+        value=encoded,
+        publisher=0,
+        number=0,
+        previous=0,
+    )
     if type(reply) is not m.Published:
         raise error_of(reply)
 

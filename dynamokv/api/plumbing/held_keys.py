@@ -158,4 +158,10 @@ def _first_seen(clock: Clock, id: bytes) -> float:
 
 def _state_before(intent: WriteIntent, version: int) -> AtomicDone:
     exists = bool(intent.old)
-    return AtomicDone(0, exists, version if exists else 0, intent.old, intent.old_expires_ms)
+    return AtomicDone(
+        id=0,
+        applied=exists,
+        version=version if exists else 0,
+        content=intent.old,
+        expires_ms=intent.old_expires_ms,
+    )

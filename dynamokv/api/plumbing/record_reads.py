@@ -33,7 +33,14 @@ def read_records(
             raise ReadFailed(1, 0, (), "timed out reading a batch of records from the ring")
         groups = session.group(left, [0] * len(left))
         requests = [
-            m.GetRequest(0, 0, scope.budget_ms, level, sealed, [left[at] for at in group])
+            m.GetRequest(
+                id=0,
+                version=0,
+                budget_ms=scope.budget_ms,
+                level=level,
+                sealed=sealed,
+                names=[left[at] for at in group],
+            )
             for group in groups
         ]
         for request, reply in zip(requests, (yield requests), strict=True):

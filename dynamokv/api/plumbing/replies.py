@@ -54,7 +54,11 @@ def is_shed(error: Exception) -> bool:
 
 def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoKVError:
     """The exception for requests that may have been carried out, and were not answered."""
-    return error_of(m.Failed(0, code_without_answer(*requests), 1, 0, [], detail))
+    return error_of(
+        m.Failed(
+            id=0, code=code_without_answer(*requests), needed=1, got=0, failed=[], detail=detail
+        )
+    )
 
 
 def put_error(code: int, name: bytes = b"", context: bytes = b"") -> errors.UsageError:

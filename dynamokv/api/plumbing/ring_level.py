@@ -130,7 +130,9 @@ def _change_fence(session: Access, scope: Scope, version: int, *, lifts: bool) -
     deadline = now() + scope.budget_ms / 1000
     yield from require_stored_indexes(session, scope)
     while (left_ms := round((deadline - now()) * 1000)) > 0:
-        reply = yield FenceRequest(0, 0, left_ms, bucket, version, lifts)
+        reply = yield FenceRequest(
+            id=0, version=0, budget_ms=left_ms, bucket=bucket, catalog_version=version, lifts=lifts
+        )
         if type(reply) is FenceReply and reply.is_done:
             return
         # A member that has yet to learn the ring's level refuses. That passes, as do other faults.

@@ -178,7 +178,11 @@ def extend(
     budget_ms = scope.budget_of(timeout)
     ttl_ms = calls.milliseconds("ttl", ttl)
     name = scope.name(key)
-    reply = yield from calls.write(scope, [name], m.Touch(0, 0, budget_ms, level, ttl_ms, name))
+    reply = yield from calls.write(
+        scope,
+        [name],
+        m.Touch(id=0, version=0, budget_ms=budget_ms, level=level, ttl_ms=ttl_ms, name=name),
+    )
     if type(reply) is not m.GetDone:
         raise error_of(reply)
     return calls.is_shown(scope, reply.records[0])

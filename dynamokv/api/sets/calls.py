@@ -108,7 +108,9 @@ def get(
     """The items of a key."""
     level = scope.level_of(consistency)
     budget_ms = scope.budget_of(timeout)
-    reply = yield m.GetRequest(0, 0, budget_ms, level, False, [scope.name(key)])
+    reply = yield m.GetRequest(
+        id=0, version=0, budget_ms=budget_ms, level=level, sealed=False, names=[scope.name(key)]
+    )
     if type(reply) is not m.GetDone:
         raise error_of(reply)
     return items_of(_set_of(scope, reply.records[0]).state, scope.serializer)
@@ -122,7 +124,9 @@ def read(
     budget_ms = scope.budget_of(timeout)
     name = scope.name(key)
     started = scope.clock.monotonic()
-    reply = yield m.GetRequest(0, 0, budget_ms, level, True, [name])
+    reply = yield m.GetRequest(
+        id=0, version=0, budget_ms=budget_ms, level=level, sealed=True, names=[name]
+    )
     if type(reply) is not m.GetDone:
         raise error_of(reply)
     wall_ms = scope.clock.wall_ms()
@@ -317,7 +321,14 @@ class Change:
 
     def _read(self, *, is_optional: bool) -> Call[_SetRead]:
         """Read the key. At a sloppy level, an optional read that fails returns ``_UNREAD``."""
-        reply = yield m.GetRequest(0, 0, self._budget_ms(), self._options.level, True, [self._name])
+        reply = yield m.GetRequest(
+            id=0,
+            version=0,
+            budget_ms=self._budget_ms(),
+            level=self._options.level,
+            sealed=True,
+            names=[self._name],
+        )
         if type(reply) is m.GetDone:
             record = reply.records[0]
             return _SetRead(record, token_of(record, reply.seals[0]), reply.has_owner)

@@ -142,7 +142,14 @@ class Workspace:
     def _decided(
         self, before: KeyCopy, request: AtomicRequest
     ) -> tuple[AtomicDone, KeyCopy | None]:
-        register = Register(b"", before.version, before.expires_ms, 0, b"", before.content)
+        register = Register(
+            ballot=b"",
+            version=before.version,
+            expires_ms=before.expires_ms,
+            crowded_ms=0,
+            applied=b"",
+            content=before.content,
+        )
         try:
             outcome, changed = decide(register, request, before.version + 1, wall_ms=0)
         except ValueError as error:
@@ -155,7 +162,13 @@ class Workspace:
             expires_ms = before.expires_ms
             ttl_ms = before.ttl_ms
         after = KeyCopy(changed.version, changed.content, expires_ms, ttl_ms)
-        return AtomicDone(0, outcome.applied, outcome.version, outcome.content, expires_ms), after
+        return AtomicDone(
+            id=0,
+            applied=outcome.applied,
+            version=outcome.version,
+            content=outcome.content,
+            expires_ms=expires_ms,
+        ), after
 
     def _read(self, name: bytes) -> Call[AtomicDone]:
         try:

@@ -221,7 +221,7 @@ def _kill(story: Story, ring: DemoRing) -> Writer:
     receipt = ring.a.call("put", key="city", value="Rome", level="QUORUM")
     story.say("one more write that c misses, and a notes for it: city, from Paris to Rome")
     story.check(receipt["hinted"] == [ring.c.node_id], "the receipt names c as hinted", receipt)
-    _soon(story, lambda: _hints(ring.a, ring.c) > 0, True, "a keeps hints for c")
+    _soon(story, lambda: _hints(ring.a, ring.c) > 0, wanted=True, statement="a keeps hints for c")
     return writer
 
 

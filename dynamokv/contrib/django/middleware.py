@@ -68,4 +68,4 @@ def _readiness(query: str) -> web.Response:
         ]
     except DynamoKVError as error:
         return web.failure("/readyz", error)
-    return max(answers, default=web.readiness(True, ""))
+    return max(answers, default=web.readiness(ready=True, reason=""))

@@ -62,7 +62,7 @@ _ROUNDED: Final = re.compile(r"\d([.,]\d+)?[Ee]\+\d\d")
 """How a spreadsheet shows and saves a number of many digits."""
 
 _BARE_QUOTE: Final = re.compile(r'(?<!\\)"')
-_OF_ENTRIES: Final = TableSchema((), (), None, {})
+_OF_ENTRIES: Final = TableSchema(keys=(), sort_keys=(), expires=None, types={})
 
 _log = get_logger("dynamokv.backup")
 
@@ -131,7 +131,7 @@ def _rows(text: Text, delimiter: str) -> Iterator[list[_Cell]]:
             spaces = _SPACES.match(source, at)[0]  # type: ignore[index]
             at += len(spaces)
             if source.startswith('"', at):
-                cells.append(_Cell(spaces, found, "", True))
+                cells.append(_Cell(before=spaces, text=found, after="", is_quoted=True))
                 at += found.count('"') + len('""')
             else:
                 if '"' in found and not _BARE_QUOTE.search(found):
@@ -141,7 +141,7 @@ def _rows(text: Text, delimiter: str) -> Iterator[list[_Cell]]:
                     )
                 bare = found.strip()
                 before, _, after = found.partition(bare) if bare else (found, "", "")
-                cells.append(_Cell(spaces + before, bare, after, False))
+                cells.append(_Cell(spaces + before, bare, after, is_quoted=False))
             at += len(found) + len(delimiter)
         yield cells
 

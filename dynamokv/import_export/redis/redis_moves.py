@@ -141,10 +141,8 @@ def import_for(
         with Server(url) as server:
             strings = server.strings(match, bytes_max=bytes_max)
             layouts = _caches(Django.prefix_in_redis(*it[:2]) for it in strings)
-    used = set[Layout]()
-    as_json = 0
-    unpacked = 0
-    large = Counter[bool]()
+    used, large = set[Layout](), Counter[bool]()
+    as_json = unpacked = 0
     with Server(url) as server:
         for key, data, ttl in server.strings(match, progress, bytes_max):
             try:
@@ -163,10 +161,8 @@ def import_for(
                 unpacked += layout.unpacks(data)
     writes.finish()
     _warn_of_serializer(unpacked, as_json)
-    expired = writes.expired + server.gone
-    written = writes.written + large[True]
-    kept = writes.kept + large[False]
-    return Moved(written, kept, expired, server.report("Redis"), _names(used))
+    written, kept = writes.written + large[True], writes.kept + large[False]
+    return Moved(written, kept, writes.expired + server.gone, server.report("Redis"), _names(used))
 
 
 def _warn_of_serializer(unpacked: int, as_json: int) -> None:

@@ -65,7 +65,9 @@ def pass_on(
                 # Id 0 asks for no answer. An owner that misses this is compared with its neighbours
                 # when it returns, or within a round of anti-entropy.
                 # The fields: id, topology version, budget_ms, keys, records, purpose.
-                messages[owner] = Replicate(0, ring.version, 0, [], [], REPAIR)
+                messages[owner] = Replicate(
+                    id=0, version=ring.version, budget_ms=0, keys=[], records=[], purpose=REPAIR
+                )
             messages[owner].keys.append(key)
             messages[owner].records.append(record)
     return [Send(owner, message) for owner, message in messages.items()]

@@ -61,7 +61,12 @@ class Comparison:
         """The question for an owner of some of the partitions."""
         state = self._state
         asked = self._asked[peer] = [it for it in self._roots if peer in state.ring.replicas(it)]
-        return CompareRoots(id, state.ring.version, asked, [self._roots[it] for it in asked])
+        return CompareRoots(
+            id=id,
+            version=state.ring.version,
+            partitions=asked,
+            roots=[self._roots[it] for it in asked],
+        )
 
     def on_answer(self, peer: NodeId, answer: SameRoots) -> None:
         # A partition is equal only if each asked owner says so. One without a tree does not.

@@ -223,6 +223,8 @@ class CounterWrite:
 
     def _add(self, time: int, value: bytes, expires_ms: int) -> None:
         versions, context = self.state
-        new = Version(Dot(self._actor, time), value, False, expires_ms)  # not a tombstone
+        new = Version(
+            Dot(self._actor, time), value, tombstone=False, expires_ms=expires_ms
+        )  # not a tombstone
         # ``pruned`` drops redundant entries of the vector clock, and no version.
         self.state = pruned(tuple(sorted((*versions, new))), {**context, self._actor: time})

@@ -117,10 +117,28 @@ class LostPutLookup:
         budget_ms = (left_ms + 1) // 2
         if not self._is_barrier_due:
             # ``True`` is the field ``sealed``: the answer includes the seals.
-            return m.GetRequest(0, 0, budget_ms, level, True, self._names[self._read_names :])
+            return m.GetRequest(
+                id=0,
+                version=0,
+                budget_ms=budget_ms,
+                level=level,
+                sealed=True,
+                names=self._names[self._read_names :],
+            )
         # After the level come sloppy=False, delete=True, ttl_ms=0, one name, its empty value, and
         # no contexts.
-        return m.PutRequest(0, 0, budget_ms, level, False, True, 0, [self._barrier()], [b""], [])
+        return m.PutRequest(
+            id=0,
+            version=0,
+            budget_ms=budget_ms,
+            level=level,
+            sloppy=False,
+            delete=True,
+            ttl_ms=0,
+            names=[self._barrier()],
+            values=[b""],
+            contexts=[],
+        )
 
     def on_answer(self, answer: Any) -> Next:
         """Take the answer to the last question."""

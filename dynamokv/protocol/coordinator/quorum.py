@@ -193,7 +193,9 @@ class Quorum:
         needed, got = max(counts, key=lambda count: count[0] - count[1])
         if code is FailedCode.NO_COPY:
             needed, got = 1, 0  # However many fallback members have answered, one owner must.
-        return Failed(id, code, needed, got, self.failures(), detail)
+        return Failed(
+            id=id, code=code, needed=needed, got=got, failed=self.failures(), detail=detail
+        )
 
     def why_not(self, state: NodeState) -> tuple[FailedCode, str]:
         """The error of a request that cannot start: ``OVERLOADED`` if credit is what is missing,

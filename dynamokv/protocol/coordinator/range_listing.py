@@ -62,7 +62,15 @@ class RangeAnswers(ReadSet):
     def question(self, id: int, version: int, budget_ms: int) -> Message:
         it = self._request
         return FetchRange(
-            id, version, budget_ms, self.keys, it.start, it.stop, it.reverse, it.limit, it.wall_ms
+            id=id,
+            version=version,
+            budget_ms=budget_ms,
+            keys=self.keys,
+            start=it.start,
+            stop=it.stop,
+            reverse=it.reverse,
+            limit=it.limit,
+            wall_ms=it.wall_ms,
         )
 
     def add(self, state: NodeState, owner: NodeId, message: Message) -> str | None:
@@ -127,4 +135,11 @@ def list_alone(state: NodeState, origin: Origin, request: ListRange) -> list[Eff
         page = read_range(state, state.ring.locate(request.names[0])[0], request)
     except StorageError:
         return []
-    return [answer(origin, RangeListed(origin.id, page.sort_keys, page.cursor, page.doubtful))]
+    return [
+        answer(
+            origin,
+            RangeListed(
+                id=origin.id, sort_keys=page.sort_keys, cursor=page.cursor, doubtful=page.doubtful
+            ),
+        )
+    ]

@@ -45,7 +45,14 @@ def repair(
             keys = [key for key, _ in stale]
             whole_records = [whole for _, whole in stale]
             # The request id and the time budget are 0, because no answer is expected.
-            message = Replicate(0, state.ring.version, 0, keys, whole_records, REPAIR)
+            message = Replicate(
+                id=0,
+                version=state.ring.version,
+                budget_ms=0,
+                keys=keys,
+                records=whole_records,
+                purpose=REPAIR,
+            )
             now = state.clock.monotonic()
             size = message_bytes(message)
             if state.load.background_rate.take(now, size, len(keys)):

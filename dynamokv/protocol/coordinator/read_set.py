@@ -87,7 +87,13 @@ class ReadSet:
         """The message that asks an owner for its records, unless they match the local digests."""
         digests = records.digests(self.local or ())
         # Ask for the keys whose local records fit, or for all if there is no local copy.
-        return Fetch(id, version, budget_ms, self.keys[: len(digests) or None], digests)
+        return Fetch(
+            id=id,
+            version=version,
+            budget_ms=budget_ms,
+            keys=self.keys[: len(digests) or None],
+            digests=digests,
+        )
 
     def must_reread(self, state: NodeState) -> bool:
         """Whether a horizon has risen since the local copy was read. That copy lacks the records

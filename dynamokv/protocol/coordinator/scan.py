@@ -187,7 +187,12 @@ class Scans(Mechanism):
         scan = scan._replace(own=True, until=until)
         if not scan.partitions:
             # The range is empty: no keys and no records.
-            return [answer(origin, Scanned(origin.id, partition_range(until)[0], [], []))]
+            return [
+                answer(
+                    origin,
+                    Scanned(id=origin.id, following=partition_range(until)[0], keys=[], records=[]),
+                )
+            ]
         page = _Page(origin, request, scan, now + scan.budget_ms / 1000)
         if len(self._pages) + len(self._clients) >= PAGES_MAX:
             text = f"this member already serves {PAGES_MAX} pages of key listings, its limit"
@@ -434,7 +439,9 @@ class Scans(Mechanism):
         keys = sorted(merged)
         cost = min(PAGE_BYTES, _cost_of(len(keys) + len(page.scan.partitions)))
         merged |= {key: it for key, it in whole.items() if merged.get(key) == rows[key]}
-        reply = Scanned(page.origin.id, following, keys, [merged[key] for key in keys])
+        reply = Scanned(
+            id=page.origin.id, following=following, keys=keys, records=[merged[key] for key in keys]
+        )
         if page.is_unanimous:
             return self._reply(page, reply, [], cost + sum(map(len, whole.values())))
         self._end(page)

@@ -198,5 +198,12 @@ class SloppyGet(GetOp):
         owners = [it for it in quorum.yes if it in self.owners]
         # The reply lists who has answered: the owners, a separator, and then the others.
         replicas = [*owners, m.FALLBACKS_FOLLOW, *(it for it in quorum.yes if it not in owners)]
-        done = m.GetDone(self.origin.id, self.epoch, quorum.needed, replicas, merged, seals)
+        done = m.GetDone(
+            id=self.origin.id,
+            epoch=self.epoch,
+            needed=quorum.needed,
+            replicas=replicas,
+            records=merged,
+            seals=seals,
+        )
         return [answer(self.origin, done)]

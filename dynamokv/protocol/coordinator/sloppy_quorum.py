@@ -132,7 +132,14 @@ NO_FALLBACKS: Final = Fallbacks({}, {}, count=False)
 
 def hint_of(write: Replicate, owner: NodeId) -> Hint:
     """The message that asks a fallback member to keep this write for ``owner``."""
-    return Hint(write.id, write.version, write.budget_ms, owner, write.keys, write.records)
+    return Hint(
+        id=write.id,
+        version=write.version,
+        budget_ms=write.budget_ms,
+        target=owner,
+        keys=write.keys,
+        records=write.records,
+    )
 
 
 def prefer_owners_until(state: NodeState, level: int, asked: list[NodeId]) -> float:

@@ -70,7 +70,18 @@ class TouchWrite(PutOp):
         # the record exists. The flag ``sloppy`` is off, so that at a strict level no hint counts
         # towards W: the next read might find the old expiry. ``SloppyTouchWrite`` turns to fallback
         # members without that flag.
-        put = PutRequest(0, 0, budget_ms, request.level, False, False, 0, [request.name], [b""], [])
+        put = PutRequest(
+            id=0,
+            version=0,
+            budget_ms=budget_ms,
+            level=request.level,
+            sloppy=False,
+            delete=False,
+            ttl_ms=0,
+            names=[request.name],
+            values=[b""],
+            contexts=[],
+        )
         super().__init__(touch.id, touch.origin, put, now)
         # The budget was rounded, so use the touch's exact deadline. The table fires the timer at
         # that time, and would do so again and again if this write did not give up then.
@@ -84,7 +95,14 @@ class TouchWrite(PutOp):
         """The reply once W owners have acknowledged: the touched record, without its values."""
         quorum = self.quorum
         shown = [records.without_values(writes.records[0])]
-        return GetDone(self.origin.id, self.epoch, quorum.needed, quorum.replicas(), shown, [])
+        return GetDone(
+            id=self.origin.id,
+            epoch=self.epoch,
+            needed=quorum.needed,
+            replicas=quorum.replicas(),
+            records=shown,
+            seals=[],
+        )
 
 
 class SloppyTouchWrite(TouchWrite, SloppyPut):
@@ -106,7 +124,14 @@ class TouchOp(PendingOperation[NodeState]):
     def __init__(self, id: int, origin: Origin, request: Touch, now: float) -> None:
         super().__init__(id, origin, request, now)
         # No put follows with the context of this read, so it needs no *seals* (checksums).
-        get = GetRequest(0, 0, request.budget_ms, request.level, sealed=False, names=[request.name])
+        get = GetRequest(
+            id=0,
+            version=0,
+            budget_ms=request.budget_ms,
+            level=request.level,
+            sealed=False,
+            names=[request.name],
+        )
         kind = SloppyGet if request.level in SLOPPY else GetOp
         self._part: GetOp | PutOp = kind(id, _HERE, get, now)
 

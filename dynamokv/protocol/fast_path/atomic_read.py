@@ -50,9 +50,7 @@ class FastAtomicRead(FastRead):
         self, pending: PendingRequests[ExtendedState], updater: RegisterUpdater, others: Owners
     ) -> list[Effect] | None:
         """Send the Prepare. ``None`` leaves the read to the general path, without any effect."""
-        state = pending.state
-        [key] = self.keys
-        partition = partition_of(self.keys[0])
+        state, [key], partition = pending.state, self.keys, partition_of(self.keys[0])
         try:
             found = may_be_decided(state, key)
         except StorageError:
@@ -64,9 +62,7 @@ class FastAtomicRead(FastRead):
             return None
         ballot, record, _ = self.found = found
         id = state.requests.last_id + 1  # the one that ``pending.enter`` gives it
-        version = state.ring.version
-        budget_ms = self.request.budget_ms
-        digests = [digest(record)]
+        version, budget_ms, digests = state.ring.version, self.request.budget_ms, [digest(record)]
         # Send the same message as the general operation would, so that it can take over midway.
         if not self.origin.peer:
             self.prepare = PrepareAll(
@@ -85,8 +81,7 @@ class FastAtomicRead(FastRead):
         if state.round_trips.distances:
             hedge_at = state.patience(hedge_at, asked)  # a far peer gets more time
         self.turn = min(self.deadline, hedge_at)  # when its timer fires
-        self.updater = updater
-        self.yes = [state.node_id]
+        self.updater, self.yes = updater, [state.node_id]
         pending.enter(self, asked, message_bytes(self.prepare))
         if len(record) > LARGE_RECORDS_BYTES:
             state.load.large_records.hold(id, len(record))

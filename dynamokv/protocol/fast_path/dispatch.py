@@ -47,8 +47,7 @@ class FastPath:
     """
 
     def __init__(self, pending: PendingRequests[ExtendedState], general: AtomicCoordinator) -> None:
-        state = pending.state
-        quorums = FastQuorums(pending)
+        state, quorums = pending.state, FastQuorums(pending)
         atomic = atomic_routing.AtomicRouting(quorums, general)
         ordinary: dict[type[Any], FastStart] = {
             m.GetRequest: partial(get.start, quorums),
@@ -66,8 +65,7 @@ class FastPath:
             m.Replicated: quorums.on_stored,
             m.Siblings: quorums.on_siblings,
         }
-        self.on_stored = quorums.on_stored
-        self.healthy_others = quorums.healthy_others
+        self.on_stored, self.healthy_others = quorums.on_stored, quorums.healthy_others
         self.on_proposal = partial(submitted.on_proposal, quorums)
         self.submit_for = atomic.submit_for
 
@@ -94,8 +92,7 @@ def _if_current(
     members_only: bool = False,
 ) -> FastHandler:
     """Serve only messages that name this member's topology, and have not timed out in the queue."""
-    ring = state.ring
-    is_over = state.load.queue_delay.is_over
+    ring, is_over = state.ring, state.load.queue_delay.is_over
     # While ``large.is_busy``, a large merge may have paused. A *barrier*, a write whose answer says
     # that all earlier ones are durable, must not overtake it. The general path sees to that.
     large = state.load.large_records

@@ -39,30 +39,25 @@ _new_send = constructor(Send)
 
 def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Effect] | None:
     """Start a get. ``None`` leaves it to the general path, before it has had any effect."""
-    state = quorums.state
-    names = request.names
+    state, names = quorums.state, request.names
     # The general path avoids slow peers, and also asks those that are just back from an outage.
     if request.level not in LEVELS or state.peers.slow or state.peers.returned:
         return None
     keys, owners = state.ring.locate_all(names)  # no owners if they differ between the keys
     # ``others`` is empty unless this member is one of two or three owners, all of them healthy.
-    others = owners and quorums.healthy_others[owners]
-    size = sum(map(len, names), MESSAGE_BYTES)
+    others, size = owners and quorums.healthy_others[owners], sum(map(len, names), MESSAGE_BYTES)
     if not (owners and others and quorums.pending.admits(size, reads=True)):
         return None
     get = FastGet(state, origin, request, keys, owners, size)
 
     # Choose the peer. If some members are slower or farther away than others, take the best one.
     # Otherwise use round robin.
-    load = state.load
-    now = get.began
-    rotation = state.requests.read_turn
+    load, now, rotation = state.load, get.began, state.requests.read_turn
     if load.answer_times.lags or state.ring.far or state.round_trips.distances:
         peer = state.read_order(others, rotation, now)[0]
         get.hedge_delay = load.hedge_delay((peer,))
     else:
-        peer = others[rotation % len(others)]
-        get.hedge_delay = load.hedging.delay
+        peer, get.hedge_delay = others[rotation % len(others)], load.hedging.delay
     if load.credit.is_behind(peer, now - load.hedging.delay, now):
         return None  # its answer to an earlier read is overdue
 
@@ -71,8 +66,7 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     except StorageError:
         return None  # the general path reads from the other owners
     del keys[len(found) :]  # The caller asks again for what does not fit into one answer.
-    get.version = state.ring.version
-    get.collections = state.horizons.raised
+    get.version, get.collections = state.ring.version, state.horizons.raised
     get.yes = [state.node_id]  # the owners that agree so far
     get.turn = min(get.deadline, now + get.hedge_delay)  # when its timer fires
     state.requests.read_turn = rotation + 1
@@ -129,6 +123,5 @@ class FastGet(FastRead):
         get.reads, get.waiting = ReadSet(self.keys, get.quorum, is_split=False), [*self.asked]
         get.reads.add_local(state.node_id, self.found, self.collections)
         get.spare = [it for it in self.owners if it not in (state.node_id, *self.asked)]
-        get.backoff = self.hedge_delay
-        get.turn = self.turn
+        get.backoff, get.turn = self.hedge_delay, self.turn
         return get

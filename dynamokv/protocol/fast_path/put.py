@@ -54,8 +54,7 @@ from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import PutDone, PutError, PutRequest, Replicate
 from dynamokv.wire.schema import needs_no_owner
 
-_RECORD = attrgetter("record")
-_CONTEXT = attrgetter("token")
+_RECORD, _CONTEXT = attrgetter("record"), attrgetter("token")
 
 # Quicker constructors of these named tuples.
 _new_acknowledged_records = constructor(AcknowledgedRecords)
@@ -65,8 +64,7 @@ _new_replicate = constructor(Replicate)
 
 def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Effect] | None:
     """Start a put. ``None`` leaves it to the general path, before it has had any effect."""
-    state = quorums.state
-    pending = quorums.pending
+    state, pending = quorums.state, quorums.pending
     if request.level not in LEVELS:
         return None
     size = sum(map(len, request.names + request.values), MESSAGE_BYTES)
@@ -98,21 +96,16 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     errors: list[int] = []
     if request.contexts[1:]:  # Some keys may be refused, or repeated.
         writes = WriteSet(keys, put.versions, request.contexts)
-        keys = writes.keys
-        records = writes.records
-        contexts = writes.contexts
+        keys, records, contexts = writes.keys, writes.records, writes.contexts
         count_refusals(state, errors := writes.errors)
     else:
-        records = [*map(_RECORD, put.versions)]
-        contexts = [*map(_CONTEXT, put.versions)]
+        records, contexts = [*map(_RECORD, put.versions)], [*map(_CONTEXT, put.versions)]
     sent_bytes = sum(map(len, keys + records), MESSAGE_BYTES)
     id = pending.enter(put, others, sent_bytes)
     if sent_bytes - size > LARGE_RECORDS_BYTES:
         state.load.large_records.hold(id, sent_bytes - size)  # the siblings that it keeps
     # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.
-    put.coordinator = state.node_id
-    put.asked = owners
-    put.yes = []
+    put.coordinator, put.asked, put.yes = state.node_id, owners, []
     put.reply = _new_put_done(
         id=origin.id,
         epoch=put.epoch,
@@ -159,7 +152,5 @@ class FastPut(FastWrite):
         put = kind(self.id, self.origin, self.request, self.began)
         put.writes = WriteSet(self.keys, self.versions, self.request.contexts)
         put.epoch, put.owner_sets, put.quorum = self.epoch, (self.owners,), self.quorum(state)
-        put.stage = REPLICATE
-        put.stored = state.node_id in self.yes
-        put.turn = self.turn
+        put.stage, put.stored, put.turn = REPLICATE, state.node_id in self.yes, self.turn
         return put

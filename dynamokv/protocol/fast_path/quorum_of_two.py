@@ -104,20 +104,17 @@ class FastQuorums:
     router calls ``on_stored`` and ``on_answer`` before it tries the general path."""
 
     def __init__(self, pending: PendingRequests[ExtendedState]) -> None:
-        self.state = pending.state
-        self.pending = pending
+        self.state, self.pending = pending.state, pending
         self.healthy_others = HealthyOthers(pending.state)
 
     def on_stored(self, owner: Any, stored: m.Replicated) -> list[Effect] | None:
         """An owner, which may be this member, has stored a write. Reply once this member and one
         more have, the coordinator among them."""
-        state = self.state
-        id = stored.id
+        state, id = self.state, stored.id
         write = self.pending.operations.get(id)
         if not isinstance(write, FastWrite) or not write.reply or owner not in write.asked:
             return self.on_answer(owner, stored)
-        yes = write.yes
-        is_own = owner == state.node_id
+        yes, is_own = write.yes, owner == state.node_id
         # With this answer, at least two owners have the write, and the coordinator is one of them.
         has_quorum = bool(yes) and (owner == write.coordinator or write.coordinator in yes)
         lacks_own = has_quorum and not is_own and state.node_id not in yes
@@ -142,10 +139,8 @@ class FastQuorums:
 
     def on_answer(self, peer: Any, answer: Any) -> list[Effect] | None:
         """Handle any other answer. Usually it completes a read, or its request has ended."""
-        state = self.state
-        id = answer.id
-        operation = self.pending.operations.get(id)
-        now = state.clock.monotonic()
+        state, id = self.state, answer.id
+        operation, now = self.pending.operations.get(id), state.clock.monotonic()
         effects: list[Effect] | None = []
         if isinstance(operation, FastRead):
             if type(answer) is not m.DigestMatch or peer not in operation.asked:

@@ -71,9 +71,7 @@ class FastSubmission(FastWrite):
         """Send the write to its coordinator."""
         state = pending.state
         id = pending.enter(self, (coordinator,), self.size)
-        self.coordinator = coordinator
-        self.version = state.ring.version
-        self.yes = []
+        self.coordinator, self.version, self.yes = coordinator, state.ring.version, []
         state.load.retries.earn()  # each request pays for a fraction of a retry
         submit = Send(coordinator, submit_of(id, self.version, self.request))
         # ``untold`` has the notices of ended writes that wait for a message to a lease holder. The
@@ -91,8 +89,7 @@ def on_proposal(
 ) -> None:
     """Prepare to count the owners' answers. The router calls this when the ``SubmittedAccept`` for
     a write of this member arrives. ``accept`` is the same proposal as an ordinary Accept."""
-    state = quorums.state
-    write = quorums.pending.operations.get(proposal.id)
+    state, write = quorums.state, quorums.pending.operations.get(proposal.id)
     # Stay on the fast path for the first proposal, if all owners are still healthy.
     # ``healthy_others`` is a cache that fills itself: it gives the owners without this member, or
     # none if one is not healthy. Otherwise ``full_operation`` makes the write a ``SubmittedWrite``.
@@ -102,8 +99,7 @@ def on_proposal(
         and (others := [*quorums.healthy_others[write.owners]])
     ):
         others.remove(write.coordinator)
-        write.proposal = proposal
-        write.asked = write.owners
+        write.proposal, write.asked = proposal, write.owners
         write.sent = _await_owners(state, write, accept, others)
         write.reply = answer_to(write.origin.id, write.request, proposal)
         cached = () if is_lock_row(proposal.keys[0]) else proposal.keys  # nobody caches a lock
@@ -172,8 +168,7 @@ class SubmittedWrite(ForwardOp):
         # ``epoch`` tells the table whether the topology has changed since the write began.
         # ``version`` is what a further attempt carries to the next owner.
         it = cls.take_over(*sent, epoch=fast.epoch, version=fast.version, began=fast.began)
-        it.owners = fast.owners
-        it.coordinator = fast.coordinator
+        it.owners, it.coordinator = fast.owners, fast.coordinator
         it.proposal, it.yes = fast.proposal, [*fast.yes]
         if fast.coordinator in fast.yes:
             it.asked = []
@@ -238,8 +233,7 @@ class SubmittedWrite(ForwardOp):
 
     def _settle(self, state: ExtendedState) -> list[Effect]:
         """Reply, give up or wait, according to the answers so far."""
-        yes = self.yes
-        me = state.node_id
+        yes, me = self.yes, state.node_id
         if self.coordinator not in yes:
             if yes and self.proposal is None:
                 # The third owner's answer has overtaken the proposal. Wait a while for that.

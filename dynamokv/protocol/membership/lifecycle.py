@@ -603,7 +603,11 @@ class Lifecycle(Mechanism):
         self.successors = tuple(addresses)
         rows = self.state.reader.stage([(row_keys.SUCCESSOR_ROW, " ".join(addresses).encode())])
         report = e.Report("ring", "WARNING", f"{GAVE_WAY}: {why}")
-        return [e.Write(rows, None, None, synced=True), report, *self._end(Phase.OUT, GAVE_WAY)]
+        return [
+            e.Write(rows=rows, then=None, otherwise=None, synced=True),
+            report,
+            *self._end(Phase.OUT, GAVE_WAY),
+        ]
 
     def _end(self, phase: Phase, why: str, reason: int = m.JoinReason.REPLACED) -> list[Effect]:
         """Stop serving for good, in the phase ``LEFT`` or ``OUT``."""

@@ -34,16 +34,16 @@ def join_request(state: ProcessState, *, with_region: bool = False) -> m.AnyJoin
     cannot read the form ``with_region``."""
     settings = state.settings
     request = m.JoinRequest(
-        0,
-        settings.cluster,
-        state.node_id,
-        settings.address,
-        settings.zone,
-        settings.weight,
-        settings.partitions,
-        _n_of(state),
-        settings.durable,
-        settings.replace,
+        id=0,
+        cluster=settings.cluster,
+        node_id=state.node_id,
+        address=settings.address,
+        zone=settings.zone,
+        weight=settings.weight,
+        partitions=settings.partitions,
+        n=_n_of(state),
+        durable=settings.durable,
+        replace=settings.replace,
     )
     return m.JoinInRegion(*request, settings.region) if with_region else request
 
@@ -57,7 +57,14 @@ def no(
     origin: Origin, reason: m.JoinReason, detail: str, cause: m.Cause = m.NO_CAUSE
 ) -> list[Effect]:
     """Refuse a place; ``reason`` says whether to ask again."""
-    return [answer(origin, m.JoinAnswer(origin.id, reason, detail[: limits.TEXT_BYTES_MAX], cause))]
+    return [
+        answer(
+            origin,
+            m.JoinAnswer(
+                id=origin.id, reason=reason, detail=detail[: limits.TEXT_BYTES_MAX], cause=cause
+            ),
+        )
+    ]
 
 
 def alive(address: str, member: bytes) -> str:

@@ -89,7 +89,7 @@ class KeySpan(NamedTuple):
         return max(first, self.first), min(end, self.end)
 
 
-UNKNOWN_ROWS: Final = KeySpan(0, b"", END_OF_DATA)
+UNKNOWN_ROWS: Final = KeySpan(at=0, first=b"", end=END_OF_DATA)
 """Covers all keys, and is due at once. It stands for rows that were loaded in bulk, unindexed."""
 
 

@@ -97,7 +97,12 @@ def next_identity(stored: bytes | None, *, forgot: bool, rng: Rng) -> Identity:
             old one is unknown.
     """
     if stored is None:
-        return Identity(NodeId(rng.randbytes(NODE_ID_BYTES)), new_actor(rng), False, 0)
+        return Identity(
+            node_id=NodeId(rng.randbytes(NODE_ID_BYTES)),
+            actor=new_actor(rng),
+            clean=False,
+            ceiling=0,
+        )
     before = Identity.decode(stored)
     # A store that may have lost writes takes a new actor id. Under the old one, the vector clock of
     # its next write would cover the lost writes, and erase them on other replicas.

@@ -189,18 +189,15 @@ def direct_times(
 def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) -> list[Effect]:
     """Merge the records that have no direct time by their vector clocks, and take the others as
     they are. One invalid record refuses the message."""
-    ring = state.ring
-    store = state.store
+    ring, store = state.ring, state.store
     is_new = message.purpose is not REPAIR
     rows: list[tuple[bytes, bytes]] = []
     kept_out: set[KeptOut] = set()  # why records are too old to be stored
     siblings: dict[int, bytes] = {}  # for the answer ``Siblings``, by index in the message
     repairs: list[Effect] = []
-    # ``first``: the first record that no earlier step has merged. ``room``: the bytes that this
-    # step may still write or send. ``resume_at``: where the next step goes on, if there is one.
-    first = message.keys.merged if type(message.keys) is _ResumedKeys else 0
-    room = MERGE_STEP_BYTES
-    resume_at = 0
+    first = message.keys.merged if type(message.keys) is _ResumedKeys else 0  # not merged yet
+    room = MERGE_STEP_BYTES  # what this step may still write or send
+    resume_at = 0  # where the next step goes on, if there is one
     try:
         for at, (key, incoming) in enumerate(zip(message.keys, message.records, strict=True)):
             # A Paxos Accept is one step, because a higher ballot may be promised between two.
@@ -446,20 +443,14 @@ def read_partitions(
         skips_deleted: leave out the rows that have no value, whatever the reader's clock says.
         task: who is charged in the read budget.
     """
-    ring = state.ring
-    monotonic = state.clock.monotonic
+    clears, monotonic = state.ring.clears, state.clock.monotonic
     scan = state.reader.scan_visible if with_values else state.reader.scan_heads
     shown = bytes if with_values else records.without_values
-    # The budgets of this answer: ``left`` in rows, and ``room`` in bytes.
-    left = 2 * pages * state.settings.scan_page_items
-    room = pages * limits.SCAN_PAGE_BYTES
-    keys = list[bytes]()
-    found = list[bytes]()
+    left = all_rows = 2 * pages * state.settings.scan_page_items  # this answer's budget in rows
+    room = all_bytes = pages * limits.SCAN_PAGE_BYTES  # and in bytes
+    keys, found = list[bytes](), list[bytes]()
     # ``ReadBudget.page``, inlined: this loop sets the speed of listings and backups.
-    began = state.read_budget.begin()
-    ends_at = inf
-    all_rows = left
-    all_bytes = room
+    began, ends_at = state.read_budget.begin(), inf
     skipped = 0
     following = b""
     seconds = STEP_SECONDS * max(1, pages / 2)
@@ -491,7 +482,7 @@ def read_partitions(
                         continue
                 left -= 1
                 keys.append(key)
-                found.append(shown(as_listed(ring.clears, key, record) if ring.clears else record))
+                found.append(shown(as_listed(clears, key, record) if clears else record))
         except WouldBlock:
             _read_ahead(scan, rest if key == first else (), message.prefix)
             if not (keys or skipped) and (ends_at == inf or key == message.start):

@@ -163,7 +163,7 @@ class CommitQueue(StoreView):
                 self._start_batch(job, waits=waits, is_lone=is_lone)
             return
         # A store in memory cannot block, so steps 3 and 4 need no job.
-        released = self._outcomes(writes, self._apply(rows, False))
+        released = self._outcomes(writes, self._apply(rows, synced=False))
         self.staged.clear()
         self._tell_listener()
         self.release(released)

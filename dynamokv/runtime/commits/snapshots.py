@@ -236,7 +236,17 @@ class Snapshots:
         self._perform([answer(origin, reply)])
 
     def _refuse(self, origin: Origin, loss: SnapshotLoss) -> None:
-        reply = SnapshotReply(origin.id, int(loss), b"", 0, False, [], b"", [], [])
+        reply = SnapshotReply(
+            id=origin.id,
+            loss=int(loss),
+            snapshot=b"",
+            ring_version=0,
+            busy=False,
+            fingerprints=[],
+            following=b"",
+            keys=[],
+            records=[],
+        )
         self._perform([answer(origin, reply)])
 
     # --- the end ----------------------------------------------------------------------------------

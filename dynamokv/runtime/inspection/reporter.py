@@ -62,7 +62,7 @@ class CallReporter(CallObserver):
             self._greets_at = -inf
         if self._member and (self._unreported or now >= self._greets_at):
             self._greets_at = now + GREETING_SECONDS
-            self._send([ReadSample(0, [], []), *self._take_slow()])
+            self._send([ReadSample(total=0, names=[], counts=[]), *self._take_slow()])
 
     def _choose_member(self) -> bytes:
         """A member that takes reports; empty if there is none."""

@@ -310,7 +310,9 @@ def _own_zone(state: ProcessState) -> str | None:
 def _ask_for_level(caller: Caller, level: int, until: float) -> Steps[None]:
     """Ask once for this level of the ring, and give the voters a moment to agree on it."""
     budget_ms = max(1, min(VIEW_MS, round((until - caller.time()) * 1000)))
-    reply = yield from _reply(caller, RaiseLevel(0, 0, budget_ms, level), [], until)
+    reply = yield from _reply(
+        caller, RaiseLevel(id=0, version=0, budget_ms=budget_ms, level=level), [], until
+    )
     if type(reply) is m.Failed and reply.code == m.FailedCode.UNSUPPORTED:
         raise UpgradeRequired(f"{_NEEDS_UPGRADE} {with_present_advice(reply)}")
     if type(reply) is m.Failed and reply.code == m.FailedCode.UNAVAILABLE:
@@ -364,7 +366,7 @@ def _view(caller: Caller) -> Steps[RingView]:
     """The view of this member, or, for a client, of any member that answers."""
     if (view := caller.own_view()) is not None:
         return view
-    ticket = caller.send(m.StatusRequest(0, 0, VIEW_MS))
+    ticket = caller.send(m.StatusRequest(id=0, version=0, budget_ms=VIEW_MS))
     try:
         reply = yield TicketWait(VIEW_MS / 1000, ticket)
     finally:

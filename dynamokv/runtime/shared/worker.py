@@ -176,7 +176,7 @@ class WorkerRuntime(DirectRuntime):
     async def refresh(self) -> None:
         """Fetch the member's status and metrics."""
         future: asyncio.Future[Any] = self.loop.create_future()
-        Context().run(self.calls.submit, m.StatusRequest(0, 0, ASK_MS), future)
+        Context().run(self.calls.submit, m.StatusRequest(id=0, version=0, budget_ms=ASK_MS), future)
         reply = await future
         if type(reply) is m.StatusReply:
             self.document = codec.decode(reply.document)
@@ -217,7 +217,9 @@ class WorkerRuntime(DirectRuntime):
     def change_limit(self, limit: RateLimit | None, bucket: str | None, each_client: bool) -> None:
         """Let the member change a rate limit."""
         change = [str(limit or ""), bucket or "", "each" if each_client else ""]
-        request = m.ManageRequest(0, 0, ASK_MS, m.Management.LIMIT, change)
+        request = m.ManageRequest(
+            id=0, version=0, budget_ms=ASK_MS, action=m.Management.LIMIT, members=change
+        )
         self._limits[change[1], change[2]] = request
         self._send_limit(request)
 
@@ -400,7 +402,7 @@ def _refused(request: Any, started: float) -> Unfinished:
 
 def _unanswered(request: Any, started: float, began_ms: int) -> Unanswered:
     left = request._replace(budget_ms=_left_ms(request, started))
-    return Unanswered(left, True, started, began_ms)
+    return Unanswered(left, is_sent=True, began=started, began_ms=began_ms)
 
 
 def _left_ms(request: Any, started: float) -> int:

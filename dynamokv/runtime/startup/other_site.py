@@ -132,7 +132,9 @@ async def _status_at(client: Runtime, address: str) -> Status:
     async with asyncio.timeout(STATUS_SECONDS):
         while True:
             answer = client.loop.create_future()
-            client.calls.submit(StatusRequest(0, 0, round(ANSWER_SECONDS * 1000)), answer)
+            client.calls.submit(
+                StatusRequest(id=0, version=0, budget_ms=round(ANSWER_SECONDS * 1000)), answer
+            )
             if type(reply := await answer) is StatusReply:
                 status: Status = codec.decode(reply.document)["status"]
                 if status["address"] == address or not is_listed:

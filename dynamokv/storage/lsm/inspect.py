@@ -158,7 +158,17 @@ def _meta(meta: TableMeta) -> str:
 
 def _table(path: Path, data: bytes, rows: bool) -> Iterator[str]:
     """Describe an SSTable by its own properties, because the manifest is another file."""
-    unknown_meta = TableMeta(0, len(data), b"", 0, 0, b"", b"", 0, 0)
+    unknown_meta = TableMeta(
+        number=0,
+        size_bytes=len(data),
+        digest=b"",
+        rows=0,
+        deletions=0,
+        first_key=b"",
+        last_key=b"",
+        first_sequence=0,
+        last_sequence=0,
+    )
     file = TableFile(RealFiles(), path, unknown_meta)
     try:
         if file.fault:
@@ -177,7 +187,15 @@ def _table(path: Path, data: bytes, rows: bool) -> Iterator[str]:
     finally:
         file.close()
     meta = TableMeta(
-        0, len(data), b"", props.rows, props.deletions, props.first_key, props.last_key, 0, 0
+        number=0,
+        size_bytes=len(data),
+        digest=b"",
+        rows=props.rows,
+        deletions=props.deletions,
+        first_key=props.first_key,
+        last_key=props.last_key,
+        first_sequence=0,
+        last_sequence=0,
     )
     file = TableFile(RealFiles(), path, meta)
     try:

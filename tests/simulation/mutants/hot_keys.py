@@ -19,7 +19,7 @@ _EDITS = {
         "NodeState.acknowledge(state, this_round, self._receipt(writes.take_finished()), None)",
     ),
     "the finished part of a put answers for all keys": Edit(
-        f"{_COORDINATOR}.write_set:WriteSet.take_finished", "= PutError.ELSEWHERE, 0", "= 0, 0"
+        f"{_COORDINATOR}.write_set:WriteSet.take_finished", "] = PutError.ELSEWHERE", "] = 0"
     ),
     "a record that differs passes for the same": Edit(
         "dynamokv.protocol.replica.requests:_differing", "shown[at] = record", "pass"

@@ -200,7 +200,16 @@ class Task:
 
     def set_exception(self, exception: Exception, /) -> None:
         """The process has closed, or lost its place in the ring, with the request under way."""
-        self.set_result(m.Failed(0, m.FailedCode.INDETERMINATE, 1, 0, [], str(exception)))
+        self.set_result(
+            m.Failed(
+                id=0,
+                code=m.FailedCode.INDETERMINATE,
+                needed=1,
+                got=0,
+                failed=[],
+                detail=str(exception),
+            )
+        )
 
     def _resume(self, reply: m.Message | None = None) -> None:
         self._sleeps = False

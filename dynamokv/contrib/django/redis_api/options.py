@@ -57,7 +57,7 @@ def setting(name: str, default: Any) -> Any:
 
 def logger_of_ignored() -> logging.Logger | None:
     """Where the project wants each ignored error to be logged, if anywhere."""
-    if not setting("DJANGO_REDIS_LOG_IGNORED_EXCEPTIONS", False):
+    if not setting("DJANGO_REDIS_LOG_IGNORED_EXCEPTIONS", default=False):
         return None
     return logging.getLogger(setting("DJANGO_REDIS_LOGGER", "django_redis.cache"))
 
@@ -71,7 +71,9 @@ def translated(given: dict[str, Any]) -> dict[str, Any]:
             f"OPTIONS of a cache: the CLIENT_CLASS {client} would not be used, because there is no "
             "Redis: remove it, and move any code of your own to a subclass of DjangoRedisCache"
         )
-    options.setdefault("IGNORE_EXCEPTIONS", setting("DJANGO_REDIS_IGNORE_EXCEPTIONS", False))
+    options.setdefault(
+        "IGNORE_EXCEPTIONS", setting("DJANGO_REDIS_IGNORE_EXCEPTIONS", default=False)
+    )
     chosen = [options.pop(name, None) for name in ("SERIALIZER", "serializer")]
     return options | {"SERIALIZER": _serializer(chosen[0] or chosen[1], given)}
 

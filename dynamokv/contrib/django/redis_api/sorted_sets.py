@@ -174,7 +174,15 @@ class SortedSetMethods(CollectionCache):
         version: int | None = None,
     ) -> list[Any]:
         """Like ``zrange``, with the highest score first."""
-        return self.zrange(key, start, end, True, withscores, score_cast_func, version)
+        return self.zrange(
+            key,
+            start,
+            end,
+            desc=True,
+            withscores=withscores,
+            score_cast_func=score_cast_func,
+            version=version,
+        )
 
     @command
     def zrangebyscore(
@@ -219,7 +227,7 @@ class SortedSetMethods(CollectionCache):
 
         def pop(members: Members) -> list[Any]:
             scored = [(member, members.pop(member)) for member in list(members)[::step][:most]]
-            return self._shown(scored, True, float)
+            return self._shown(scored, withscores=True, cast=float)
 
         popped = self._change(SORTED_SET, key, version, pop)
         return next(iter(popped), None) if count is None else popped

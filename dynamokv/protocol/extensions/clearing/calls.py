@@ -130,7 +130,9 @@ class ClearCalls:
             return Failed.because(0, FailedCode.INDETERMINATE, TOO_LATE)
         # This member answers itself, unless it would keep a peer's question waiting, or may have
         # lost writes.
-        if not (has_to_wait(state, wire.AskVersion(0, 0)) or state.health.doubt.partitions):
+        if not (
+            has_to_wait(state, wire.AskVersion(id=0, epoch=0)) or state.health.doubt.partitions
+        ):
             call.versions[state.node_id] = state.ring.version
         if not after:
             return self._version(call)
@@ -139,7 +141,11 @@ class ClearCalls:
         if call.mark is not None:
             return self._barrier(call, call.mark, now)
         # No mark yet. If the ring has moved on without one, this request can no longer get it.
-        return wire.ClearReply(0, False, state.ring.version) if state.ring.version > after else None
+        return (
+            wire.ClearReply(id=0, is_done=False, version=state.ring.version)
+            if state.ring.version > after
+            else None
+        )
 
     def _version(self, call: _ClearCall) -> wire.ClearReply | Failed | None:
         """Reply with this member's version, once majorities have reported no later one."""
@@ -148,7 +154,9 @@ class ClearCalls:
             return Failed.because(0, FailedCode.UNSUPPORTED, obstacle)
         agree = [peer for peer, version in call.versions.items() if version <= state.ring.version]
         return (
-            wire.ClearReply(0, False, state.ring.version) if self._are_majorities(agree) else None
+            wire.ClearReply(id=0, is_done=False, version=state.ring.version)
+            if self._are_majorities(agree)
+            else None
         )
 
     def _barrier(self, call: _ClearCall, mark: ClearMark, now: float) -> wire.ClearReply | None:
@@ -162,7 +170,7 @@ class ClearCalls:
         if missing and now < call.patient_until:
             return None
         self._silent |= missing
-        return wire.ClearReply(0, not missing, state.ring.version)
+        return wire.ClearReply(id=0, is_done=not missing, version=state.ring.version)
 
     def _ask(self, id: int, call: _ClearCall, now: float) -> list[Effect]:
         """Ask the members for their versions, or the leader for a mark. Repeats now and then."""
@@ -182,7 +190,9 @@ class ClearCalls:
             effects += [Send(peer, wire.AskVersion(id, ring.epoch)) for peer in able]
         elif ring.version == request.after and not self._obstacle(request):
             absent: list[bytes] = [*sorted(set(ring.member_ids) - (self._fit() - self._silent))]
-            want = wire.WantClear(ring.epoch, request.prefix, request.lengths, absent)
+            want = wire.WantClear(
+                epoch=ring.epoch, prefix=request.prefix, lengths=request.lengths, absent=absent
+            )
             effects += self._tell_leader(want)
         return effects
 

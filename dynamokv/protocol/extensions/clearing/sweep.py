@@ -234,7 +234,11 @@ class ClearSweep(BackgroundTask):
         requests: list[Any] = [*map(self._clearing_request, keys)]
         if is_batch:
             calls = [*map(atomic.encode_call, requests)]
-            requests = [AtomicBatch(0, 0, BUDGET_MS, names, calls, [])]
+            requests = [
+                AtomicBatch(
+                    id=0, version=0, budget_ms=BUDGET_MS, names=names, calls=calls, confirmed=[]
+                )
+            ]
         return self._send(requests)
 
     def _send(self, requests: list[Any]) -> list[Effect]:

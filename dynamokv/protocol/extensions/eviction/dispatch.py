@@ -204,7 +204,7 @@ class Eviction(Mechanism):
         others = sorted(state.member_ids_up() - self._greeted - {state.node_id})
         able = [peer for peer in others if features.supports(peer, Feature.USE_TIMES)]
         self._greeted.update(able)
-        return [Send(peer, AskUses(0, [])) for peer in able]
+        return [Send(peer, AskUses(id=0, keys=[])) for peer in able]
 
     def _uses(self, room_bytes: float) -> UseTimes:
         """The table of reads. The first call makes it, in a size that suits a store of this

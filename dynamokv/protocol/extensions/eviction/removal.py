@@ -104,7 +104,14 @@ class Remover:
         for part in self._groups([it for it in victims if it.version]):
             calls = [atomic.encode_call(self._delete(it)) for it in part]
             # The zeros are the id and the ring's version, set on sending. The last field is unused.
-            batch = AtomicBatch(0, 0, BUDGET_MS, [it.name for it in part], calls, [])
+            batch = AtomicBatch(
+                id=0,
+                version=0,
+                budget_ms=BUDGET_MS,
+                names=[it.name for it in part],
+                calls=calls,
+                confirmed=[],
+            )
             effects += self._coordinate(self._origin(now), batch)
         for part in self._groups([it for it in victims if not it.version]):
             effects += self._free(part, now)
@@ -180,7 +187,18 @@ class Remover:
         has_majority = 2 * len(state.peers.up.intersection(owners)) > len(owners)
         level = Consistency.QUORUM if has_majority else Consistency.ONE
         # A delete without contexts. The fields after the level: sloppy, delete, ttl_ms.
-        request = PutRequest(0, 0, BUDGET_MS, level, True, True, 0, names, [b""] * len(names), [])
+        request = PutRequest(
+            id=0,
+            version=0,
+            budget_ms=BUDGET_MS,
+            level=level,
+            sloppy=True,
+            delete=True,
+            ttl_ms=0,
+            names=names,
+            values=[b""] * len(names),
+            contexts=[],
+        )
         operation = FreeOp(state.new_id(), self._origin(now), request, now)
         operation.victims = victims
         return self._pending.start(operation, now)

@@ -53,7 +53,7 @@ class History(NamedTuple):
     last_ms: int
 
 
-_UNREAD: Final = History(0, 0, 0)
+_UNREAD: Final = History(reads=0, first_ms=0, last_ms=0)
 
 
 class UseTimes:
@@ -100,7 +100,7 @@ class UseTimes:
         wall_ms = self._clock.wall_ms()
         ages_ms = [min(max(0, wall_ms - it.last_ms), UNUSED_MS) for it in found]
         spans_ms = [it.last_ms - it.first_ms for it in found]
-        return Reads(id, ages_ms, [it.reads for it in found], spans_ms)
+        return Reads(id=id, ages_ms=ages_ms, counts=[it.reads for it in found], spans_ms=spans_ms)
 
     def learn(self, name: bytes, age_ms: int, reads: int, span_ms: int) -> None:
         """Merge what another owner has reported of a key: the age of the last read, the number of

@@ -111,7 +111,9 @@ def _records(
     found = [copy[SEAL_BYTES:] for copy in copies]
     seals = [copy[:SEAL_BYTES] for copy in copies] if request.sealed else []
     # By its lease, each owner vouches for a copy.
-    return m.GetDone(id, ring.epoch, needed, [*owners], found, seals)
+    return m.GetDone(
+        id=id, epoch=ring.epoch, needed=needed, replicas=[*owners], records=found, seals=seals
+    )
 
 
 def _copies(table: CopyReader, names: list[bytes]) -> list[bytes] | None:

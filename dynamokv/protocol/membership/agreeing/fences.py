@@ -47,7 +47,12 @@ class Fences(Mechanism):
     def on_request(self, origin: Origin, request: FenceRequest) -> list[Effect]:
         """Say whether the record has the change. If not, pass the wish on to the leader."""
         ring = self._state.ring
-        want = WantFence(ring.epoch, request.bucket, request.catalog_version, request.lifts)
+        want = WantFence(
+            epoch=ring.epoch,
+            bucket=request.bucket,
+            catalog_version=request.catalog_version,
+            lifts=request.lifts,
+        )
         if (fences := _granted(ring.fences, want)) == ring.fences:
             return [answer(origin, FenceReply(origin.id, is_done=True))]
         if obstacle := _obstacle(ring.record, fences):

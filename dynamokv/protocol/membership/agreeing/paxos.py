@@ -117,7 +117,12 @@ class RingAcceptor:
         answer: votes.VoteAnswer
         if isinstance(request, votes.RingPrepare):
             self.state = state._replace(promised=request.ballot)
-            answer = votes.RingPromise(request.epoch, request.ballot, state.accepted, state.value)
+            answer = votes.RingPromise(
+                epoch=request.epoch,
+                ballot=request.ballot,
+                accepted=state.accepted,
+                value=state.value,
+            )
         else:
             self.state = AcceptorState(state.epoch, request.ballot, request.ballot, request.value)
             answer = votes.RingAccepted(request.epoch, request.ballot)

@@ -112,7 +112,15 @@ class VotedRecovery:
         state = self.state
         now = self.state.clock.monotonic()
         names = sorted(node_id.hex() for node_id in lost)
-        request = m.ManageRequest(state.new_id(), 0, 0, m.Management.RECOVER, names, 0, accept_loss)
+        request = m.ManageRequest(
+            id=state.new_id(),
+            version=0,
+            budget_ms=0,
+            action=m.Management.RECOVER,
+            members=names,
+            newcomers=0,
+            accept_loss=accept_loss,
+        )
         is_forwarded = state.ring.is_member(origin.peer)
         self._calls[origin] = _WaitingCall(request, lost, now + CHOICE_SECONDS, is_forwarded)
         # Register the request for its answers, but drop the effect: ``_pursue`` sends it.

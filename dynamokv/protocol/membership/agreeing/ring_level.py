@@ -169,7 +169,9 @@ class RingLevel(Mechanism):
         effects = self._drop(e.PeerDown(peer))
         state.features.refused[peer] = text
         # For this reason, every release stops or logs the text, and none sets its store aside.
-        refusal = Send(peer, JoinAnswer(0, JoinReason.DUPLICATE, text, Cause.TOO_OLD))
+        refusal = Send(
+            peer, JoinAnswer(id=0, reason=JoinReason.DUPLICATE, detail=text, cause=Cause.TOO_OLD)
+        )
         report = e.Report("ring", "ERROR", f"refused the member {ring.address_of(peer)}: {text}")
         return [refusal, report, *effects]
 

@@ -103,7 +103,14 @@ class Rooms(Mechanism):
         held = sorted(room.held)
         stopped = sorted(room.stopped)
         large = room.large
-        message = StoreRoom(room.used, room.limit, held, stopped, [*large], [*large.values()])
+        message = StoreRoom(
+            used_bytes=room.used,
+            limit_bytes=room.limit,
+            held=held,
+            stopped=stopped,
+            large=[*large],
+            large_bytes=[*large.values()],
+        )
         return [Send(peer, message) for peer in peers]
 
     def on_peer_down(self, peer: NodeId) -> None:

@@ -102,7 +102,7 @@ class TopologyGossip:
         if message.epoch > state.ring.epoch:
             effects = [Send(peer, state.features.topology_request)]
         elif message.epoch < state.ring.epoch:
-            effects = [Send(peer, TopologyReply(0, self.topology_for(peer)))]
+            effects = [Send(peer, TopologyReply(id=0, topology=self.topology_for(peer)))]
         elif is_first and member in state.peers.linked:
             effects = [Send(member, KnownEpoch(state.ring.epoch))]
         # With ``greet``, the sender asks to be greeted again, because it lacks this member's

@@ -129,4 +129,6 @@ class AddressChange:
         told, whose name as a peer is no node id."""
         if len(peer) == len(self.state.node_id) or not self.correction:
             return []
-        return [Send(peer, m.Identified(0, self.state.node_id, self.state.ring.epoch))]
+        return [
+            Send(peer, m.Identified(id=0, node_id=self.state.node_id, epoch=self.state.ring.epoch))
+        ]

@@ -327,7 +327,7 @@ class Meetings:
         # An empty process is told only if it has the same settings as all hosts. It may then be the
         # only seed, and know nobody to ask.
         elif verdict is TELL and (is_fellow(me, it) if it.ring else invites):
-            effects.append(Send(peer, m.TopologyReply(0, self._topology_for(peer))))
+            effects.append(Send(peer, m.TopologyReply(id=0, topology=self._topology_for(peer))))
         return effects + self._judge(repeats=False)
 
     def is_closed(self, link: bytes) -> bool:

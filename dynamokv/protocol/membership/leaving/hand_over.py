@@ -205,7 +205,7 @@ class HandOver:
         if has_listened and (heirs or state.ring.is_idle) and not _is_leaving(record, me):
             # ``LEAVING_IF_SPARE`` is granted only if ``safe_n`` other members stay.
             wanted = LEAVING_IF_SPARE if self._is_mixed else MemberState.LEAVING
-            effects += self._ask_leader(ChangeRequest(0, me, wanted))
+            effects += self._ask_leader(ChangeRequest(id=0, node_id=me, state=wanted))
         return effects
 
     def _note(self, member: NodeId, notice: StopNotice) -> None:

@@ -69,7 +69,7 @@ class HintReports(Mechanism):
         is_told = state.named_level >= Feature.SLOPPY_LEVELS
         # It can report, so wait for "no hints" in this very epoch.
         if is_working and is_told and not state.features.lacks(member, Feature.SLOPPY_LEVELS):
-            return self._reports.get(member) != HintsLeft(state.ring.epoch, 0)
+            return self._reports.get(member) != HintsLeft(epoch=state.ring.epoch, hints=0)
         return self.hints_left(member) > 0
 
     def was_dropped_early(self, last_epoch: int) -> bool:
@@ -84,7 +84,7 @@ class HintReports(Mechanism):
             return True
         # It is not early if it had reported no hints. Nor is it beside a ``strict`` member, whose
         # release is from before these reports, and awaits none.
-        if state.features.strict or self._own_report == HintsLeft(last_epoch, 0):
+        if state.features.strict or self._own_report == HintsLeft(epoch=last_epoch, hints=0):
             return False
         # A full disk is never awaited. But it was reached, so the owners could fetch its rows.
         is_full = state.node_id in state.peers.full or not state.health.writable

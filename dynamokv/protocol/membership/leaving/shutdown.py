@@ -50,7 +50,7 @@ def _farewell(state: NodeState) -> list[Effect]:
         return []
     if topology.voters != (me,):
         deciding = [voter for voter in topology.voters if voter in others]
-        request = m.ChangeRequest(0, me, MemberState.LOST)
+        request = m.ChangeRequest(id=0, node_id=me, state=MemberState.LOST)
         return [Send(voter, request) for voter in deciding[:1]]
     # One next record with both changes.
     without = topology.batched(

@@ -398,11 +398,27 @@ class ExchangeSession:
             # would fetch at once, and hold up both event loops.
             background_rate.spend(now, 0, len(keys))
             # The list of digests is empty, so that the peer always sends its records.
-            return self._send(m.Fetch(self._state.new_id(), version, BUDGET_MS, keys, [], m.REPAIR))
+            return self._send(
+                m.Fetch(
+                    id=self._state.new_id(),
+                    version=version,
+                    budget_ms=BUDGET_MS,
+                    keys=keys,
+                    digests=[],
+                    purpose=m.REPAIR,
+                )
+            )
         if shown := self._to_push():
             keys = [*shown]
             found = [*shown.values()]
-            message = m.Replicate(self._state.new_id(), version, BUDGET_MS, keys, found, m.REPAIR)
+            message = m.Replicate(
+                id=self._state.new_id(),
+                version=version,
+                budget_ms=BUDGET_MS,
+                keys=keys,
+                records=found,
+                purpose=m.REPAIR,
+            )
             background_rate.spend(now, message_bytes(message), len(message.keys))
             return self._send(message)
         del self._push[: self._page_keys]  # none of these has a record to push

@@ -57,7 +57,9 @@ class RootComparison:
             return []
         asked = new[:ROOTS_MAX]
         roots = [trees.by_partition[partition].root() for partition in asked]
-        request = CompareRoots(self._state.new_id(), self._state.ring.version, asked, roots)
+        request = CompareRoots(
+            id=self._state.new_id(), version=self._state.ring.version, partitions=asked, roots=roots
+        )
         # A repetition keeps the request's id, so a late answer over a slow link still counts.
         seconds = limits.EXCHANGE_RETRY_SECONDS
         # The first ``peer`` is the call's key in ``open``, and the second its recipient.

@@ -68,7 +68,7 @@ HINTS_FULL: Final = "the storage limit for hints is reached"
 DEPARTING: Final = "this member is leaving the ring, and accepts no hints"
 NOT_DURABLE: Final = "this member has no data directory, and the key's owners have"
 
-NO_PAGE: Final = HintPage([], [], [], [], b"")
+NO_PAGE: Final = HintPage(rows=[], keys=[], records=[], gone=[], next=b"")
 
 
 def fallback_replicas(
@@ -118,7 +118,14 @@ def _take_page(state: NodeState, peer: bytes, page: m.Hint | m.Renewal) -> list[
     if len(page.keys) >= limits.HINT_PAGE_ITEMS or size_bytes >= limits.HINT_PAGE_BYTES:
         # More will follow a full page. Anti-entropy with other regions waits for them.
         state.hints.arriving_until = state.clock.monotonic() + NEXT_PAGE_SECONDS
-    repair = m.Replicate(page.id, page.version, 0, page.keys, page.records, m.REPAIR)
+    repair = m.Replicate(
+        id=page.id,
+        version=page.version,
+        budget_ms=0,
+        keys=page.keys,
+        records=page.records,
+        purpose=m.REPAIR,
+    )
     return serve_replicate(state, peer, repair)
 
 
@@ -354,7 +361,14 @@ class HintDelivery(Mechanism):
         receiver = receivers[progress.turn % len(receivers)]
         if receiver != target:
             # It names the epoch, so the receiver first learns that this member is departing.
-            message = m.Hint(message.id, state.ring.epoch, 0, target, page.keys, page.records)
+            message = m.Hint(
+                id=message.id,
+                version=state.ring.epoch,
+                budget_ms=0,
+                target=target,
+                keys=page.keys,
+                records=page.records,
+            )
         elif target in state.ring.abroad:
             # A ``Hint`` that names its receiver as the target is merged there by ``_take_page``.
             message = m.Hint(*head, target, page.keys, page.records)

@@ -83,7 +83,9 @@ class CatchUp(Mechanism):
         partitions = sorted(p for p, its in self.behind.items() if its == source)
         # A row key begins with the two bytes of its partition.
         start = self._start if self._start[:2] == partitions[0].to_bytes(2) else b""
-        self._page = FetchChanges(state.new_id(), state.ring.version, partitions, start)
+        self._page = FetchChanges(
+            id=state.new_id(), version=state.ring.version, partitions=partitions, start=start
+        )
         return self._calls.send(source, source, self._page, limits.EXCHANGE_RETRY_SECONDS)
 
     def _require(self, _: Rpc[NodeId], message: RpcResult) -> None:

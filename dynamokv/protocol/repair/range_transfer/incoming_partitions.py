@@ -259,7 +259,12 @@ class PartitionCopies:
         leader = self.state.leader()
         if leader is None or not self._stored:
             return []
-        message = CopyReport(0, self.state.ring.version, [*self._stored], [*self._stored.values()])
+        message = CopyReport(
+            id=0,
+            version=self.state.ring.version,
+            partitions=[*self._stored],
+            marks=[*self._stored.values()],
+        )
         if leader == self.state.node_id:
             return [*self._tell_sources(), e.Requeue(e.Received(leader, message))]
         return [*self._tell_sources(), Send(leader, message)]

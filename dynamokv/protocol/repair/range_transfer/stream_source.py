@@ -90,7 +90,9 @@ class StreamSource(Mechanism):
         if self._imports(message.partition) and not self._copies.moving[message.partition].equal:
             # This importer's own copy has not arrived: it is ``equal`` to that of no owner yet. An
             # empty block makes the peer ask again.
-            return [Send(peer, blocks.BlockFetched(message.id, message.start, b""))]
+            return [
+                Send(peer, blocks.BlockFetched(id=message.id, following=message.start, data=b""))
+            ]
         self._reading[peer] += 1
         self._copies.sends_until = state.clock.monotonic() + PAUSE_SECONDS
         tree = state.trees.tree(message.partition)
@@ -123,7 +125,9 @@ class StreamSource(Mechanism):
         page = budget.look_up("changes", self._record_of, keys[:count], limits.SCAN_PAGE_BYTES)
         found = {key: record for key, record in page.rows if record}
         following = min(keys[len(page.rows) :], default=b"")
-        answer = blocks.ChangesFetched(ask.id, following, [*found], [*found.values()])
+        answer = blocks.ChangesFetched(
+            id=ask.id, following=following, keys=[*found], records=[*found.values()]
+        )
         return budget.paced("changes", [Send(peer, answer)])
 
     def _record_of(self, key: bytes) -> bytes:

@@ -353,7 +353,13 @@ class StreamReceiver(Mechanism):
         full = state.settings.stream_block_bytes
         size = max(round(full * SMALLEST_BLOCK), rate.part_of(full))
         version = state.ring.version
-        message = FetchBlock(state.new_id(), version, stream.partition, stream.start, size)
+        message = FetchBlock(
+            id=state.new_id(),
+            version=version,
+            partition=stream.partition,
+            start=stream.start,
+            size_bytes=size,
+        )
         seconds = limits.EXCHANGE_RETRY_SECONDS + size / limits.LINK_BYTES_PER_SECOND
         self._window.enter(stream.partition, source, is_importer=source != stream.owner)
         return self._calls.send(stream, source, message, seconds)
@@ -373,7 +379,9 @@ class StreamReceiver(Mechanism):
             self._pieces.append(_Piece(stream, source, block, now))
             stream.start = block.following
             self._window.adapt(source, now - call.began, now)
-        elif source != stream.owner and message == BlockFetched(asked.id, asked.start, b""):
+        elif source != stream.owner and message == BlockFetched(
+            id=asked.id, following=asked.start, data=b""
+        ):
             # The importer's own copy has not arrived yet, which is no failure.
             self._paused[source] = now + IMPORTER_SECONDS
         elif message is not NoAnswer.PEER_DOWN:

@@ -240,7 +240,7 @@ class StaleDiskDetection(Mechanism):
         if counters.confirmed is None:
             # A mark of 0 only asks what the witness remembers. If the counter rose before the first
             # answer, a restored store could count past that value, and go unnoticed.
-            return [Send(peer, Mark(self._run, 0, in_doubt))]
+            return [Send(peer, Mark(run=self._run, mark=0, in_doubt=in_doubt))]
         is_current = counters.confirmed == counters.told and not counters.should_rise
         if is_current or not state.health.writable:
             return []

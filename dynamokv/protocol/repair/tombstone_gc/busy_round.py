@@ -137,10 +137,24 @@ class BusyRoundDriver(RoundDriver):
             return super()._round(id, step, target, partitions)
         # ``SETTLE`` compares nothing, so its lists of roots and busy keys are empty.
         if step == RoundStep.SETTLE:
-            return BusyRound(id, self.epoch, step, self.time, sorted(partitions), [], [])
+            return BusyRound(
+                id=id,
+                epoch=self.epoch,
+                step=step,
+                time=self.time,
+                partitions=sorted(partitions),
+                roots=[],
+                keys=[],
+            )
         owned = {p for p in partitions if target in self.state.ring.owners[p]}
         keys = [key for key in self._busy_keys if partition_of(key) in owned]
         asked = sorted(owned)
         return BusyRound(
-            id, self.epoch, step, self.time, asked, [self._roots[p] for p in asked], keys
+            id=id,
+            epoch=self.epoch,
+            step=step,
+            time=self.time,
+            partitions=asked,
+            roots=[self._roots[p] for p in asked],
+            keys=keys,
         )

@@ -246,7 +246,7 @@ class TombstoneCollector(Mechanism):
             return []
         if message.epoch < ring.members_epoch:
             # The driver does not know all members yet.
-            return [Send(peer, Agreed(message.id, []))] if message.id else []
+            return [Send(peer, Agreed(id=message.id, partitions=[]))] if message.id else []
         # A partition that moves takes no part: its new copy could bring back what was deleted.
         mine = [p for p in message.partitions if ring.is_owner_of(p) and not ring.is_moving(p)]
         match message.step:
@@ -286,7 +286,7 @@ class TombstoneCollector(Mechanism):
             # Agree to no partition, which ends the round. ``agreed`` wraps the answer as a
             # ``Send``, or as a ``WriteBarrier`` if this member is the driver itself.
             state.counters["rounds_refused"] += 1
-            return [e.Write(e.NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
+            return [e.Write(e.NO_ROWS, agreed(state, peer, Agreed(id=message.id, partitions=[])))]
         is_busy = type(message) is BusyRound
         asked = message.partitions
         same = asked if is_busy else self._same(peer, message, asked)

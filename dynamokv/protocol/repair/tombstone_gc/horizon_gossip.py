@@ -73,12 +73,12 @@ class HorizonGossip:
     def _statement(self, partitions: list[int]) -> Horizons:
         horizons = self.state.horizons
         return Horizons(
-            self.state.ring.epoch,
-            horizons.watermark,
-            partitions,
-            [horizons.adopted[p] for p in partitions],
-            [horizons.collected.get(p, 0) for p in partitions],
-            [self.state.trees.root(p) or b"" for p in partitions],
+            epoch=self.state.ring.epoch,
+            watermark=horizons.watermark,
+            partitions=partitions,
+            horizons=[horizons.adopted[p] for p in partitions],
+            collected=[horizons.collected.get(p, 0) for p in partitions],
+            trees=[self.state.trees.root(p) or b"" for p in partitions],
         )
 
     def on_horizons(self, peer: bytes, message: Horizons) -> list[Effect]:

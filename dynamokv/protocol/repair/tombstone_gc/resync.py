@@ -102,7 +102,15 @@ class Resync(BackgroundTask):
             return [] if self._cursor else self._end()
         self._keys = [key for key, _ in old]
         digests = [records.digest(record) for _, record in old]
-        return self._ask(Fetch(state.new_id(), state.ring.version, BUDGET_MS, self._keys, digests))
+        return self._ask(
+            Fetch(
+                id=state.new_id(),
+                version=state.ring.version,
+                budget_ms=BUDGET_MS,
+                keys=self._keys,
+                digests=digests,
+            )
+        )
 
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
         return super().on_damage(partition, error) + self._end()
@@ -155,7 +163,16 @@ class Resync(BackgroundTask):
                 partitions = [self._partition]
                 step = RoundStep.HOLD  # compares no Merkle roots, so their list is empty
                 epoch = self.state.ring.epoch
-                return self._ask(Round(self.state.new_id(), epoch, step, time, partitions, []))
+                return self._ask(
+                    Round(
+                        id=self.state.new_id(),
+                        epoch=epoch,
+                        step=step,
+                        time=time,
+                        partitions=partitions,
+                        roots=[],
+                    )
+                )
             case Agreed(partitions=[_]):  # the peer still has the horizon
                 self.wake()
                 return self._rebuild()

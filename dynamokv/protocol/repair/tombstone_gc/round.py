@@ -208,7 +208,9 @@ class RoundDriver:
             asked = [p for p in asked if target in self.state.ring.owners[p]]
         compared = step in (RoundStep.SETTLE, RoundStep.CONFIRM) and target != self.state.node_id
         roots = [self._roots[p] for p in asked] if compared else []
-        return Round(id, self.epoch, step, self.time, asked, roots)
+        return Round(
+            id=id, epoch=self.epoch, step=step, time=self.time, partitions=asked, roots=roots
+        )
 
 
 def agreed(state: NodeState, peer: bytes, message: Agreed) -> Send | WriteBarrier:

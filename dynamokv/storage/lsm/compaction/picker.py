@@ -214,7 +214,9 @@ def _leave_level(
         return _move(level + 1, [table])
     if len(below) > 1 and table.size_bytes + _size(below) > room_bytes:
         cuts = tuple(_cuts(below, room_bytes - table.size_bytes))
-        return Merge(((table,),), level, True, options.table_bytes, cuts)
+        return Merge(
+            ((table,),), level, keep_deletions=True, table_bytes=options.table_bytes, cuts=cuts
+        )
     return _merge(tree, [(table,), below], level + 1, options.table_bytes)
 
 

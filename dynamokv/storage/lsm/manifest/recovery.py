@@ -179,7 +179,17 @@ def describe(files: FileSystem, directory: Path, number: int) -> Orphan | None:
     data, fault = read_or_fault(files, directory, name)
     if fault is not None:
         return None
-    meta = TableMeta(number, len(data), xxh3_128_digest(data), 0, 0, b"", b"", 0, 0)
+    meta = TableMeta(
+        number=number,
+        size_bytes=len(data),
+        digest=xxh3_128_digest(data),
+        rows=0,
+        deletions=0,
+        first_key=b"",
+        last_key=b"",
+        first_sequence=0,
+        last_sequence=0,
+    )
     try:
         with closing(TableFile(files, directory / name, meta)) as file:
             properties = file.read_properties()

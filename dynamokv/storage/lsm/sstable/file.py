@@ -252,7 +252,7 @@ class TableFile:
         try:
             footer = decode_footer(self.read_at(footer_offset, FOOTER_BYTES), footer_offset)
         except CorruptionError as error:
-            footer = Footer(0, 0, 0, header.salt)
+            footer = Footer(index=0, filter=0, properties=0, salt=header.salt)
             self.fault = str(error)
         self._footer = footer
         self.salt = footer.salt if header.fault else header.salt

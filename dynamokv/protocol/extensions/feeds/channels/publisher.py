@@ -240,7 +240,9 @@ class ChannelPublisher:
         address_of = self._state.ring.address_of
         failures = [f"{address_of(member)} ({text})" for member, text in call.tried.items()]
         # The fields: id (set by ``_end``), code, answers needed and got, who failed, detail.
-        failure = m.Failed(0, m.FailedCode.UNAVAILABLE, 1, 0, failures, why)
+        failure = m.Failed(
+            id=0, code=m.FailedCode.UNAVAILABLE, needed=1, got=0, failed=failures, detail=why
+        )
         return self._end(call, with_advice(self._state, call.request, failure))
 
     def _end(self, call: PendingPublish, reply: m.Published | m.Failed) -> list[Effect]:

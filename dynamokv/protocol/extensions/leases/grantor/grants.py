@@ -170,7 +170,13 @@ class Grants:
         self.outdated.discard(holder)
         # The id of this member's own run.
         run = self._state.load.queue_delay.life
-        granted = wire.LeaseGranted(request.run, request.number, term_ms, run, lease.generation)
+        granted = wire.LeaseGranted(
+            run=request.run,
+            number=request.number,
+            term_ms=term_ms,
+            grantor_run=run,
+            generation=lease.generation,
+        )
         without = frozenset(getattr(request, "without", ()))
         if without != lease.without:
             if without - lease.without:
@@ -215,7 +221,9 @@ class Grants:
         for peer in filter(self.untold.__contains__, peers):
             lease = self.leases[peer]
             digests = self.untold.pop(peer)
-            notice = wire.WritesSettled(lease.run, 0, [*digests], [*digests.values()])
+            notice = wire.WritesSettled(
+                run=lease.run, stamp=0, keys=[*digests], record_digests=[*digests.values()]
+            )
             effects.append(Send(peer, notice))
         return effects
 

@@ -44,7 +44,7 @@ def summary_of(state: ExtendedState, id: int, partitions: list[int]) -> wire.Sto
     """This member's summary. Each list has an entry for each partition, with a bit mask of
     branches for ``busy`` and ``decided``."""
     settled = state.leases.copies.settled
-    summary = wire.StoreSummary(id, [], [], [], [], [])
+    summary = wire.StoreSummary(id=id, branches=[], busy=[], decided=[], ballots=[], promised=[])
     settled.seed = state.trees.seed
     # Just after a start, or while borrowers drop all their records, no branch proves anything.
     is_unsure = state.health.in_grace or state.leases.loans.total()

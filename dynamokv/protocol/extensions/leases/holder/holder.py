@@ -353,7 +353,9 @@ class LeaseHolder:
         self._sent.pop(self._number - RENEWALS, None)
         term_ms = round(self._lease_seconds * 1000)
         # The 0 is a field that only earlier releases use.
-        request = wire.LeaseRequest(self._run, self._number, state.ring.epoch, 0, term_ms)
+        request = wire.LeaseRequest(
+            run=self._run, number=self._number, epoch=state.ring.epoch, stamp=0, term_ms=term_ms
+        )
         partial = wire.PartialLeaseRequest(*request, sorted(without))
         for peer in wanted:
             is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)

@@ -75,8 +75,8 @@ from dynamokv.wire.messages.atomic import AtomicDone, encode_outcome
 WAS_CACHED_MAX: Final = 4096
 ENDED_MAX: Final = 1024
 
-_NO_VALUE: Final = encode_outcome(False, 0, b"", 0)
-_HELD: Final = encode_outcome(False, 0, b"", records.LONG_AGO_MS)
+_NO_VALUE: Final = encode_outcome(applied=False, version=0, content=b"", expires_ms=0)
+_HELD: Final = encode_outcome(applied=False, version=0, content=b"", expires_ms=records.LONG_AGO_MS)
 """The copy of a key that a transaction holds. It has expired, so every release asks the ring."""
 
 
@@ -317,4 +317,9 @@ class LeasedCopies:
             return _NO_VALUE
         if register.content[:2] == INTENT:
             return _HELD
-        return encode_outcome(True, register.version, register.content, register.expires_ms)
+        return encode_outcome(
+            applied=True,
+            version=register.version,
+            content=register.content,
+            expires_ms=register.expires_ms,
+        )
