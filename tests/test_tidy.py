@@ -327,11 +327,16 @@ def test_purity_has_something_to_hold() -> None:
 @pytest.mark.slow
 def test_no_modules_import_each_other_in_a_circle() -> None:
     """Imports inside functions and under ``TYPE_CHECKING`` count too. Only a blocking class and
-    its asyncio twin know each other, because ``.asyncio`` and ``.blocking`` return each other."""
+    its asyncio twin know each other, because ``.asyncio`` and ``.blocking`` return each other.
+    And the generated methods of a store return the blocking classes."""
     graph = pytest.importorskip("grimp").build_graph("dynamokv", cache_dir=None)
     for folder in "", ".atomic", ".counters", ".sets":
         package = f"dynamokv.api{folder}"
         graph.remove_import(importer=f"{package}.blocking", imported=f"{package}.asynchronous")
+    for module in "atomic.blocking", "counters.blocking", "sets.blocking":
+        graph.remove_import(
+            importer="dynamokv.api._generated.store", imported=f"dynamokv.api.{module}"
+        )
     imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
     assert len(list(TopologicalSorter(imports).static_order())) > 100
 

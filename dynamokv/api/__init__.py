@@ -1,7 +1,8 @@
 """The public API, and all that runs in the caller's process.
 
 The files here are the public classes. Each folder is a feature, except ``plumbing/``, which they
-share, and ``for_adapters/``. The blocking and the asyncio classes run the same code for each call.
+share, ``for_adapters/`` and ``_generated/``. The blocking and the asyncio classes run the same code
+for each call.
 """
 
 __path__.append(__path__[0] + "/../_old_paths")  # for the pickles of release 0.8

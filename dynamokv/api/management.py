@@ -1,7 +1,7 @@
 """The calls that members and clients have, and buckets do not. Real handles, their blocking views
 and simulated handles all inherit them from here.
 
-``python -m tests.api.generate_blocking`` writes the public methods of the blocking classes.
+After a change of an asyncio class, run ``python -m tests.api.generate_blocking``.
 """
 
 from __future__ import annotations
@@ -11,27 +11,24 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, cast
 
-from dynamokv import limits
+from dynamokv.api._generated.management import (
+    BlockingClientRoleMethods,
+    BlockingManagementMethods,
+    BlockingMemberRoleMethods,
+)
 from dynamokv.api.asynchronous import AsyncStore, AsyncView
-from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.generics import StatusT
 from dynamokv.api.inspection import reports
 from dynamokv.api.max_stale.metrics import with_own_metrics
 from dynamokv.api.plumbing import calls, ring_level
+from dynamokv.api.plumbing.management_arguments import PLAN_SECONDS, checked, checked_zone
 from dynamokv.api.plumbing.sessions.connection import RingConnection
 from dynamokv.api.plumbing.sessions.lazy import LazySession
-from dynamokv.config.parsing import member, region
-from dynamokv.config.parsing import name as zone_name
-from dynamokv.errors import UsageError, repr_of
 from dynamokv.runtime.reports import owners
 from dynamokv.runtime.reports.local_reads import with_own_reads
 from dynamokv.types import RateLimit
 from dynamokv.util.durations import Duration
-from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire.messages import Management
-
-PLAN_SECONDS = 10.0
-"""A plan is computed by one member, in less than a second for rings of hundreds."""
 
 
 class AsyncManagement(AsyncStore):
@@ -188,7 +185,7 @@ class AsyncManagement(AsyncStore):
             UpgradeRequired: a client passes ``n`` or ``zone``, and a member runs an earlier
                 release, or has the setting ``rollback_to``.
         """
-        options = {"newcomers": joining, "n": n, "zone": _checked_zone(zone)}
+        options = {"newcomers": joining, "n": n, "zone": checked_zone(zone)}
         return await self._manage(Management.PLAN, leaving, PLAN_SECONDS, **options)
 
     async def _manage(
@@ -221,7 +218,7 @@ class AsyncHandleView(AsyncView[Any]):
         return await asyncio.to_thread(self._store.ring)
 
 
-class BlockingManagement(BlockingStore):
+class BlockingManagement(BlockingManagementMethods):
     """A blocking store that can change the ring's membership."""
 
     _session: RingConnection | LazySession
@@ -231,158 +228,6 @@ class BlockingManagement(BlockingStore):
         """An asyncio version of this object's key-value calls, ``status``, ``metrics`` and
         ``ring``. It shares the connection, can be awaited on any event loop, and never blocks."""
         return AsyncHandleView(self)
-
-    def remove(self, member: str, *, timeout: Duration | None = None) -> None:
-        """Remove a member that is permanently down, and wait until the other members have restored
-        its data from their replicas. For a member that is running, use ``leave``. For a key, use
-        ``delete``.
-
-        Args:
-            member: the member's address, or a prefix of its id.
-            timeout: seconds to wait; None waits until the data is restored.
-
-        Raises:
-            ChangeRefused: there is no such member, it is up, or a partition would have too few
-                owners left to copy from. For that case, see ``recover``.
-            ChangeTimeout: the timeout passed. The removal continues in the background.
-        """
-        self._manage(Management.REMOVE, [member], timeout)
-
-    def recover(
-        self, lost: Sequence[str], *, accept_loss: bool = False, timeout: Duration | None = None
-    ) -> None:
-        """Repair a ring that has permanently lost a majority of its voters, the members that agree
-        on membership changes. This removes the lost members; all other members must be up.
-
-        Args:
-            lost: addresses or id prefixes of all members that are down. Never restart these members
-                with their old data.
-            accept_loss: True proceeds even if acknowledged writes may have been lost.
-            timeout: seconds to wait; None waits until the recovery is complete.
-
-        Raises:
-            ChangeRefused: nothing was changed; the message gives the reason.
-            ChangeTimeout: the timeout passed. Call it again, unless ``status()`` shows the change.
-        """
-        self._manage(Management.RECOVER, lost, timeout, accept_loss=accept_loss)
-
-    def drop_region(
-        self, name: str, *, accept_loss: bool = False, timeout: Duration | None = None
-    ) -> None:
-        """Remove a region with all its members, and wait until the other regions have its writes.
-        Afterwards, stop its members. Keep their data directories if you have accepted a loss.
-
-        Args:
-            name: the name of the region.
-            accept_loss: True gives up a region that is down permanently, with the writes that only
-                it holds. If it is only cut off, this splits the ring in two.
-            timeout: seconds to wait; None waits until the region is gone.
-
-        Raises:
-            ChangeRefused: nothing was changed; the message gives the reason.
-            ChangeTimeout: the timeout passed. Call it again, unless ``status()`` shows the change.
-        """
-        self._manage(Management.DROP_REGION, [name], timeout, accept_loss=accept_loss)
-
-    def finish_upgrade(self, *, timeout: Duration | None = None) -> bool:
-        """Enable all features of this release, once every member runs it. Afterwards the ring
-        refuses members of earlier releases, so it cannot go back. Earlier clients keep working.
-        In a new ring, or after a finished upgrade, this changes nothing.
-
-        Args:
-            timeout: seconds to wait; None means the timeout of other calls.
-
-        Returns:
-            Whether the upgrade is finished. A ring that has the features of 0.7 logs the obstacle
-            and returns False in place of the errors below, so each start may make this call.
-
-        Raises:
-            UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
-            Unavailable: most voters are down, or a member whose release is unknown. If the timeout
-                has passed, the members may still agree. It is safe to repeat the call.
-        """
-        scope = self._scope._replace(budget_ms=self._scope.budget_of(timeout))
-        return self._run(ring_level.finish_upgrade(self._session, scope))
-
-    def regroup(self, *, timeout: Duration | None = None) -> None:
-        """Gather the partitions into few sets of owners now, and wait until their data has moved.
-        Calls then cost less, because keys with the same owners share requests. Regrouping waits
-        while a member is down, full or in doubt. ``plan`` shows what it would move.
-
-        A ring also regroups by itself, once its members have been stable for ten minutes. One that
-        was upgraded from a release before 0.7 does so only after the first call of this method.
-
-        Args:
-            timeout: seconds to wait; None waits until the data has moved.
-
-        Raises:
-            ChangeRefused: the ring's upgrade is not finished. Call ``finish_upgrade`` first.
-            ChangeTimeout: the timeout passed. A regrouping that has begun continues in the
-                background. It is safe to repeat the call.
-        """
-        self._manage(Management.REGROUP, [], timeout)
-
-    def change_n(self, n: int, *, timeout: Duration | None = None) -> None:
-        """Change the number of copies of each key, and wait until each partition has that many
-        owners, or all members if they are fewer. The ring serves meanwhile. ``plan(n=...)`` shows
-        what would move. To call a change off, change ``n`` back.
-
-        After the first change, the ring refuses members of releases before 0.8. A call with the
-        present ``n`` has the voters confirm it, and waits for copies that are still to come or go.
-
-        Args:
-            n: copies in each region, 1 to 9 in all. With fewer than 3, calls fail while an owner is
-                down, and a lost disk may lose data.
-            timeout: seconds to wait; None waits until the data has moved.
-
-        Raises:
-            ChangeRefused: the regions would have too many copies, the members have no room for
-                them, or another call has changed ``n`` meanwhile.
-            UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
-            Unavailable: too few members answer to begin the change.
-            ChangeTimeout: the timeout passed. A change that has begun continues in the background.
-                It is safe to repeat the call.
-        """
-        self._manage(Management.CHANGE_N, [], timeout, n=n)
-
-    def plan(
-        self,
-        leaving: Sequence[str] = (),
-        joining: int = 0,
-        *,
-        n: int | None = None,
-        zone: str | None = None,
-    ) -> dict[str, Any]:
-        """Compute how much data a change would move, and whether it fits, without making it.
-
-        Args:
-            leaving: addresses or id prefixes of the members that would leave.
-            joining: the number of new members that would join the region of this process.
-            n: the number of copies that the ring would change to.
-            zone: the zone of the new members; "" for none. By default, it is the zone of this
-                process, or else of a member that it connects to.
-
-        Returns:
-            A dict: ``copies`` maps each member's address to the number of partition replicas that
-                it would receive, ``moving`` is their sum, ``dropped`` counts the replicas that
-                would be deleted, and ``of`` all present ones. ``bytes`` estimates the size of what
-                moves; it is None if no store has a limit. ``fits`` is False if ``lacking_bytes``
-                names members without enough room. ``assumes`` has the ``n``, the ``region``,
-                ``zone`` and ``weight`` of new members, and in ``up`` the members that count as up
-                although they are down. If regrouping would move more afterwards, ``regrouping``
-                has ``copies``, ``moving`` and ``of`` for that, and the ``owner_sets`` at its end.
-                ``caveats`` has a text for each region in which copies would be left out, or would
-                make one zone indispensable.
-                A member before 0.8 answers only with these three and ``regrouping``.
-
-        Raises:
-            ChangeRefused: ``leaving`` names an unknown member, or all members of the ring or of a
-                region. Or the regions would have too many copies.
-            UpgradeRequired: a client passes ``n`` or ``zone``, and a member runs an earlier
-                release, or has the setting ``rollback_to``.
-        """
-        options = {"newcomers": joining, "n": n, "zone": _checked_zone(zone)}
-        return self._manage(Management.PLAN, leaving, PLAN_SECONDS, **options)
 
     def _manage(
         self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
@@ -463,37 +308,8 @@ class AsyncMemberRole(AsyncManagement, MemberRole):
         await self._manage(Management.STAY, [self.node_id], timeout)
 
 
-class BlockingMemberRole(BlockingManagement, MemberRole):
+class BlockingMemberRole(BlockingMemberRoleMethods, BlockingManagement, MemberRole):
     """A member in the blocking API."""
-
-    def leave(self, *, timeout: Duration | None = None) -> None:
-        """Remove this member from the ring permanently, and wait until the other members have
-        copied its data. Afterwards, close this handle; its data directory can be deleted.
-
-        Args:
-            timeout: seconds to wait; None waits until the data is copied.
-
-        Raises:
-            ChangeRefused: this is the last member of the ring or its region, or the last that can
-                vote on membership changes. Or the others have no room, or ``stay`` was called. Or
-                it was cut off while it left, or had hints on a full disk: keep its directory.
-            ChangeTimeout: the timeout passed. The removal continues while this member runs.
-        """
-        self._manage(Management.LEAVE, [self.node_id], timeout)
-
-    def stay(self, *, timeout: Duration | None = None) -> None:
-        """Call off this member's leave, if it has one. A ``leave`` that waits raises
-        ``ChangeRefused``. The member gets its share of the data back in the background.
-
-        Args:
-            timeout: seconds to wait; None waits until the members have agreed.
-
-        Raises:
-            ChangeRefused: it has left already, its host is stopping, or its region is being
-                dropped. Or the member that decides runs a release before 0.8.
-            ChangeTimeout: the timeout passed. It is safe to repeat the call.
-        """
-        self._manage(Management.STAY, [self.node_id], timeout)
 
 
 class AsyncClientRole(AsyncManagement):
@@ -551,107 +367,9 @@ class AsyncClientRole(AsyncManagement):
         return owners.ring(self._session.running())
 
 
-class BlockingClientRole(BlockingManagement):
+class BlockingClientRole(BlockingClientRoleMethods, BlockingManagement):
     """A client in the blocking API."""
-
-    def leave(self, member: str, *, timeout: Duration | None = None) -> None:
-        """Remove a running member from the ring permanently, and wait until the other members have
-        copied its data. Afterwards, you can stop the member's process.
-
-        Args:
-            member: the member's address, or a prefix of its id.
-            timeout: seconds to wait; None waits until the data is copied.
-
-        Raises:
-            ChangeRefused: there is no such member, or it is the last member of the ring or its
-                region, or the last that can vote on membership changes. Or the others have no room,
-                or ``stay`` was called.
-            ChangeTimeout: the timeout passed. The removal continues in the background.
-        """
-        self._manage(Management.LEAVE, [member], timeout)
-
-    def stay(self, member: str, *, timeout: Duration | None = None) -> None:
-        """Call off a member's leave, if it has one. A ``leave`` that waits raises
-        ``ChangeRefused``. The member gets its share of the data back in the background.
-
-        Args:
-            member: the member's address, or a prefix of its id.
-            timeout: seconds to wait; None waits until the members have agreed.
-
-        Raises:
-            ChangeRefused: it has left already, its host is stopping, or its region is being
-                dropped. Or the member that decides runs a release before 0.8.
-            ChangeTimeout: the timeout passed. It is safe to repeat the call.
-        """
-        self._manage(Management.STAY, [member], timeout)
-
-    def status(self) -> StatusT:  # type: ignore[type-var, unused-ignore]
-        """Ask a reachable member, of this client's region if possible, for its status: a dict with
-        its health, its storage, and which members are up or down. Raises ``QuorumError`` if no
-        member answers."""
-        found = self._run(reports.ask_own_region(self._session, self._scope))
-        return cast("StatusT", with_own_reads(found, self._session.running()))
-
-    def metrics(self) -> dict[str, Any]:
-        """Ask any reachable member for its metrics: a dict of its disk use, replication lag and
-        event counters. The latencies are those of this client's own calls, once it has made some.
-        Raises ``QuorumError`` if no member answers."""
-        found = self._run(reports.ask_metrics(self._scope))
-        found = with_own_reads(found, self._session.running())
-        return with_own_metrics(found, self._session, self._scope)
 
     def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
         return self._session.view(owners.ring)
-
-
-def checked(
-    action: Management,
-    names: Sequence[str],
-    timeout: Duration | None,
-    *,
-    newcomers: int = 0,
-    accept_loss: bool = False,
-    n: int | None = None,
-    **_checked_elsewhere: object,
-) -> tuple[list[str], float | None]:
-    """The normalized names, and the timeout. Raises ``UsageError`` for an invalid argument."""
-    if isinstance(names, str):
-        raise UsageError(f"members must be a list of addresses or ids, not {repr_of(names)}")
-    if type(newcomers) is not int or not 0 <= newcomers <= limits.MEMBERS_MAX:
-        raise UsageError(
-            f"joining must be a number of members from 0 to {limits.MEMBERS_MAX}, not "
-            f"{repr_of(newcomers)}"
-        )
-    has_n = n is not None or action is Management.CHANGE_N
-    if has_n and (type(n) is not int or not 1 <= n <= limits.REPLICAS_MAX):
-        raise UsageError(
-            f"n must be a number of copies from 1 to {limits.REPLICAS_MAX}, not {repr_of(n)}"
-        )
-    if type(accept_loss) is not bool:
-        raise UsageError(f"accept_loss must be True or False, not {repr_of(accept_loss)}")
-    seconds = None if timeout is None else calls.milliseconds("timeout", timeout) / 1000
-    if action is Management.DROP_REGION:
-        return [_checked_region(name) for name in names], seconds
-    try:
-        return [member(name) for name in names], seconds
-    except ValueError as error:
-        raise_interrupt(error)
-        advice = ". To remove a key, use delete()" if action is Management.REMOVE else ""
-        raise UsageError(f"member {error}; a prefix of its id also works{advice}") from None
-
-
-def _checked_region(name: object) -> str:
-    try:
-        return region(name)
-    except ValueError as error:
-        raise_interrupt(error)
-        raise UsageError(f"the name of a region {error}") from None
-
-
-def _checked_zone(zone: object) -> str | None:
-    try:
-        return None if zone is None else "" if zone == "" else zone_name(zone)
-    except ValueError as error:
-        raise_interrupt(error)
-        raise UsageError(f"zone {error}") from None

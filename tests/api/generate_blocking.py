@@ -1,7 +1,8 @@
-"""``python -m tests.api.generate_blocking``: write the blocking classes from their asyncio twins.
+"""``python -m tests.api.generate_blocking``: write ``dynamokv/api/_generated/``.
 
-Each public method is copied without ``async`` and ``await``. The blocking class keeps its private
-and special methods, and the bodies in ``BY_HAND``. ``test_parity`` fails if the result is outdated.
+Each public method of an asyncio class is copied without ``async`` and ``await``, into a base class
+of its blocking twin. The twin itself has the private and special methods, and those in ``BY_HAND``.
+``test_parity`` fails if the result is outdated.
 """
 
 import ast
@@ -9,34 +10,68 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from typing import NamedTuple
 
 API = Path(__file__).resolve().parents[2] / "dynamokv" / "api"
 
-TWINS = (
-    ("asynchronous.py", "AsyncStore", "blocking.py", "BlockingStore"),
-    ("asynchronous.py", "AsyncOrderedBucket", "blocking.py", "OrderedBucket"),
-    ("atomic/asynchronous.py", "AsyncAtomicBucket", "atomic/blocking.py", "AtomicBucket"),
-    (
-        "atomic/asynchronous.py",
-        "AsyncOrderedAtomicBucket",
-        "atomic/blocking.py",
-        "OrderedAtomicBucket",
+
+class Twin(NamedTuple):
+    asynchronous: str
+    blocking: str
+    bases: str
+    """Of the generated class."""
+    needs: str = ""
+    """The attributes that its methods expect of the blocking class, separated by semicolons."""
+
+
+RUN = "_run: Callable[[Call[T]], T]"
+PAGED = "_paged: Callable[..., Iterator[Any]]"
+PAGES = "_pages: Callable[..., Generator[list[Any], None, None]]"
+FILES = {
+    ("asynchronous.py", "blocking.py", "store.py"): (
+        Twin(
+            "AsyncStore", "BlockingStore", "BaseStore, PointsAtCalls, Generic[V]", f"{RUN}; {PAGED}"
+        ),
+        Twin("AsyncOrderedBucket", "OrderedBucket", "BlockingStoreMethods[V]"),
     ),
-    ("sets/asynchronous.py", "AsyncSetBucket", "sets/blocking.py", "SetBucket"),
-    ("counters/asynchronous.py", "AsyncCounterBucket", "counters/blocking.py", "CounterBucket"),
-    ("management.py", "AsyncManagement", "management.py", "BlockingManagement"),
-    ("management.py", "AsyncMemberRole", "management.py", "BlockingMemberRole"),
-    ("management.py", "AsyncClientRole", "management.py", "BlockingClientRole"),
-)
+    ("atomic/asynchronous.py", "atomic/blocking.py", "atomic.py"): (
+        Twin("AsyncAtomicBucket", "AtomicBucket", "BaseStore, Generic[V]", f"_run: Run; {PAGED}"),
+        Twin("AsyncOrderedAtomicBucket", "OrderedAtomicBucket", "AtomicBucketMethods[V]"),
+    ),
+    ("sets/asynchronous.py", "sets/blocking.py", "sets.py"): (
+        Twin("AsyncSetBucket", "SetBucket", "BaseStore", f"_run: Run; {PAGES}"),
+    ),
+    ("counters/asynchronous.py", "counters/blocking.py", "counters.py"): (
+        Twin("AsyncCounterBucket", "CounterBucket", "BaseStore", f"_run: Run; {PAGES}"),
+    ),
+    ("management.py", "management.py", "management.py"): (
+        Twin(
+            "AsyncManagement",
+            "BlockingManagement",
+            "BlockingStore",
+            "_manage: Callable[..., dict[str, Any]]",
+        ),
+        Twin("AsyncMemberRole", "BlockingMemberRole", "BlockingManagementMethods", "node_id: Any"),
+        Twin("AsyncClientRole", "BlockingClientRole", "BlockingManagementMethods"),
+    ),
+}
+"""The file of the asyncio classes, that of the blocking ones, and the generated one."""
+
 ASYNCIO_ONLY = {"blocking"}
-BLOCKING_ONLY = {"asyncio"}
 BY_HAND = {
     "BlockingStore.get",
     "BlockingStore.put",
     "BlockingStore.bucket",
+    "BlockingStore.ordered",
+    "AtomicBucket.ordered",
     "BlockingClientRole.ring",
 }
-"""Methods whose bodies really differ. Only their signatures and docstrings are copied."""
+"""Methods whose bodies really differ, or that make a blocking class."""
+
+IMPORTS = """
+from collections.abc import Callable, Generator, Iterator
+"""
+"""Beside those of the asyncio file. The unused ones are removed."""
 
 REPLACEMENTS = (
     (r"\b(async|await) ", ""),
@@ -48,40 +83,58 @@ REPLACEMENTS = (
 )
 
 
-def public_methods(text, class_name):
-    """By name: the lines of each method's overloads, signature and docstring, and of its body."""
+def blocking(text):
+    for pattern, replacement in REPLACEMENTS:
+        text = re.sub(pattern, replacement, text)
+    return text
+
+
+def public_methods(file, class_name):
+    """The text of each by its name, with its overloads; also that of an alias."""
+    text = (API / file).read_text("utf-8")
     [kind] = [it for it in ast.parse(text).body if getattr(it, "name", "") == class_name]
-    found = {}
-    for method in kind.body:
-        if not getattr(method, "name", "_").startswith("_"):
-            first = min(it.lineno for it in (method, *method.decorator_list)) - 1
-            if method.name in found:
-                first = found[method.name][0].start
-            body = method.body[0].end_lineno
-            found[method.name] = slice(first, body), slice(body, method.end_lineno)
+    lines, found, name = text.splitlines(keepends=True), {}, "_"
+    for part in kind.body[1:]:
+        if not isinstance(part, ast.Expr):  # else it is the docstring of an alias
+            name = (
+                part.targets[0].id if isinstance(part, ast.Assign) else getattr(part, "name", "_")
+            )
+        first = min(it.lineno for it in (part, *getattr(part, "decorator_list", ())))
+        if not name.startswith("_") and name not in ASYNCIO_ONLY:
+            found[name] = found.get(name, "") + "".join(lines[first - 1 : part.end_lineno])
     return found
 
 
-def generated(source, source_class, target, target_class):
-    """The new text of the target file, not yet formatted."""
-    model, old = (API / source).read_text("utf-8"), (API / target).read_text("utf-8")
-    model_lines, lines = model.splitlines(keepends=True), old.splitlines(keepends=True)
-    existing, methods = public_methods(old, target_class), []
-    for name, (head, body) in public_methods(model, source_class).items():
-        if name not in ASYNCIO_ONLY:
-            by_hand = f"{target_class}.{name}" in BY_HAND
-            body_lines = lines[existing[name][1]] if by_hand else model_lines[body]
-            methods.append("".join(model_lines[head] + body_lines))
-    text = "\n".join(methods)
-    for pattern, replacement in REPLACEMENTS:
-        text = re.sub(pattern, replacement, text)
-    spans = [span for name, span in existing.items() if name not in BLOCKING_ONLY]
-    lines[spans[0][0].start : spans[-1][1].stop] = [text]
-    return "".join(lines)
+def generated_class(source, twin):
+    methods = public_methods(source, twin.asynchronous)
+    copied = [text for name, text in methods.items() if f"{twin.blocking}.{name}" not in BY_HAND]
+    body = blocking("\n".join(copied))
+    body = body.replace(f"self: {twin.blocking}[", f"self: {twin.blocking}Methods[")
+    return (
+        f"class {twin.blocking}Methods({twin.bases}):\n"
+        f'    """The methods that ``{twin.blocking}`` has from ``{twin.asynchronous}``."""\n\n'
+        f"    {twin.needs}\n\n{body}\n"
+    )
+
+
+def generated_file(source, handwritten, twins):
+    """Not yet formatted. It begins like the asyncio file, with its imports and type variables."""
+    text = (API / source).read_text("utf-8")
+    head = text[
+        text.index("from __future__") : re.search("^(@|class )", text, re.MULTILINE).start()
+    ]
+    module = "dynamokv.api." + handwritten.removesuffix(".py").replace("/", ".")
+    head = re.sub(rf".*from {module} import .*\n", "", blocking(head))
+    head = re.sub(r"from dynamokv.api._generated.* \([^)]*\)\n", "", head)
+    head = re.sub(r"^P = .*\n", "", head, flags=re.MULTILINE).replace("\n\n", IMPORTS, 1)
+    classes = "\n".join(generated_class(source, twin) for twin in twins)
+    return f'"""Generated from ``api/{source}``: edit that."""\n\n{head}\n{classes}'
 
 
 if __name__ == "__main__":
-    for twin in TWINS:
-        path = API / twin[2]
-        path.write_text(generated(*twin), "utf-8")
-        subprocess.run([sys.executable, "-m", "ruff", "format", "--quiet", path], check=True)
+    for (source, handwritten, target), twins in FILES.items():
+        text = generated_file(source, handwritten, twins)
+        (API / "_generated" / target).write_text(text, "utf-8")
+    for command in "format", "check --fix-only", "format":
+        ruff = [sys.executable, "-m", "ruff", *command.split(), "--quiet", API / "_generated"]
+        subprocess.run(ruff, check=True)

@@ -46,12 +46,30 @@ def public(kind: type) -> set[str]:
     return {name for name in dir(kind) if not name.startswith("_")}
 
 
-@pytest.mark.parametrize("twin", generate_blocking.TWINS, ids=lambda twin: twin[3])
-def test_generated_blocking_classes_are_current(twin) -> None:
-    committed = (generate_blocking.API / twin[2]).read_text("utf-8")
+@pytest.mark.parametrize("files", generate_blocking.FILES, ids=lambda files: files[2])
+def test_generated_blocking_classes_are_current(files) -> None:
+    source, _, target = files
+    committed = ast.parse((generate_blocking.API / "_generated" / target).read_text("utf-8"))
     # Syntax trees, because the formatter may join lines.
-    trees = {ast.dump(ast.parse(it)) for it in (committed, generate_blocking.generated(*twin))}
-    assert len(trees) == 1, "run python -m tests.api.generate_blocking"
+    classes = {ast.dump(it) for it in committed.body if isinstance(it, ast.ClassDef)}
+    for twin in generate_blocking.FILES[files]:
+        [current] = ast.parse(generate_blocking.generated_class(source, twin)).body
+        assert ast.dump(current) in classes, "run python -m tests.api.generate_blocking"
+
+
+@pytest.mark.parametrize("files", generate_blocking.FILES, ids=lambda files: files[2])
+def test_handwritten_methods_have_the_signatures_and_docstrings_of_their_twins(files) -> None:
+    def without_bodies(text):
+        methods = ast.parse(f"class C:\n{generate_blocking.blocking(text)}").body[0].body
+        return [(ast.dump(it.args), ast.dump(it.returns), ast.get_docstring(it)) for it in methods]
+
+    source, handwritten, _ = files
+    for twin in generate_blocking.FILES[files]:
+        models = generate_blocking.public_methods(source, twin.asynchronous)
+        methods = generate_blocking.public_methods(handwritten, twin.blocking)
+        for name in methods.keys() - {"asyncio"}:
+            assert f"{twin.blocking}.{name}" in generate_blocking.BY_HAND
+            assert without_bodies(methods[name]) == without_bodies(models[name])
 
 
 @pytest.mark.parametrize("name", [*CALLS, "bucket"])

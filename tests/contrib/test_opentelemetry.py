@@ -545,6 +545,8 @@ def test_every_public_call_is_traced_or_listed_as_untraced():
     stores = [it for it in public if isinstance(it, type) and issubclass(it, BaseStore)]
     untraced = " ".join(UNTRACED.values()).split()
     assert dynamokv.AsyncNode in stores
+    # A blocking class declares the methods of its generated base.
+    traced |= {it.__base__: traced[it] for it in traced if "_generated" in it.__base__.__module__}
     assert not {
         f"{base.__name__}.{name}"
         for kind in (*stores, *traced)

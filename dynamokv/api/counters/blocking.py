@@ -1,22 +1,18 @@
-"""The blocking bucket of counters. ``python -m tests.api.generate_blocking`` writes its methods."""
+"""The blocking bucket of counters. Its base class has the methods of its asyncio twin."""
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING
 
+from dynamokv.api._generated.counters import CounterBucketMethods
 from dynamokv.api.atomic.calls import Run
 from dynamokv.api.counters import calls
-from dynamokv.api.listings.iterators import PagedIterator
 from dynamokv.api.plumbing import drivers
-from dynamokv.api.plumbing.calls import Key, Level, Scope, writing
-from dynamokv.api.plumbing.handles import BaseStore
-from dynamokv.api.plumbing.ring_level import gated
+from dynamokv.api.plumbing.calls import Key, Scope
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.tracing import traced
-from dynamokv.api.receipts import BatchResult
-from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
     from dynamokv.api.counters.asynchronous import AsyncCounterBucket
@@ -27,7 +23,7 @@ if TYPE_CHECKING:
     others="incr decr reset delete clear estimated_count",
     listings="keys items",
 )
-class CounterBucket(BaseStore):
+class CounterBucket(CounterBucketMethods):
     """A namespace of counters, as returned by ``kv.counters(name)``. Concurrent increments add up,
     also across a network partition. ``ttl`` and ``timeout`` are in seconds; for them and for
     ``consistency``, None uses the bucket's default."""
@@ -46,130 +42,6 @@ class CounterBucket(BaseStore):
 
         view = for_tasks(self._session)
         return AsyncCounterBucket(partial(drivers.run_async, view), self._scope, view)
-
-    # --- generated: edit asynchronous.py ----------------------------------------------------------
-
-    def incr(
-        self,
-        key: Key,
-        delta: int = 1,
-        *,
-        ttl: Duration | None = None,
-        consistency: Level | None = None,
-        timeout: Duration | None = None,
-    ) -> None:
-        """Add ``delta`` to the counter ``key``, which starts at 0. At ``SLOPPY_QUORUM`` and
-        ``ANY``, this succeeds without any owner of the key. It returns nothing, because no single
-        member knows the count; for that, use ``kv.atomic.incr``.
-
-        Args:
-            delta: a 64-bit integer, which may be negative.
-            ttl: applies only if the counter is created; later increments keep the expiry.
-
-        Raises:
-            Indeterminate: it counts once or not at all. If you repeat it, it may count twice.
-            Unavailable, Overloaded, UsageError: nothing was counted.
-            UpgradeRequired: a member runs a release without counters.
-        """
-        options = writing(self._scope, ttl, consistency, None, timeout)
-        self._run(calls.add(self._session, options, key, delta, 1))
-
-    def decr(
-        self,
-        key: Key,
-        delta: int = 1,
-        *,
-        ttl: Duration | None = None,
-        consistency: Level | None = None,
-        timeout: Duration | None = None,
-    ) -> None:
-        """Subtract ``delta``, like ``incr`` with its negative. The count may fall below 0."""
-        options = writing(self._scope, ttl, consistency, None, timeout)
-        self._run(calls.add(self._session, options, key, delta, -1))
-
-    def get(
-        self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
-    ) -> int:
-        """Return the count of ``key``, which is 0 for a missing counter. At ``SLOPPY_QUORUM`` and
-        ``ANY``, it may lack the increments that only unreachable members know.
-
-        Raises:
-            ReadFailed, Unavailable: too few owners answered.
-        """
-        call = calls.get(self._session, self._scope, key, consistency, timeout)
-        return self._run(call) or 0
-
-    def batch_get(
-        self,
-        keys: Iterable[Key],
-        *,
-        consistency: Level | None = None,
-        timeout: Duration | None = None,
-    ) -> BatchResult[int]:
-        """Return the counts of many keys, as ``get`` does. A key that cannot be read is in the
-        result's ``errors``."""
-        call = calls.batch_get(self._session, self._scope, keys, 0, consistency, timeout)
-        return self._run(call)
-
-    def reset(
-        self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
-    ) -> None:
-        """Set the counter ``key`` to 0, and keep its expiry. A missing counter stays missing.
-
-        It removes the increments that a ``get`` at this level shows, and none that begins after it
-        has returned. Any other increment either stays or is removed.
-
-        Raises:
-            Indeterminate: it may still take effect. A repetition never subtracts twice.
-            ReadFailed, Unavailable: nothing was changed. At every level, it needs an owner.
-        """
-        options = writing(self._scope, None, consistency, None, timeout)
-        self._run(calls.reset(self._session, options, key, delete=False))
-
-    def delete(
-        self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
-    ) -> None:
-        """Like ``reset``, but also remove the counter from listings, and free its space. A later or
-        concurrent increment creates it again, from 0."""
-        options = writing(self._scope, None, consistency, None, timeout)
-        self._run(calls.reset(self._session, options, key, delete=True))
-
-    def explain(self, key: Key, *, timeout: Duration | None = None) -> dict[str, Any]:
-        """Ask each owner of ``key`` what it holds, and repair nothing. Arguments, result and errors
-        are those of ``explain`` on a member or client."""
-        from dynamokv.api.inspection.explain import explain  # few applications need it
-
-        return self._run(gated(self._session, self._scope, explain(self, key, timeout)))
-
-    @overload
-    def keys(self, prefix: str = "", *, after: Key | None = None) -> Iterator[str]: ...
-    @overload
-    def keys(self, prefix: bytes, *, after: Key | None = None) -> Iterator[bytes]: ...
-
-    def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
-        """Iterate over the counters whose keys start with ``prefix``, in a fixed but unsorted
-        order. To resume an iteration, pass the last key that you received as ``after``. The errors
-        are those of ``get``."""
-        return PagedIterator([key for key, _ in it] for it in self._pages(prefix, after))
-
-    @overload
-    def items(self, prefix: str = "", *, after: Key | None = None) -> Iterator[tuple[str, int]]: ...
-    @overload
-    def items(self, prefix: bytes, *, after: Key | None = None) -> Iterator[tuple[bytes, int]]: ...
-
-    def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, int]]:
-        """Iterate over (key, count) pairs for the keys that ``keys`` yields. They are read page by
-        page, so the result is not a snapshot."""
-        return PagedIterator(self._pages(prefix, after))
-
-    def estimated_count(self) -> int:
-        """Return the number of counters: exact up to 4,096, and from a sample above that."""
-        return self._run(calls.estimated_count(self._session, self._scope))
-
-    def clear(self, prefix: Key = "") -> int:
-        """``delete`` the counters whose keys start with ``prefix``, and return their number.
-        Increments during the call may remain. After an error, call ``clear`` again."""
-        return self._run(calls.clear(self._session, self._scope, prefix))
 
     def __iter__(self) -> Iterator[str]:
         return self.keys()

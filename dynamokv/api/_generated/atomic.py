@@ -1,0 +1,576 @@
+"""Generated from ``api/atomic/asynchronous.py``: edit that."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, Never, overload
+
+from dynamokv.api.atomic import batches, calls, updates
+from dynamokv.api.atomic.calls import AtomicEntry, Run
+from dynamokv.api.atomic.ranges import AtomicRangePages
+from dynamokv.api.atomic.watcher import AtomicWatcher
+from dynamokv.api.generics import V
+from dynamokv.api.listings import listing
+from dynamokv.api.listings.listing import Pages, PartitionKeys
+from dynamokv.api.plumbing.calls import Items, Key, T
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.receipts import BatchResult
+from dynamokv.api.watches.watch import Watch
+from dynamokv.util.durations import Duration
+
+if TYPE_CHECKING:
+    from types import EllipsisType
+
+    from dynamokv.api.indexes.index_catalog import StoredIndex
+    from dynamokv.api.indexes.index_checks import IndexReport
+    from dynamokv.api.indexes.index_definitions import Index
+    from dynamokv.api.indexes.index_queries import IndexMatch
+    from dynamokv.api.ordered.sort_keys import SortKeyPart
+
+
+class AtomicBucketMethods(BaseStore, Generic[V]):
+    """The methods that ``AtomicBucket`` has from ``AsyncAtomicBucket``."""
+
+    _run: Run
+    _paged: Callable[..., Iterator[Any]]
+
+    @overload
+    def keys(self, prefix: str = "", *, after: Key | None = None) -> Iterator[str]: ...
+    @overload
+    def keys(self, prefix: bytes, *, after: Key | None = None) -> Iterator[bytes]: ...
+    def keys(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[Key]:
+        """Iterate over the keys that start with ``prefix``, in a fixed but unsorted order. To
+        resume an iteration, pass the last key that you received as ``after``. Raises ``ReadFailed``
+        or ``Unavailable`` if too few owners answer."""
+        return self._paged(Pages(self._scope, prefix, after), Pages.keys)
+
+    @overload
+    def items(self, prefix: str = "", *, after: Key | None = None) -> Iterator[tuple[str, V]]: ...
+    @overload
+    def items(self, prefix: bytes, *, after: Key | None = None) -> Iterator[tuple[bytes, V]]: ...
+    def items(self, prefix: Key = "", *, after: Key | None = None) -> Iterator[tuple[Key, V]]:
+        """Iterate over (key, value) pairs for the keys that start with ``prefix``. Values are read
+        page by page, so the result is not a snapshot. See ``keys`` for ``after`` and errors."""
+        return self._paged(
+            Pages(self._scope, prefix, after), partial(batches.page_of_items, self._scope)
+        )
+
+    @overload
+    def partition_keys(self, prefix: str = "") -> Iterator[str]: ...
+    @overload
+    def partition_keys(self, prefix: bytes) -> Iterator[bytes]: ...
+    def partition_keys(self, prefix: Key = "") -> Iterator[Key]:
+        """Iterate over the partition keys that start with ``prefix``, and for which ``ordered`` has
+        items. Order, types and errors are those of ``keys``."""
+        return self._paged(PartitionKeys(self._scope, prefix), PartitionKeys.keys)
+
+    def query(
+        self,
+        index: str,
+        partition_key: SortKeyPart,
+        *,
+        equals: SortKeyPart | EllipsisType = ...,
+        prefix: SortKeyPart | None = None,
+        start: SortKeyPart | None = None,
+        stop: SortKeyPart | None = None,
+        through: SortKeyPart | None = None,
+        after: str | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        timeout: Duration | None = None,
+    ) -> Iterator[IndexMatch[V]]:
+        """Iterate over the items that have ``partition_key`` in an index, in the order of their
+        sort keys. An index covers the whole bucket, with all its ordered items.
+
+        A query is no snapshot. It has no value that does not match, and each item that matches
+        throughout. Only an item whose sort key changes meanwhile may be missed, or come twice.
+        Without asyncio, the result is false if there is no match.
+
+        Args:
+            index: the name of a stored or declared index.
+            partition_key: the value to look up. Like all bounds, it is a plain value, without
+                ``sort_key``. One of another type than the entries logs a warning.
+            equals: only this sort key. It excludes the other bounds.
+            prefix: only sort keys that begin with this text, or with the parts of this tuple.
+            start, stop: only ``start <= sort key < stop``.
+            through: an included end, in place of ``stop``. It may be the first parts of a sort key.
+            after: the ``cursor`` of the last match of the previous page.
+            limit, reverse, timeout: as for ``keys`` of an ordered bucket.
+
+        Raises:
+            IndexNotReady: a stored index is still building after ``timeout``, or has been dropped.
+            UsageError: bounds contradict each other, the index is unknown, or this bucket object
+                lacks its function.
+        """
+        from dynamokv.api.indexes.index_queries import QueryPages
+
+        bounds = {"prefix": prefix, "start": start, "stop": stop, "through": through}
+        options = after, limit, reverse, timeout
+        found = QueryPages(self._scope, index, partition_key, equals, bounds, *options)
+        return self._paged(found, QueryPages.matches)
+
+    def create_index(
+        self,
+        index: Index[V],
+        *,
+        timeout: Duration | None = None,
+        progress: Callable[[IndexReport], object] | None = None,
+    ) -> IndexReport:
+        """Store an index in the ring, build it, and return once it is ready. From its start, every
+        write of any process keeps the index or is refused, also one through this object if the
+        index is by a function that ``indexes=`` lacks. Writers may go on meanwhile. This closes
+        the way back to release 0.7.
+
+        The call is safe at the start of many hosts at once. It returns an empty report at once if
+        an equal index is ready. Otherwise one caller builds while the others wait, and any caller
+        goes on where one has died. It also builds an index again that a loss of data has sent back
+        to building. A declared index of the same name keeps its entries, but answers no query until
+        it is ready. An item whose value cannot be indexed is left out, and named in the report.
+        While a function fails for some items, each call checks the whole index, to try them again.
+
+        Args:
+            timeout: seconds for the whole call; by default, no limit. A build obeys rate limits,
+                outlasts faults of the ring, and waits for any owner that is down.
+            progress: a plain function, which gets the report so far after each step.
+
+        Raises:
+            UsageError: the bucket has another index of this name, or this one was dropped.
+            UniqueViolation: items have the same value in a unique index, which stays unfinished.
+                Change its ``duplicates``, and call again.
+            IndexNotReady: the timeout has passed. The text says why. Call again to go on.
+            UpgradeRequired: a member runs a release before 0.8.
+        """
+        from dynamokv.api.indexes.index_lifecycle import create_index
+
+        return self._run(create_index(self._session, self._scope, index, timeout, progress))
+
+    def drop_index(
+        self,
+        name: str,
+        *,
+        timeout: Duration | None = None,
+        progress: Callable[[int], object] | None = None,
+    ) -> bool:
+        """Remove a stored index and its entries, and return whether there was one. Queries of it
+        fail from the start, and writers may go on. First deploy without its queries and its
+        ``create_index``, which would bring it back. Then drop it, and only then remove it from
+        ``indexes=``, where it has no effect any more. Any caller can finish the drop of one that
+        died, and a further call deletes what is left under the name. If the bucket has ever had a
+        stored index, the call also ends one that is only declared.
+        ``progress`` gets the number of deleted entries; ``timeout`` is that of ``create_index``."""
+        from dynamokv.api.indexes.index_lifecycle import drop_index
+
+        return self._run(drop_index(self._session, self._scope, name, timeout, progress))
+
+    def indexes(self, *, timeout: Duration | None = None) -> list[StoredIndex]:
+        """Return the stored indexes of this bucket with their states, the oldest first. Those that
+        are only declared are not among them. Errors are those of ``get``."""
+        from dynamokv.api.indexes.index_lifecycle import stored_indexes
+
+        return self._run(stored_indexes(self._scope, timeout))
+
+    def check_index(
+        self,
+        index: str,
+        *,
+        repair: bool = False,
+        progress: Callable[[IndexReport], object] | None = None,
+    ) -> IndexReport:
+        """Compare an index with all items of the bucket, and return what differs. With ``repair``,
+        also mend it. An index that is only declared needs that once all writers have it, after it
+        has changed, after an import or a restore, and after writes without it. Writers may go on
+        meanwhile. After an error, call it again. The bucket's ``timeout`` applies to each item.
+        ``progress`` is that of ``create_index``."""
+        from dynamokv.api.indexes.index_checks import check_index
+
+        return self._run(check_index(self._session, self._scope, index, repair, progress))
+
+    def estimated_count(self) -> int:
+        """Return the number of keys in this bucket. The count is exact up to about 4,000 keys;
+        above that, it is an estimate within a few percent. Ordered items are added, and are all
+        listed for that."""
+        return self._run(listing.estimated_count(self._session, self._scope))
+
+    @overload
+    def get(
+        self: AtomicBucketMethods[Never],
+        key: Key,
+        default: Any = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Any: ...
+    @overload
+    def get(
+        self, key: Key, default: None = None, *, timeout: Duration | None = None
+    ) -> V | None: ...
+    @overload
+    def get(self, key: Key, default: T, *, timeout: Duration | None = None) -> V | T: ...
+    def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
+        """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
+        ``ReadFailed`` or ``Unavailable`` unless a majority of the key's owners answers."""
+        scope = self._scope
+        content = calls.content_here(self._session, scope, scope.name(key))
+        if content is None:
+            return self._run(calls.get(scope, key, default, timeout))
+        if timeout is not None:
+            scope.budget_of(timeout)
+        return calls.decode(scope, content) if content else default
+
+    def read(
+        self, key: Key, default: Any = None, *, timeout: Duration | None = None
+    ) -> AtomicEntry[V]:
+        """Return an ``AtomicEntry`` with the value of ``key``, its time to live, and the
+        ``version`` to pass to ``compare_and_set``. Arguments and errors are those of ``get``."""
+        return self._run(calls.read(self._scope, key, default, timeout))
+
+    def explain(self, key: Key, *, timeout: Duration | None = None) -> dict[str, Any]:
+        """Ask each owner of ``key`` what it holds, and repair nothing. Arguments, result and errors
+        are those of ``explain`` on a member or client."""
+        from dynamokv.api.inspection.explain import explain  # few applications need it
+
+        return self._run(explain(self, key, timeout))
+
+    def wait(
+        self,
+        key: Key,
+        seen: AtomicEntry[V] | None,
+        *,
+        default: Any = None,
+        timeout: Duration | None = None,
+    ) -> AtomicEntry[V] | None:
+        """Wait until ``key`` has another version than the entry ``seen``, and return its new entry,
+        or None if it has not changed within ``timeout`` seconds. Arguments and errors are those of
+        the store's ``wait``."""
+        with Watch(self, AtomicWatcher, key, default, seen) as watch:
+            return watch.get(timeout)
+
+    def watch(self, key: Key, default: Any = None) -> Watch[AtomicEntry[V]]:
+        """Return an iterator over the states of ``key``: its present ``AtomicEntry``, and then one
+        for each later write, delete or expiry. It may skip states, but never goes back."""
+        return Watch(self, AtomicWatcher, key, default)
+
+    def put(
+        self,
+        key: Key,
+        value: V,
+        *,
+        ttl: Duration | None = None,
+        request: Key | None = None,
+        timeout: Duration | None = None,
+        context: None = None,
+    ) -> int:
+        """Store ``value`` under ``key``, and return the key's new version number.
+
+        Args:
+            ttl: seconds until the value expires.
+            request: an idempotency key. If you retry the call with the same ``request``, it is
+                applied only once. Each key remembers its last 64 writes, for one minute, but
+                some count as two: see A2 in ``docs/promises.md``.
+            context: raises ``UsageError``, because an atomic key has no siblings.
+
+        Raises:
+            Indeterminate: no confirmation arrived in time; the write may still take effect.
+            Unavailable: nothing was written, because a majority of the owners is unreachable.
+        """
+        if context is not None:
+            calls.refuse_context()
+        options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
+        return (self._run(calls.write(self._scope, key, value, **options))).version
+
+    def delete(
+        self,
+        key: Key,
+        *,
+        version: int | None = None,
+        request: Key | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        """Delete ``key``, and return whether a value was deleted. If ``version`` is given, delete
+        only if the key still has that version. See ``put`` for ``request`` and errors."""
+        options: Any = {"version": version, "request": request, "timeout": timeout}
+        return self._run(calls.delete(self._scope, key, **options))
+
+    def add(
+        self,
+        key: Key,
+        value: V,
+        *,
+        ttl: Duration | None = None,
+        request: Key | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        """Store ``value`` only if ``key`` does not exist, and return whether the value was stored.
+        Options and errors are those of ``put``."""
+        options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
+        return self.compare_and_set(key, value, 0, **options)
+
+    def compare_and_set(
+        self,
+        key: Key,
+        value: V,
+        version: int,
+        *,
+        ttl: Duration | None = None,
+        request: Key | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        """Store ``value`` only if the key's current version equals ``version``, and return whether
+        it was stored. Get the version from ``read(key).version``, or pass 0 to require that the key
+        does not exist. See ``put`` for the other options and errors."""
+        version = calls.required_version(version)
+        options: Any = {"version": version, "ttl": ttl, "request": request, "timeout": timeout}
+        return (self._run(calls.write(self._scope, key, value, **options))).applied
+
+    @overload
+    def pop(
+        self: AtomicBucketMethods[Never],
+        key: Key,
+        default: Any = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Any: ...
+    @overload
+    def pop(
+        self, key: Key, default: None = None, *, timeout: Duration | None = None
+    ) -> V | None: ...
+    @overload
+    def pop(self, key: Key, default: T, *, timeout: Duration | None = None) -> V | T: ...
+    def pop(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
+        """Atomically delete ``key`` and return its value, or ``default`` if the key does not exist.
+        Retries after a conflicting write; ``timeout`` and errors are those of ``update``."""
+        call = updates.pop(self._session.connection, self._scope, key, default, timeout)
+        return self._run(call)
+
+    def incr(
+        self,
+        key: Key,
+        delta: int = 1,
+        default: int = 0,
+        *,
+        ttl: Duration | None = None,
+        request: Key | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Atomically add ``delta`` to the integer under ``key``, and return the new value. A
+        missing key starts at ``default``. ``ttl`` applies only when the key is created; later
+        increments keep the expiry. See ``put`` for ``request`` and the errors of a write.
+
+        Raises:
+            UsageError: the stored value or the sum is not a 64-bit integer. Nothing was written.
+        """
+        options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
+        return self._run(calls.increment(self._scope, key, delta, default, **options))
+
+    def decr(
+        self,
+        key: Key,
+        delta: int = 1,
+        default: int = 0,
+        *,
+        ttl: Duration | None = None,
+        request: Key | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Atomically subtract ``delta`` from the integer under ``key``, and return the new value,
+        which may be negative. The other arguments and the errors are those of ``incr``."""
+        options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
+        return self.incr(key, calls.negated(delta), default, **options)
+
+    def expire(
+        self, key: Key, ttl: Duration | None = None, *, timeout: Duration | None = None
+    ) -> bool:
+        """Make ``key`` expire ``ttl`` seconds from now, and return whether the key exists. Without
+        a ``ttl`` here or as the bucket's default, the key no longer expires. The key's value and
+        version do not change. Errors are those of ``put``."""
+        return self._run(calls.touch(self._scope, key, ttl, timeout))
+
+    def update(
+        self,
+        key: Key,
+        fn: Callable[[V], V],
+        *,
+        default: V | None = None,
+        ttl: Duration | None = None,
+        renew: bool = False,
+        must_exist: bool = False,
+        timeout: Duration | None = None,
+    ) -> V:
+        """Atomically replace the value of ``key`` with ``fn(value)``, and return the new value. If
+        another write changes the key first, ``fn`` is called again after a backoff.
+
+        Args:
+            fn: takes the current value, or a copy of ``default`` if the key is missing. It must not
+                be a coroutine function. If it raises an exception, nothing is written.
+            ttl: seconds until the value expires. Applies only when the key is created.
+            renew: apply ``ttl`` at every write, as ``put`` does, instead of keeping the expiry.
+            must_exist: raise ``KeyError`` for a missing key, instead of creating it.
+            timeout: seconds for the whole call, including all retries. The default does not count
+                the time in which earlier callers of this handle update the key.
+
+        Raises:
+            Overloaded: no attempt succeeded within the timeout. Nothing was written.
+            UsageError: ``fn`` changed the value in place and returned None. Nothing was written.
+            QuorumError: the read or the write failed, as for ``get`` and ``put``.
+        """
+        call = updates.update(
+            self._session.connection, self._scope, key, fn, default, ttl, timeout, renew, must_exist
+        )
+        value: V = self._run(call)
+        return value
+
+    @overload
+    def batch_get(
+        self: AtomicBucketMethods[Never],
+        keys: Iterable[Key],
+        default: Any = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> BatchResult[Any]: ...
+    @overload
+    def batch_get(
+        self, keys: Iterable[Key], default: None = None, *, timeout: Duration | None = None
+    ) -> BatchResult[V | None]: ...
+    @overload
+    def batch_get(
+        self, keys: Iterable[Key], default: T, *, timeout: Duration | None = None
+    ) -> BatchResult[V | T]: ...
+    def batch_get(
+        self, keys: Iterable[Key], default: Any = None, *, timeout: Duration | None = None
+    ) -> BatchResult[Any]:
+        """Read many keys, and return a dict of their values, with ``default`` for missing keys.
+        This is not a snapshot. If a key fails, its exception is put in the result's ``errors``."""
+        return self._run(batches.batch_get(self._session, self._scope, keys, default, timeout))
+
+    def batch_put(
+        self,
+        items: Items[V],
+        *,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+        contexts: None = None,
+    ) -> BatchResult[int]:
+        """Write a mapping or (key, value) pairs, and return a dict with each key's new version.
+        This is not a transaction: if a key fails, its exception is put in the result's
+        ``errors``. ``contexts`` raises ``UsageError``, as in ``put``."""
+        if contexts is not None:
+            calls.refuse_context()
+        return self._run(batches.batch_put(self._scope, items, ttl, timeout))
+
+    def batch_delete(
+        self, keys: Iterable[Key], *, timeout: Duration | None = None
+    ) -> BatchResult[bool]:
+        """Delete many keys, and return a dict that says for each key whether it existed. This is
+        not a transaction: if a key fails, its exception is put in the result's ``errors``."""
+        return self._run(batches.batch_delete(self._scope, keys, timeout))
+
+    def clear(self, prefix: Key = "") -> int:
+        """Delete the keys that start with ``prefix``, by default all, and the items under such
+        partition keys. Return how many were deleted. Keys that are written during the call may
+        remain. After an error, call ``clear`` again. A prefix that is a whole partition key, and
+        selects others too, first gives a ``UserWarning``."""
+        return self._run(batches.clear(self._session, self._scope, prefix))
+
+    touch = expire
+    """The older name of ``expire``."""
+
+
+class OrderedAtomicBucketMethods(AtomicBucketMethods[V]):
+    """The methods that ``OrderedAtomicBucket`` has from ``AsyncOrderedAtomicBucket``."""
+
+    @overload
+    def keys(
+        self,
+        prefix: str = "",
+        *,
+        start: Key | None = None,
+        stop: Key | None = None,
+        through: Key | None = None,
+        after: Key | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        timeout: Duration | None = None,
+    ) -> Iterator[str]: ...
+    @overload
+    def keys(
+        self,
+        prefix: bytes,
+        *,
+        start: Key | None = None,
+        stop: Key | None = None,
+        through: Key | None = None,
+        after: Key | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        timeout: Duration | None = None,
+    ) -> Iterator[bytes]: ...
+    def keys(
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        stop: Key | None = None,
+        through: Key | None = None,
+        after: Key | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        timeout: Duration | None = None,
+    ) -> Iterator[Key]:
+        """Iterate over the keys in the order of their bytes. A range is no snapshot, but it has
+        each key that exists throughout exactly once, and none that was deleted before. The
+        arguments are those of an ordinary ordered bucket's ``keys``, and the errors those of
+        ``get``."""
+        wanted = prefix, start, stop, after, limit, reverse, None, timeout, through
+        return self._paged(AtomicRangePages(self._scope, *wanted), AtomicRangePages.keys)
+
+    @overload
+    def items(
+        self,
+        prefix: str = "",
+        *,
+        start: Key | None = None,
+        stop: Key | None = None,
+        through: Key | None = None,
+        after: Key | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        timeout: Duration | None = None,
+    ) -> Iterator[tuple[str, V]]: ...
+    @overload
+    def items(
+        self,
+        prefix: bytes,
+        *,
+        start: Key | None = None,
+        stop: Key | None = None,
+        through: Key | None = None,
+        after: Key | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        timeout: Duration | None = None,
+    ) -> Iterator[tuple[bytes, V]]: ...
+    def items(
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        stop: Key | None = None,
+        through: Key | None = None,
+        after: Key | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        timeout: Duration | None = None,
+    ) -> Iterator[tuple[Key, V]]:
+        """Iterate over (key, value) pairs in the order of the keys' bytes. Arguments and errors are
+        those of ``keys``."""
+        wanted = prefix, start, stop, after, limit, reverse, None, timeout, through
+        return self._paged(AtomicRangePages(self._scope, *wanted), AtomicRangePages.items)
+
+    def estimated_count(self) -> int:
+        """Return the number of keys under this partition key, by listing them all."""
+        return self._run(AtomicRangePages(self._scope).count(self._session))
+
+    def clear(self, prefix: Key = "") -> int:
+        """Delete the keys that start with ``prefix``, by default all, and return their number. Keys
+        that are written during the call may remain. After an error, call ``clear`` again."""
+        return self._run(AtomicRangePages(self._scope, prefix).clear(self._session))
