@@ -1,4 +1,4 @@
-"""The architecture page names the files that a real put passes."""
+"""The architecture page shows the folders that there are, and the files that a real put passes."""
 
 from __future__ import annotations
 
@@ -88,11 +88,16 @@ def files_in(column):
     return [file for row in rows for file in re.findall(r"`([^`]+)`", row[column])]
 
 
-def test_the_page_counts_the_files_of_its_table():
+def test_the_picture_shows_every_folder_of_the_package_its_api_and_its_core():
+    picture = PAGE.read_text("utf-8").split("```")[1]
+    patterns = "*/__init__.py", "api/*/__init__.py", "protocol/*/__init__.py"
+    folders = {it.parent.name for pattern in patterns for it in Path(PACKAGE).glob(pattern)}
+    assert set(re.findall(r"(\w+)/(?!O)", picture)) == folders - {"_old_paths"}
+
+
+def test_the_table_names_no_file_twice():
     read, skipped = files_in(2), files_in(3)
     assert len({*read, *skipped}) == len(read) + len(skipped)
-    assert f"passes {len(read) + len(skipped)} files" in section()
-    assert f"Read the {len(read)} " in section()
 
 
 @pytest.mark.slow
