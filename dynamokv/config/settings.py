@@ -319,7 +319,7 @@ class NodeConfig(CommonConfig):
 
     partitions: int = limits.PARTITIONS_DEFAULT
     """Number of equal parts of the key space: a power of two, fixed when the ring is founded. Use
-    more for rings that may exceed 100 members."""
+    more for rings that may exceed 150 members."""
 
     n: int = 3
     """Replication factor: the number of owners of each key in each region. At ``QUORUM``, 3
