@@ -18,11 +18,17 @@ from benchmarks.harness.turns import Turns
 
 
 class Figure(NamedTuple):
-    """How a figure appears in the table: under the heading ``group``."""
+    """How a figure appears in the table: under the heading ``group``. A value that has reached
+    ``cut_off_at`` is that of a measurement which had to end, so it is printed as "over"."""
 
     group: str
     label: str
     unit: str
+    cut_off_at: float | None = None
+
+
+def is_cut_off(value: float, cut_off_at: float | None) -> bool:
+    return cut_off_at is not None and value >= cut_off_at
 
 
 @dataclass(frozen=True, slots=True)

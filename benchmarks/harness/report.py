@@ -14,7 +14,7 @@ import zmq
 
 import dynamokv
 from benchmarks.harness import machine
-from benchmarks.harness.figures import Row
+from benchmarks.harness.figures import Row, is_cut_off
 
 FORMAT: Final = 1
 """The version of the JSON document."""
@@ -110,7 +110,10 @@ def _listed(versions: Mapping[str, str]) -> str:
 
 
 def _cells(row: Row) -> tuple[str, ...]:
-    numbers = map(shown, (row.median, min(row.values), max(row.values)))
+    numbers = (
+        f"over {shown(it)}" if is_cut_off(it, row.figure.cut_off_at) else shown(it)
+        for it in (row.median, min(row.values), max(row.values))
+    )
     return (f"  {row.figure.label}", *numbers, row.figure.unit, str(row.target or ""), row.verdict)
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from statistics import median
 from typing import Final
 
+from benchmarks.harness.figures import is_cut_off
 from benchmarks.published import chart
 from benchmarks.published.record import Run
 from benchmarks.published.tables import CHARTS, FIGURE_NAMES, TABLES, Table
@@ -45,13 +46,16 @@ def drawn(runs: Sequence[Run]) -> dict[Path, str]:
     return files
 
 
-def shown(turns: Sequence[float], digits: int = 2) -> str:
+def shown(turns: Sequence[float], digits: int = 2, cut_off_at: float | None = None) -> str:
     """The median of the turns, or their range if they differ too much; nothing without turns."""
     if not turns:
         return ""
     low, high = min(turns), max(turns)
     values = (low, high) if high > SPREAD_MAX * low else (median(turns),)
-    return " to ".join(_rounded(value, digits) for value in values)
+    return " to ".join(
+        f"over {cut_off_at:g}" if is_cut_off(value, cut_off_at) else _rounded(value, digits)
+        for value in values
+    )
 
 
 def _rounded(value: float, digits: int) -> str:
@@ -64,8 +68,11 @@ def _rounded(value: float, digits: int) -> str:
 
 
 def _table(table: Table, turns: Turns) -> str:
+    def cell(label: str, name: str) -> str:
+        return shown(turns.get(name, ()), table.digits, table.cut_off_at.get(label))
+
     rows = (
-        _row((label, *(shown(turns.get(name, ()), table.digits) for name in names.values())))
+        _row((label, *(cell(label, name) for name in names.values())))
         for label, names in table.cells.items()
     )
     rule = "|---" + "|--:" * len(table.columns) + "|"

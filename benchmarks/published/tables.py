@@ -17,6 +17,7 @@ class Table(NamedTuple):
         figure: the name of a cell's figure, with the keys of its ``{row}`` and its ``{column}``.
         rows, columns: their labels, by key.
         digits: a second run would repeat no more than two digits of a time or a rate.
+        cut_off_at: by a row's label, the value at which its measurement has to end.
     """
 
     head: str
@@ -24,6 +25,7 @@ class Table(NamedTuple):
     rows: Mapping[str, str]
     columns: Mapping[str, str] = {"": "result"}
     digits: int = 2
+    cut_off_at: Mapping[str, float] = {}
 
     @property
     def cells(self) -> dict[str, dict[str, str]]:
@@ -285,6 +287,7 @@ TABLES: Final = {
             "recovery": "until new calls are quick again, s",
             "failed": "failed calls, %",
         },
+        cut_off_at={"until new calls are quick again, s": 10},
     ),
     "web": Table(
         "figure",
