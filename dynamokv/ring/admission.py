@@ -23,7 +23,7 @@ from dataclasses import replace
 from math import ceil
 from typing import Final
 
-from dynamokv.ring.record import WEIGHT_MAX, MemberState, RingRecord
+from dynamokv.ring.record import WEIGHT_MAX, MemberState, RingRecord, ids_in_state
 from dynamokv.ring.record_plan import Moves
 from dynamokv.ring.regions import Owners, have_all_writes
 from dynamokv.ring.replanning import Presence, replan
@@ -50,7 +50,7 @@ def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> 
 
 def needed(record: RingRecord, planned: Moves) -> list[int]:
     """The partitions to which these moves add an owner that stays. The others only rebalance."""
-    staying = {it.node_id for it in record.members if it.state is MemberState.UP}
+    staying = ids_in_state(record.members, MemberState.UP)
     return [p for p, it in planned.items() if len(it) > len(staying.intersection(record.owners[p]))]
 
 
@@ -64,7 +64,7 @@ def admit(
     """The planned moves that begin now. They are booked in the ledger."""
     pace = _ExtraCopies(record, presence, extra_share)
     admitted = Moves()
-    staying = {it.node_id for it in record.members if it.state is MemberState.UP}
+    staying = ids_in_state(record.members, MemberState.UP)
     for partition in sorted(planned, key=lambda it: len(staying.intersection(record.owners[it]))):
         following = planned[partition]
         if pace.allows(partition, following) and ledger.book(partition, following):
@@ -80,7 +80,7 @@ class _ExtraCopies:
         self._partitions_max = ceil(record.partitions * share)
         self._record = record
         self._working = presence.up - presence.full
-        lost = {it.node_id for it in record.members if it.state is MemberState.LOST}
+        lost = ids_in_state(record.members, MemberState.LOST)
         self._ending = lost | presence.exiting
         self._partitions = set[int]()
         self._takers = set[NodeId]()

@@ -1,5 +1,7 @@
 """Cures for lack of room: the changes of a ring after which one of its members stores less.
 
+These functions only word advice for error texts, such as "...; or add members in the same zone".
+
 Rules:
     - More members help only if the region has ``n`` already. Otherwise a newcomer gets a further
       copy of everything, and frees nothing.
@@ -20,8 +22,14 @@ def with_cure(text: str, record: RingRecord | None, node_id: NodeId) -> str:
     """A text that ends with what can be done at this member, and then what the ring can do."""
     if record is None or (member := record.member(node_id)) is None:
         return text
-    home = home_of(record, node_id)
-    cure = ring_cure(record.n, placed_n(home), len(takers_of(home)), member.zone, member.region)
+    home = home_of(record, node_id)  # its region
+    cure = ring_cure(
+        record.n,
+        copies=placed_n(home),
+        members=len(takers_of(home)),
+        zone=member.zone,
+        region=member.region,
+    )
     return f"{text}; or {cure}"
 
 

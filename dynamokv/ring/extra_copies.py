@@ -3,12 +3,17 @@
 A quorum is a majority of all owners. So a further copy can make a ring less safe, and is then left
 out. The planner gets ``placed_n`` in place of ``n``.
 
+For example, take zones of 2, 1 and 1 members. With three copies, one in each zone, any zone may
+fail. With n=4, the large zone would have two copies, and the other two would be no majority. So
+only three are placed. A number of copies *outlives* a zone if a majority is left without it.
+
 Rules:
     - A visitor (a member in memory, in a ring with disks) gets no extra copy. Visitors could
       otherwise be a majority, and acknowledge a write that no disk has.
     - No extra copy gives one zone half of the owners, if three copies would outlive every zone.
       Nor the lighter of two zones, if three copies would outlive that one.
-    - No region has more extra copies than the first, which would lose its casting vote.
+    - No region has more extra copies than the first. The first wins a tie between two regions, and
+      could not if the other had more owners.
     - Copies that a zone has too many of are dropped only if the ring then survives as many crashes
       as before. Any other trade is for the operator to choose.
 """
@@ -18,7 +23,7 @@ from __future__ import annotations
 from collections import Counter
 
 from dynamokv import limits
-from dynamokv.ring.record import MemberState, RingMember, RingRecord
+from dynamokv.ring.record import MemberState, RingMember, RingRecord, ids_in_state
 from dynamokv.ring.regions import Region, regions_in
 from dynamokv.ring.zones import odd, safe_counts
 
@@ -29,13 +34,16 @@ def placed_n(region: Region) -> int:
         return region.n
     takers = takers_of(region)
     ids = {member.node_id for member in takers}
+    # The most copies that a partition has now.
     present = max([len(ids.intersection(owners)) for owners in set(region.owners)])
     most = min(_allowed_by_first(region), len(takers))
+    # Present copies are kept, but an even number survives no more crashes than one less.
     kept = odd(min(most, present))
     return max(limits.SAFE_COPIES, kept, _safe_count(takers, most))
 
 
 def _allowed_by_first(region: Region) -> int:
+    """The copies that the first region places; ``n`` if this is the first."""
     first = region._replace(members=region.first, first=())
     return placed_n(first) if takers_of(first) else region.n
 
@@ -73,7 +81,7 @@ def _caveat(region: Region) -> str:
             f"{left_out}, because the loss of the zone {_zone_at_stake(takers)!r} would stop "
             "calls with more: add members in other zones"
         )
-    staying = sum([member.state is MemberState.UP for member in region.members])
+    staying = len(ids_in_state(region.members, MemberState.UP))
     if placed < min(region.n, staying):
         return f"{left_out}, because members in memory get no more: add members with a data_dir"
     return ""
@@ -89,12 +97,15 @@ def _safe_count(takers: list[RingMember], most: int) -> int:
     """The most copies that outlive each zone that three copies outlive."""
     zone = _light_zone(takers)
     light = sum([it.zone == zone for it in takers]) if zone else 0
-    return max(
-        count
-        for count in safe_counts(takers, range(most + 1))
-        if count <= limits.SAFE_COPIES
-        or 2 * min(light, max(count // 2, count - len(takers) + light)) < count
-    )
+
+    def outlives_light_zone(count: int) -> bool:
+        # That zone gets half of the copies, or more if the other has too few members for the rest.
+        left_by_other = count - (len(takers) - light)
+        in_light_zone = min(light, max(count // 2, left_by_other))
+        return 2 * in_light_zone < count
+
+    counts = safe_counts(takers, range(most + 1))  # those that outlive any of three or more zones
+    return max(it for it in counts if it <= limits.SAFE_COPIES or outlives_light_zone(it))
 
 
 def _light_zone(members: list[RingMember]) -> str:

@@ -62,9 +62,9 @@ class OwnerTable:
         self.shares = [0] * len(members)
         self.replicas = replicas
         self.zones = [0] * len(members)
-        self._own_all: list[int] = []
-        self._low: list[int] = []
-        self._high: list[int] = []
+        self._own_all: list[int] = []  # the members that have to own every partition
+        self._low: list[int] = []  # zone -> the fewest copies of a partition that it holds
+        self._high: list[int] = []  # zone -> the most
         for number, zone in enumerate(zones_of(members, replicas, len(held), owning_all)):
             copies = sum(zone.shares.values()) / len(held)
             self._low.append(floor(copies))
@@ -79,7 +79,7 @@ class OwnerTable:
             for member in mine:
                 self._excess[member] += COPY
         self._order = sorted(map(self._rank, range(len(members))))
-        self._gives: list[deque[int]] = []
+        self._gives: list[deque[int]] = []  # member -> its partitions, in the order of giving
 
     def repair(self) -> None:
         """Give each partition the right number of owners, in the right zones."""
@@ -92,7 +92,8 @@ class OwnerTable:
             for member in self._own_all:
                 if member not in mine:
                     self._add(partition, member)
-            self._shrink(partition, self._high, 0)
+            # First bring each zone within its limits, and then the partition to its size.
+            self._shrink(partition, self._high, size=0)
             missing = sum([max(0, low - self._count(partition, zone)) for zone, low in needed])
             self._grow(partition, self._low, len(mine) + missing, teams)
             self._shrink(partition, self._low, self.replicas)
@@ -197,7 +198,7 @@ class OwnerTable:
         an excess of more than ``above``."""
         higher = self._order[bisect_left(self._order, (above + 1, 0, 0)) :]
         for _, _, giver in reversed(higher):
-            partition = self._given(giver, taker)
+            partition = self._pop_giveable(giver, taker)
             if partition is not None:
                 self._exchange(partition, giver, taker)
                 return True
@@ -213,7 +214,7 @@ class OwnerTable:
         if highest <= above or not (self._is_unfair(taker) or self._is_unfair(other)):
             return False
         for _, _, middle in tuple(self._order):
-            partition = self._given(middle, taker)
+            partition = self._pop_giveable(middle, taker)
             if partition is not None:
                 self._exchange(partition, middle, taker)
                 if self._take(middle, above):
@@ -225,7 +226,7 @@ class OwnerTable:
     def _is_unfair(self, member: int) -> bool:
         return abs(self._excess[member]) > max(COPY, self.shares[member] // 10)
 
-    def _given(self, giver: int, taker: int) -> int | None:
+    def _pop_giveable(self, giver: int, taker: int) -> int | None:
         """Take the first partition that a member can give to another one off its list; None if
         there is none."""
         source = self.zones[giver]
@@ -312,4 +313,5 @@ class OwnerTable:
         """
         excess = self._excess[member]
         copies = (excess + self.shares[member]) // COPY
-        return excess, (member + 1) * (copies + 1) * 0x9E3779B1 & 0xFFFFFFFF, member
+        tie_breaker = (member + 1) * (copies + 1) * 0x9E3779B1 & 0xFFFFFFFF  # a multiplicative hash
+        return excess, tie_breaker, member

@@ -33,7 +33,7 @@ Source: Raft's joint consensus (Ongaro and Ousterhout, USENIX ATC 2014, section 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Any, Final, TypeAlias
@@ -176,6 +176,11 @@ def addresses_of(record: RingRecord | None) -> dict[NodeId, str]:
     """The addresses of the members that are not lost; none without a record."""
     members = record.members if record is not None else ()
     return {m.node_id: m.address for m in members if m.state is not MemberState.LOST}
+
+
+def ids_in_state(members: Iterable[RingMember], state: MemberState) -> set[NodeId]:
+    """The ids of those members that the record has in this state."""
+    return {member.node_id for member in members if member.state is state}
 
 
 def undecidable(
@@ -475,6 +480,11 @@ class RingRecord:
         return next((member for member in self.members if member.node_id == node_id), None)
 
     @property
+    def voter_addresses(self) -> list[str]:
+        """The addresses of the voters, in the order in which they have joined."""
+        return [member.address for member in self.members if member.node_id in self.voters]
+
+    @property
     def replicas(self) -> int:
         """The fewest copies that a partition has now, in a region that has any."""
         return min(len(it) for owners in set(self.owners) for it in self.by_region(owners).values())
@@ -511,6 +521,14 @@ class RingRecord:
     def owner_sets(self) -> int:
         """How many different sets of owners the partitions have."""
         return len(set(map(frozenset, set(self.owners))))
+
+    def has_voter_majority(self, members: Container[NodeId]) -> bool:
+        """Whether these members are most of the voters, and so can choose the next record."""
+        return 2 * sum([voter in members for voter in self.voters]) > len(self.voters)
+
+    def has_same_layout(self, other: RingRecord) -> bool:
+        """Whether both have the same members, regions and ``n``, so that the same plan suits."""
+        return (self.members, self.regions, self.n) == (other.members, other.regions, other.n)
 
     def may_own(self, member: RingMember) -> bool:
         """Whether the region of a member owns data, or is getting it."""

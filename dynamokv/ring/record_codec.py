@@ -201,7 +201,7 @@ def _encode_member(it: RingMember, number: int) -> list[Any]:
 
 
 def _decode_member(fields: object, number: int) -> RingMember:
-    count = 6 + (number >= FORMAT_WITH_REGIONS)
+    count = 7 if number >= FORMAT_WITH_REGIONS else 6
     node_id, address, zone, weight, state, *rest = check_row("member", fields, count, count)
     state = MemberState(check_integer("state", state, 0, max(MemberState)))
     return RingMember(node_id, address, zone, weight, state, *rest)

@@ -1,5 +1,13 @@
-"""The ring record as the planner sees it: which partitions should move, who gets them, and who may
-vote."""
+"""Planning from the ring record: which partitions should move, who gets them, and who may vote.
+
+The planner (``planner.py``) takes a plain list of members and owners, and knows no regions. These
+functions translate the record for it, one region at a time, and join the results into ``Moves``.
+A ``Stepwise`` function is a generator that pauses now and then; ``at_once`` runs it to its end.
+
+A *visitor* is a member without a data directory, in a ring that was founded with them. It forgets
+everything when it stops, so it never votes, and owns data only where members with disks are too
+few. The others are *residents*.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +18,8 @@ from typing import TypeAlias
 from dynamokv import limits
 from dynamokv.ring import planner
 from dynamokv.ring.extra_copies import placed_n, takers_of
-from dynamokv.ring.record import MemberState, MovePhase, RingMember, RingRecord
-from dynamokv.ring.regions import Owners, Region, region_in, regions_in
+from dynamokv.ring.record import MemberState, MovePhase, RingMember, RingRecord, ids_in_state
+from dynamokv.ring.regions import Owners, Region, final_owners, region_in, regions_in
 from dynamokv.ring.stepwise import Stepwise, at_once
 from dynamokv.types import NodeId
 
@@ -44,6 +52,7 @@ def due_regions(record: RingRecord, up: Set[NodeId]) -> list[str]:
         for member in record.members
         if member.node_id in able and member.state is MemberState.UP and not record.may_own(member)
     )
+    # How many more regions fit under the limit on the copies of a key.
     room = limits.REPLICAS_MAX // record.widest - len(record.regions) if counts else 0
     return [name for name, count in counts.items() if count >= record.n][:room]
 
@@ -65,11 +74,12 @@ def in_each_region(
         return (yield from plan(region_in(record, "")))
     plans: dict[str, Moves] = {}
     for name, region in regions_in(record).items():
-        staying = {member.node_id for member in region.members if member.state is MemberState.UP}
+        staying = ids_in_state(region.members, MemberState.UP)
         planned = (
             (yield from plan(region)) if staying else dict.fromkeys(range(record.partitions), ())
         )
-        wanted = placed_n(region)
+        wanted = placed_n(region)  # the copies that each partition is to have here
+        # Keep a move unless only another region moves the partition, and this one lacks no copy.
         plans[name] = {
             partition: following
             for partition, following in planned.items()
@@ -77,6 +87,7 @@ def in_each_region(
             or region.moves[partition] is not None
             or len(staying.intersection(region.owners[partition])) < wanted
         }
+    # A partition's next owners are those of all regions together.
     found = {}
     for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
         before = owners if move is None else move.next_owners
@@ -111,8 +122,7 @@ def plan_region(
     if states:
         members = [it._replace(state=states.get(it.node_id, it.state)) for it in members]
     moving = {partition for partition, move in enumerate(region.moves) if move is not None}
-    pairs = zip(region.owners, region.moves, strict=True)
-    owners = [owners if move is None else move.next_owners for owners, move in pairs]
+    owners = final_owners(region)
     moves = yield from planner.plan_in_steps(
         members, owners, n, moves_max=len(owners), moving=moving, regroup=regroup
     )
@@ -139,8 +149,7 @@ def has_share(record: RingRecord, node_id: NodeId) -> bool:
     """Whether a member has partitions to expect, now or when others have moved."""
     region = home_of(record, node_id)
     members = [candidate(it, durable=record.durable) for it in region.members if record.may_own(it)]
-    pairs = zip(region.owners, region.moves, strict=True)
-    owners = [owners if move is None else move.next_owners for owners, move in pairs]
+    owners = final_owners(region)
     moves = planner.plan(members, owners, placed_n(region), moves_max=len(owners))
     return any(node_id in move.owners for move in moves)
 
@@ -176,7 +185,7 @@ def depends_on(record: RingRecord, node_id: NodeId, *, or_soon: bool = False) ->
     residents = residents_of(region)
     if record.n == 1 or not record.durable or node_id not in residents or len(residents) == 1:
         return False
-    if record.n == 2 < len(residents):
+    if record.n == 2 and len(residents) > 2:  # two owners are all that a partition should have
         return False
     moves = (move for move in region.moves if move and (or_soon or move.phase is MovePhase.JOINT))
     groups = {*region.owners, *(move.next_owners for move in moves)}

@@ -50,6 +50,8 @@ def groups_at(
     elif level == Consistency.EACH_QUORUM:
         groups = parts.values()
     elif 2 * len(first := next(iter(parts.values()))) == len(owners):
+        # The first region has exactly half of the owners, and so the casting vote. A level that is
+        # a plain number, such as 2, is that number of owners.
         if level == Consistency.QUORUM and not any(it in up for it in owners if it not in first):
             return [(first, len(first))]
         if level == len(first) and level != Consistency.ONE:
@@ -135,7 +137,14 @@ class Region(NamedTuple):
     first: tuple[RingMember, ...] = ()
 
 
+def final_owners(record: Region | RingRecord) -> list[Owners]:
+    """The owners of each partition once the moves under way have ended."""
+    pairs = zip(record.owners, record.moves, strict=True)
+    return [owners if move is None else move.next_owners for owners, move in pairs]
+
+
 def region_in(record: RingRecord, name: str) -> Region:
+    """The part of the record that concerns the region with this name."""
     if not record.regions:
         return Region(record.n, record.durable, record.members, record.owners, record.moves)
     members = tuple([member for member in record.members if member.region == name])

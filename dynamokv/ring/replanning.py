@@ -4,6 +4,11 @@
 Each change is an ordinary move by joint consensus, so a wrong belief about a member loses no write
 that a quorum has acknowledged.
 
+``Replanning.moves`` starts from the planner's usual moves. It replaces those that would wait for an
+unavailable member by *detours*, and then lets partitions *shrink* to fewer owners where a member is
+about to go. ``safe_n`` is the number of copies that a partition needs: ``n``, up to three. A member
+*steps aside* if it stops for a restart, and leaves its partitions to the others meanwhile.
+
 Rules:
     - No move is planned onto a member that is down or stops.
     - A partition that loses an owner, or lacks copies, goes to the members that are there. Its move
@@ -29,7 +34,7 @@ from collections.abc import Set
 from dynamokv import limits
 from dynamokv.ring.extra_copies import placed_n
 from dynamokv.ring.planner import PlannedState
-from dynamokv.ring.record import MemberState, MovePhase, RingRecord
+from dynamokv.ring.record import MemberState, MovePhase, RingRecord, ids_in_state
 from dynamokv.ring.record_plan import Moves, in_each_region, plan_region, residents_of
 from dynamokv.ring.regions import Owners, Region
 from dynamokv.ring.stepwise import Stepwise
@@ -61,11 +66,12 @@ class Presence(NamedTuple):
 
     def available(self, record: Region) -> set[NodeId]:
         """The members that can take partitions now."""
-        staying = {m.node_id for m in record.members if m.state is MemberState.UP}
+        staying = ids_in_state(record.members, MemberState.UP)
         return (staying & self.up) - self.full - self.exiting - self.pausing
 
     def heirs(self, record: Region) -> set[NodeId]:
-        """Those of them to which the only copy may be left: no visitors."""
+        """The available members to which the only copy may be left. In a ring with data
+        directories, they need one too."""
         return self.available(record).intersection(residents_of(record))
 
 
@@ -84,14 +90,15 @@ class Replanning:
         self.available = presence.available(record)
         self.heirs = presence.heirs(record)
         self.present = presence.up | presence.awaited
-        self.residents = residents_of(record)
+        self.residents = residents_of(record)  # not lost, and with a disk if the ring has disks
         self.departing = {m.node_id for m in record.members if m.state is not MemberState.UP}
-        self.placed_n = placed_n(record)
+        self.placed_n = placed_n(record)  # the copies that each partition is to have
         self.safe_n = min(record.n, limits.SAFE_COPIES)
-        self.exiting = self.departing & presence.exiting
-        self.hurried = self.exiting & presence.urgent
+        self.exiting = self.departing & presence.exiting  # they leave, and their hosts stop
+        self.hurried = self.exiting & presence.urgent  # and their time is short
 
     def moves(self) -> Stepwise[Moves]:
+        """The region's new moves. Each ``yield`` is a pause in which requests are served."""
         record = self.record
         found = dict[int, Owners]()
         planned = self._most_pressing((yield from self._usual()) | (yield from self._detours()))
@@ -128,11 +135,13 @@ class Replanning:
         avoided = {m.node_id for m in record.members} - takers - self.departing
         if not avoided or not any(map(self._needs_move, set(record.owners))):
             return {}
+        # Plan again as if the stuck moves had not begun, and the avoided members were leaving.
         moves = [None if self._is_stuck(p) else move for p, move in enumerate(record.moves)]
         states = dict.fromkeys(avoided, PlannedState.LEAVING)
         states |= dict.fromkeys(self.departing, PlannedState.LOST)
         planned = yield from plan_region(record._replace(moves=tuple(moves)), takers, states)
         crowded = self.available - takers
+        # If an avoided member may soon be usable, a partition gives up no needed copy for a detour.
         is_patient = not avoided.isdisjoint(self.presence.awaited | self.presence.full | crowded)
         found = {}
         for partition, chosen in planned.items():
@@ -178,22 +187,21 @@ class Replanning:
             if self.record.moves[partition] is None:  # otherwise they have their room
                 takers.sort(key=self.presence.crowded.__contains__)
             return kept or tuple(takers[:1])
+        # What remains is a partition of two owners, of which only one is available.
         if len(owners) != 2 or len(kept) != 1:
             return ()
         (other,) = set(owners) - set(kept)
         is_pair = len(self.residents) == 2
         if other in self.presence.pausing and (is_pair or self.record.n > 2):
+            # It steps aside. If a third owner is coming, wait for that while there is time.
             return kept if len(following) < 3 or other in self.presence.urgent else ()
-        return (
-            kept
-            if other not in self.present and min(self.record.n, len(self.residents)) > 2
-            else ()
-        )
+        could_have_three = min(self.record.n, len(self.residents)) > 2
+        return kept if other not in self.present and could_have_three else ()
 
     def _way_back(self, owners: Owners, following: Owners) -> Owners:
         """The planned owners, or the move by which the other member of two will return."""
         pausing = (self.presence.pausing & self.presence.up) - self.departing - set(owners)
-        is_alone = len(owners) == 1 < self.record.n and following == owners
+        is_alone = len(owners) == 1 and self.record.n > 1 and following == owners
         if is_alone and len(self.residents) == 2:
             return (*owners, *pausing.intersection(self.residents))
         return following

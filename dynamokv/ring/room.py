@@ -28,7 +28,7 @@ from typing import Final
 
 from dynamokv.limits import MiB
 from dynamokv.ring.record import RingRecord
-from dynamokv.ring.regions import Owners
+from dynamokv.ring.regions import Owners, final_owners
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 
@@ -87,7 +87,7 @@ def rooms_after(after: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> dict[N
     """What the members would report once the moves of this record have ended."""
     average = partition_bytes(rooms)
     found = {}
-    for node_id, partitions in _partitions_of(_final_owners(after), rooms).items():
+    for node_id, partitions in _partitions_of(final_owners(after), rooms).items():
         room = rooms[node_id]
         gained = sum(_size(room, it, average) for it in partitions - room.held)
         growth = round(gained - average * len(room.held - partitions))
@@ -113,7 +113,7 @@ class RoomLedger:
     def __init__(self, record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> None:
         self._rooms = rooms
         self._average = partition_bytes(rooms)
-        pairs = zip(record.owners, _final_owners(record), strict=True)
+        pairs = zip(record.owners, final_owners(record), strict=True)
         coming = _partitions_of([now + then for now, then in pairs], rooms)
         # By member: the partitions whose room is taken, and the bytes that are left.
         self._booked = {it: coming[it] | room.held for it, room in rooms.items()}
@@ -187,11 +187,6 @@ def halted_at(
 
 def _size(room: MemberRoom, partition: int, average: float) -> float:
     return max(average, room.large.get(partition, 0))
-
-
-def _final_owners(record: RingRecord) -> list[Owners]:
-    pairs = zip(record.owners, record.moves, strict=True)
-    return [owners if move is None else move.next_owners for owners, move in pairs]
 
 
 def _partitions_of(owners: Iterable[Owners], members: Iterable[NodeId]) -> dict[NodeId, set[int]]:

@@ -81,14 +81,10 @@ class GroupService:
         N - W + 1 of their owners in some region."""
         return self._failing(lambda it: have_all_writes(self._record, it[0], self._members))
 
-    def can_decide(self) -> bool:
-        """Whether the group has a majority of the voters, and so can change the record."""
-        voters = self._record.voters
-        return 2 * sum([voter in self._members for voter in voters]) > len(voters)
-
     @cached_property
     def _partitions(self) -> dict[tuple[Owners, ...], list[int]]:
-        """The partitions by the owners and next owners that count. Many have the same ones."""
+        """The partitions by their *stages*: ``(owners,)``, or ``(owners, next_owners)`` in a joint
+        move. A request needs its level in each stage. Many partitions have the same ones."""
         record = self._record
         found = dict[tuple[Owners, ...], list[int]]()
         for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):

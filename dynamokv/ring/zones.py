@@ -26,11 +26,13 @@ class Placed(Protocol):
 
 
 def safe_counts(members: Iterable[Placed], counts: Iterable[int]) -> list[int]:
-    """Those of the counts that outlive any zone. All of them do no harm if three do not either."""
+    """Those of the counts that outlive any zone. If not even three copies do, more cannot make
+    it worse, so all counts are returned."""
     sizes = Counter(member.zone or member.node_id for member in members).values()
 
     def outlives(count: int) -> bool:
-        return sum([min(size, (count - 1) // 2) for size in sizes]) >= count
+        most_in_a_zone = (count - 1) // 2  # fewer than half
+        return sum([min(size, most_in_a_zone) for size in sizes]) >= count
 
     is_at_stake = outlives(limits.SAFE_COPIES)
     return [it for it in counts if it <= limits.SAFE_COPIES or outlives(it) or not is_at_stake]
@@ -44,4 +46,4 @@ def fatal_zone(members: Iterable[Placed], group: Collection[NodeId]) -> str:
 
 def odd(count: int) -> int:
     """The smallest number of copies whose majority outlives as many failures as that of these."""
-    return (count - 1) | 1
+    return (count - 1) | 1  # 3 for both 3 and 4

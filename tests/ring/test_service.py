@@ -26,8 +26,8 @@ def test_each_region_is_counted_apart(members, regions, levels_in_us, is_complet
 
 
 def test_the_first_region_decides_alone_unless_another_owner_is_up():
-    assert GroupService(TWO, set(EU)).can_decide()
-    assert not GroupService(TWO, set(US)).can_decide()
+    assert TWO.has_voter_majority(set(EU))
+    assert not TWO.has_voter_majority(set(US))
     assert not GroupService(TWO, set(EU), up=EU + US[:1]).serves(QUORUM)
 
 

@@ -1,16 +1,24 @@
-"""Leaves that are called off: the leader refuses a request that would undo an operator's ``stay``.
+"""Cancelled leaves: the leader refuses a late request to leave that would undo an operator's stay.
 
-A member repeats its ``ChangeRequest`` for a leave until the record has it, and a request may be
-delayed. So one may arrive after the leave was called off. ``JoinServer`` asks here about each.
+An operator calls ``leave`` to take a member out of the ring, and ``stay`` to call that off. The
+member that serves the call repeats its request to the leader until the ring record shows the leave.
+Requests may be delayed, so one may arrive after the ``stay``, and would start the leave again.
 
-Rules:
-    - ``STAYING`` calls off each request for that member's leave which this leader has heard before,
-      or whose call began before the record that confirms the stay (``LEAVING_SINCE``).
-    - A member that has seen its request granted, and then undone, asks with ``LEAVING_AGAIN``. That
-      is granted only if a restart is known to have undone it: under ``leave_on_exit``, a member
-      that starts asks to be ``UP``, but a leave for which an operator waits goes on. So a new
-      leader, which knows nothing, takes the leave for called off.
-    - A host that stops asks without an id. Its leave cannot be called off.
+The leader passes every ``ChangeRequest`` to ``note_request``. Its field ``state`` says what is
+asked for::
+
+    state                   who sends it                           refused if
+    UP                      a leaving member that has restarted    never
+    STAYING                 an operator's ``stay``                 never
+    LEAVING, with the id 0  a host that shuts down                 never
+    LEAVING                 an operator's ``leave``, before 0.9    it was first heard before a stay
+    LEAVING_SINCE + epoch   the same, with the epoch of its call   the call began before a stay
+    LEAVING_AGAIN           a ``leave`` whose member was leaving,  it was first heard before a stay,
+                            and is ``UP`` again                    or no restart is known
+
+The last row tells two cases apart. With the setting ``leave_on_exit``, a member that restarts takes
+back its own leave. That must not cancel a leave for which an operator still waits, whereas a
+``stay`` must. A new leader has heard of neither, and refuses, so that it never undoes a ``stay``.
 """
 
 from __future__ import annotations
@@ -26,34 +34,40 @@ class CalledOffLeaves:
 
     def __init__(self, ring: RingMap) -> None:
         self._ring = ring
-        # By member: the requests for its leave, and whether each is called off.
+        # By member: the requests for its leave (each named by its sender and id), and whether each
+        # is called off.
         self._heard: dict[bytes, dict[Origin, bool]] = {}
-        self._restarted: set[bytes] = set()
+        self._restarted: set[bytes] = set()  # members that have restarted since their last stay
         self._stayed_in: dict[bytes, int] = {}  # the epoch in which each was last asked to stay
 
     def on_restart(self, member: bytes) -> None:
         """This member takes its leave back, because it has started again."""
         self._restarted.add(member)
 
-    def refuses(self, origin: Origin, request: ChangeRequest) -> bool:
-        """Note a request. Returns whether it asks for a leave that is called off."""
+    def note_request(self, origin: Origin, request: ChangeRequest) -> bool:
+        """Remember a request, and return whether it asks for a leave that is called off."""
+        self._forget_former_members()
         member = request.node_id
+        asked_for = request.state
+        heard = self._heard.setdefault(member, {})
+        if asked_for == MemberState.UP:
+            self.on_restart(member)
+        elif asked_for == STAYING:
+            self._restarted.discard(member)
+            self._heard[member] = dict.fromkeys(heard, True)  # all leaves so far are called off
+            self._stayed_in[member] = self._ring.epoch
+        elif asked_for > LEAVING_SINCE:
+            call_epoch = asked_for - LEAVING_SINCE
+            began_before_stay = call_epoch <= self._stayed_in.get(member, 0)
+            return heard.setdefault(origin, began_before_stay)
+        elif asked_for == LEAVING_AGAIN:
+            return heard.get(origin, False) or member not in self._restarted
+        elif asked_for == MemberState.LEAVING and origin.id:
+            return heard.setdefault(origin, False)
+        return False
+
+    def _forget_former_members(self) -> None:
         is_member = self._ring.is_member
         self._heard = {it: heard for it, heard in self._heard.items() if is_member(it)}
         self._restarted = set(filter(is_member, self._restarted))
         self._stayed_in = {it: epoch for it, epoch in self._stayed_in.items() if is_member(it)}
-        heard = self._heard.setdefault(member, {})
-        if request.state == MemberState.UP:
-            self.on_restart(member)
-        elif request.state == STAYING:
-            self._restarted.discard(member)
-            self._heard[member] = dict.fromkeys(heard, True)
-            self._stayed_in[member] = self._ring.epoch
-        elif request.state > LEAVING_SINCE:
-            is_earlier = request.state - LEAVING_SINCE <= self._stayed_in.get(member, 0)
-            return heard.setdefault(origin, is_earlier)
-        elif request.state == LEAVING_AGAIN:
-            return heard.get(origin, False) or member not in self._restarted
-        elif request.state == MemberState.LEAVING and origin.id:
-            return heard.setdefault(origin, False)
-        return False

@@ -1,24 +1,26 @@
 """Changing ``n``: an operator's call sets the number of copies, and waits until the owners match.
 
-``Manager`` passes the call to ``begin``, at any member. That member repeats ``WantN`` to whichever
-member leads, until that grants it. The leader's ``Changes`` keeps the wish as a ``Wanted``, and
-ordinary moves do the rest.
+The call may reach any member. That member repeats ``WantN`` to whichever member leads, until the
+leader grants it. The leader has the voters choose a record with the new ``n``, and ordinary moves
+then add or drop copies.
 
-A *verdict* is a record that changes ``n``, or that changes nothing and so confirms it.
+The difficulty is the order of two calls: a delayed request for n=5 must not undo a later n=3. So
+each call is granted by a *verdict*, a ring record that sets ``n``. If ``n`` is right already, the
+verdict is a record that changes nothing, and so confirms it.
 
 Rules:
-    - A call is granted by a verdict that the leader has had chosen after it heard of the call, also
-      if the ring has that ``n`` already. Any other record may be outdated, or be followed by one
-      that a voter has accepted. Calls that wait together share a verdict.
-    - A call names the epoch at which it began, also when a client repeats it at another member.
+    - A call is granted only by a verdict that the leader has proposed after it heard of the call.
+      The present record proves nothing: it may be outdated, or a voter may have accepted the next
+      one already. Calls that wait together share a verdict.
+    - A call names the epoch at which it began (``since``), also when a client repeats it elsewhere.
       It is *overtaken*, and fails, once there is a later verdict for another number. So no repeated
       or delayed request undoes a later call.
-    - Records that a member has missed may have been verdicts. So the member that has the call names
-      its present epoch while it knows of none, and the call fails if neither it nor the leader can
-      rule one out.
-    - A leader of 0.8 grants the present ``n`` without a verdict. It then proposes any earlier
-      wish, and is silent while that is voted on. So only its second grant counts, and no leader is
-      asked while too few voters are up.
+    - A member that has missed records must assume that one of them was a verdict. The member that
+      serves the call may have missed fewer than the leader. So while it knows of no verdict, it
+      moves ``since`` up to its present epoch. The call fails only if neither can rule one out.
+    - A leader of release 0.8 grants the present ``n`` without a verdict, although it may be about
+      to propose an earlier call's number. It is silent while that is voted on. So only its second
+      grant counts, and no leader is asked while too few voters are up.
     - The ring needs ``Feature.CHANGE_OF_N``, which closes the way back to earlier releases. So the
       caller is told to raise the level only if ``n`` has to change, and nothing else is in the way.
     - A raise for which the members have no room is refused at once.
@@ -44,7 +46,6 @@ from dynamokv.protocol.membership.replies import cannot_serve, done, give_up, re
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.extra_copies import placed_by_region
 from dynamokv.ring.record import MemberState, RingRecord
-from dynamokv.ring.service import GroupService
 from dynamokv.wire.messages import JoinAnswer, ManageRequest, TopologyReply, WantN
 from dynamokv.wire.messages.features import Feature
 
@@ -75,23 +76,24 @@ class ChangeOfN:
         self._changes = changes
         self._waiting = RpcCaller(state.calls, self._on_answer)
         self._until: dict[Origin, float] = {}  # when the caller of each call stops waiting
-        self._seen: RingRecord | None = None
+        self._seen: RingRecord | None = None  # the record before the next one that is adopted
         self._verdict_epoch = 0  # of the last record that is a verdict, or may follow a missed one
         self._granted: dict[Origin, bool] = {}  # whether the grant of each call counts
-        # As the leader: the calls in its proposal, and those that it has granted.
-        self._proposed: set[Origin] = set()
-        self._grants: deque[Origin] = deque(maxlen=GRANTS_KEPT)
+        # As the leader:
+        self._proposed: set[Origin] = set()  # the calls in its open proposal
+        self._grants: deque[Origin] = deque(maxlen=GRANTS_KEPT)  # the calls that it has granted
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         """Begin a call. It is answered at once, or by a later ``tick``."""
         state = self._state
-        numbers = request.members
+        numbers = request.members  # this action puts ``n`` and ``since`` there, as decimal text
         if len(numbers) != 2 or not all(it.isdecimal() and len(it) < 20 for it in numbers):
             return refused(origin, "a change of n takes a number of copies, and an epoch")
         now = state.clock.monotonic()
         want = WantN(state.new_id(), *map(int, numbers))
         if why := self._why_no_room(want.n):
             return refused(origin, f"cannot raise n to {want.n}, because {why}")
+        # This only registers the request for its answers. ``tick`` sends it to the present leader.
         self._waiting.send(origin, ANY_LEADER, want)
         # A client does not say when it stops waiting.
         self._until[origin] = math.inf if origin.peer == LOCAL else now + request.budget_ms / 1000
@@ -116,7 +118,7 @@ class ChangeOfN:
         self._seen = record
         if record is not None and _may_be_verdict(before, record):
             self._verdict_epoch = record.epoch
-            if self._changes.ballots.won_epoch == record.epoch:
+            if self._changes.ballots.won_epoch == record.epoch:  # it is this member's own proposal
                 self._grants += sorted(self._proposed)
         self._proposed.clear()
         if self._until:
@@ -139,7 +141,7 @@ class ChangeOfN:
     def _ending(self, origin: Origin, want: WantN) -> list[Effect]:
         """The answer to a call; none while it has to wait."""
         state = self._state
-        record = self._state.ring.topology
+        record = state.ring.topology
         if record is not None and record.epoch >= want.since:
             is_granted = self._granted.get(origin, False)
             if record.n == want.n:
@@ -151,7 +153,7 @@ class ChangeOfN:
                 return refused(origin, _OVERTAKEN.format(want.n, record.n))
             else:
                 try:
-                    with_level(record).with_n(want.n)
+                    with_level(record).with_n(want.n)  # only to find out whether it is valid
                 except ValueError as error:
                     return refused(origin, str(error))
                 if record.level < _LEVEL:
@@ -160,8 +162,8 @@ class ChangeOfN:
 
     def _ask_leader(self, want: WantN) -> list[Effect]:
         state = self._state
-        leader = self._state.leader()
-        if leader is None or not GroupService(state.ring.record, state.peers.up).can_decide():
+        leader = state.leader()
+        if leader is None or not state.ring.record.has_voter_majority(state.peers.up):
             return []
         if self._verdict_epoch <= want.since < state.ring.epoch:
             want = want._replace(since=state.ring.epoch)
@@ -176,14 +178,14 @@ class ChangeOfN:
         is_leader = state.ring.is_member(peer) and state.leader() == state.node_id
         if is_leader and state.ring.epoch >= want.since:
             steps = (partial(self._verdict, origin, want),)
-            wanted = Wanted(steps, lambda _: origin in self._grants, origin)
+            wanted = Wanted(steps, done=lambda _: origin in self._grants, origin=origin)
             self._changes.want(b"n %d %b" % (want.id, peer), wanted)
         return []
 
     def _verdict(self, origin: Origin, want: WantN, record: RingRecord) -> RingRecord:
         """The next record, with the wanted ``n``. Raises ``ValueError`` to refuse it."""
         if record.n == want.n:
-            following = record.batched()
+            following = record.batched()  # the next record, without a change
         # The second test finds another change in the record that is being made.
         elif self._verdict_epoch > want.since or record.n != self._state.ring.record.n:
             raise ValueError(_OVERTAKEN.format(want.n, record.n))
@@ -219,7 +221,8 @@ def _may_be_verdict(before: RingRecord | None, record: RingRecord) -> bool:
 
 
 def _owners_match(record: RingRecord) -> bool:
-    """Whether each partition has its ``placed_n`` in each region, or all the members that stay."""
+    """Whether each partition has the wanted number of owners in each region, or all the members
+    that stay there."""
     wanted = placed_by_region(record)
     staying = Counter(it.region for it in record.members if it.state is MemberState.UP)
     parts = [part for owners in set(record.owners) for part in record.by_region(owners).items()]

@@ -97,7 +97,7 @@ from dynamokv.protocol.membership.leaving.hint_reports import warn_of_undelivere
 from dynamokv.protocol.membership.management import Manager
 from dynamokv.protocol.membership.own_rows import OwnRowRepair
 from dynamokv.protocol.membership.phase import ENDED, Phase
-from dynamokv.protocol.membership.replies import AS_NEW, no, turn_away
+from dynamokv.protocol.membership.replies import AS_NEW, refuse_join, turn_away
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
 from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
@@ -128,7 +128,9 @@ class IdentityRows:
 
     def __init__(self, state: NodeState) -> None:
         self.state = state
-        self.is_written = self.is_durable = self.has_failed_write = False
+        self.is_written = False
+        self.is_durable = False
+        self.has_failed_write = False
 
     @property
     def is_due(self) -> bool:
@@ -264,7 +266,8 @@ class Lifecycle(Mechanism):
         )
         self.phase = Phase.SEEKING if stored_topology is None else Phase.CHECKING
         self.successors: tuple[str, ...] = ()
-        self.has_handed_over = self._has_founded = False
+        self.has_handed_over = False
+        self._has_founded = False
         self.stored_topology = stored_topology
         reach.on_return += [self.changes.removals.on_return, self.changes.attendance.on_return]
         self._set_handlers()
@@ -313,10 +316,10 @@ class Lifecycle(Mechanism):
         self.transfers.leftovers.load()
         if words_in(self.state.reader, row_keys.HAS_OWNED_ROW):
             self.state.note_ownership()
-        self.ballots.forgot = _is_lost(self.state.reader, row_keys.VOTES_ROW)
+        self.ballots.forgot = _is_unreadable(self.state.reader, row_keys.VOTES_ROW)
         successors = words_in(self.state.reader, row_keys.SUCCESSOR_ROW)
         self.remembered.load(stored, successors)
-        if _is_lost(self.state.reader, row_keys.TOPOLOGY_ROW):
+        if _is_unreadable(self.state.reader, row_keys.TOPOLOGY_ROW):
             others = [at for peer, at in addresses_of(stored).items() if peer != self.state.node_id]
             # The topology row is damaged, so ``stored`` is at best an older version.
             if others or seeds.addresses(self.state):
@@ -335,6 +338,7 @@ class Lifecycle(Mechanism):
             return effects + self._lost_place(stored)
         self.state.ring.stored_epoch = stored.epoch
         is_only_copy = (self.state.node_id,) in stored.owners
+        # Damaged rows that no other owner has are lost, so the stored indexes may lack entries.
         if stored.fences and is_only_copy and self.state.health.store_damaged:
             self.abandoned = stored
         self.manager.stay_after_exit()
@@ -381,7 +385,7 @@ class Lifecycle(Mechanism):
         return effects + self._become_ready()
 
     @property
-    def _working(self) -> tuple[Any, ...]:
+    def _active_parts(self) -> tuple[Any, ...]:
         """The parts that change the ring. None chooses a record while it is open whether this is
         the site's history. A copy of an only voter would choose a second one for the same epoch,
         and an outranked ring would admit the members that have just left it."""
@@ -394,12 +398,12 @@ class Lifecycle(Mechanism):
     @property
     def due(self) -> float:
         """When ``tick`` has something to do, in the clock's monotonic seconds."""
-        due: float = min([part.due for part in self._working])
+        due: float = min([part.due for part in self._active_parts])
         return due
 
     def tick(self, now: float) -> list[Effect]:
         """Go on with what changes in the ring."""
-        return [effect for part in self._working for effect in part.tick(now)]
+        return [effect for part in self._active_parts for effect in part.tick(now)]
 
     def on_peer_down(self, peer: NodeId) -> None:
         self.check.on_peer_down(peer)
@@ -424,8 +428,8 @@ class Lifecycle(Mechanism):
         # ``is_passed_over``: eviction has found too little space, although this small write fitted.
         self.state.health.on_disk(takes_writes=not self.reach.is_passed_over)
         self.identity.has_failed_write = False
-        # ``speaks``: the failure detector may answer probes now.
-        self.identity.is_durable = self.reach.speaks = True
+        self.identity.is_durable = True
+        self.reach.speaks = True  # the failure detector may answer probes now
         # The new actor id is durable, so the store need not report its lost data again.
         effects: list[Effect] = [e.LossAcknowledged()] if self.state.health.store_forgot else []
         self.state.health.on_loss_handled()
@@ -507,7 +511,7 @@ class Lifecycle(Mechanism):
     def adopt(self, fields: list[Any], peer: bytes) -> list[Effect]:
         """Adopt a topology from a peer, if it is newer and of this ring."""
         state = self.state
-        ring = self.state.ring
+        ring = state.ring
         # The usual case is a record that this member has already. That is not even decoded.
         is_repeat = ring.topology and is_known(fields, ring.topology) and has_secret(fields)
         if self.phase in ENDED or is_repeat:
@@ -558,7 +562,7 @@ class Lifecycle(Mechanism):
         - Any other was removed, and ends as ``OUT``.
         """
         state = self.state
-        before = self.state.ring.topology
+        before = state.ring.topology
         mine = before.member(state.node_id) if before is not None else None
         # ``left``: it has left on request, and was not removed against its will.
         # ``manager.stays``: it has taken its leave back since.
@@ -580,6 +584,7 @@ class Lifecycle(Mechanism):
             f"while it was away, in epoch {topology.epoch} or before, so its data directory is out "
             "of date"
         )
+        # ``rejoins``: its settings let it set its store aside, and join as a new member.
         if is_newcomer or (
             before and not left and self.profile.sketch().rejoins and _may_lack(topology, before)
         ):
@@ -640,11 +645,11 @@ class Lifecycle(Mechanism):
                 self.join_server.moved.pop(peer, None)
                 effects += [e.Connect(peer, at) for at in self.remembered.usable([address])]
         effects += self.join_server.report_replaced(topology)
-        return effects + self.changes.answers() + self._become_ready()
+        return effects + self.changes.answer_granted() + self._become_ready()
 
     def on_topology_stored(self, event: e.TopologyStored) -> list[Effect]:
         """A topology is durable. One that founds a ring is adopted and announced now."""
-        if not event.epoch:
+        if not event.epoch:  # the disk has refused the write
             if self.seeker is not None:
                 self.seeker.on_write_refused()
             text = "cannot store a change of the topology: the disk refused the write"
@@ -672,7 +677,7 @@ class Lifecycle(Mechanism):
             return self.seeker.on_topology_request(state, Origin(peer, message.id))
         # ``may_be_copy``: this member's record could lead a stranger to the original ring.
         if self.meetings.may_be_copy and not state.ring.is_member(peer):
-            return no(Origin(peer, message.id), m.JoinReason.BUSY, MAY_BE_COPY)
+            return refuse_join(Origin(peer, message.id), m.JoinReason.BUSY, MAY_BE_COPY)
         topology = self.gossip.topology_for(peer, level_named_by(message.id))
         return [Send(peer, m.TopologyReply(message.id, topology)), *self.move.tell_client(peer)]
 
@@ -686,10 +691,10 @@ class Lifecycle(Mechanism):
         if self.seeker is not None:
             return self.seeker.on_join_request(self.state, origin, message)
         if self.meetings.may_be_copy and not self.state.ring.is_member(message.node_id):
-            return no(origin, m.JoinReason.BUSY, MAY_BE_COPY)
+            return refuse_join(origin, m.JoinReason.BUSY, MAY_BE_COPY)
         self.remembered.on_caller(message.address)
         if text := self.remembered.why_not_admitted(message):
-            return no(origin, m.JoinReason.BUSY, text)
+            return refuse_join(origin, m.JoinReason.BUSY, text)
         return self.join_server.on_join_request(origin, message)
 
     def on_join_answer(self, peer: bytes, message: m.JoinAnswer) -> list[Effect]:
@@ -795,7 +800,7 @@ def _may_lack(newer: RingRecord, mine: RingRecord) -> bool:
     return newer.recoveries != mine.recoveries or len(shared) < 2
 
 
-def _is_lost(reader: Reader, key: bytes) -> bool:
+def _is_unreadable(reader: Reader, key: bytes) -> bool:
     """Whether a row is in a damaged part of the store."""
     try:
         reader.newest(key)

@@ -9,10 +9,8 @@ member's own host to ``HandOver``, the loss of members to ``Recovery``, the end 
 copies to ``ChangeOfN``, and a dry run to ``plans.py``. An ``Origin`` names a caller; its peer is
 ``LOCAL`` if that is in this process.
 
-An ``RpcCaller`` keeps one ``open`` request for each subject, and matches its answers. The effect of
-its ``send`` to ``ANY_LEADER`` is dropped here, because ``_ask_leader`` sends the request to whoever
-leads at the time. A call ends as ``done``, as ``refused``, as ``undecided`` if the change may still
-come, or as ``not_here``, which sends a client to another member.
+A call ends as ``done``, as ``refused``, as ``undecided`` if the change may still come, or as
+``not_here``, which sends a client to another member.
 
 Rules:
     - A call for a departure ends when the topology does not name the member any more. Its
@@ -121,7 +119,7 @@ class Manager:
         self.hand_over = HandOver(state, join_server.changes, copies, self._ask_leader)
         self.drops = RegionDrops(state, join_server.changes, recovery.begin)
         self.change_of_n = ChangeOfN(state, join_server.changes)
-        self._restarted_at = -math.inf
+        self._restarted_at = -math.inf  # set while a restart may still take back a leave
         self._last_epoch_as_member = 0
         self._join_server = join_server
         self._rooms = join_server.changes.rooms
@@ -129,7 +127,8 @@ class Manager:
         self._regrouping = regrouping
         # The callers that wait for the end of regrouping, and until when.
         self._regroup_calls: dict[Origin, float] = {}
-        # Requests by the callers that wait for them. ``tick`` sends each to the present leader.
+        # The ``open`` requests, by the callers that wait for them. Its ``send`` only registers one
+        # for its answers here: the effect is dropped, and ``tick`` asks whoever leads by then.
         self._waiting: RpcCaller[Origin] = RpcCaller(state.calls, self._on_answer)
         # By request: the leaves that a record has shown, and the stays that the leader has granted.
         self._granted: set[int] = set()
@@ -205,7 +204,7 @@ class Manager:
     def _change(self, origin: Origin, request: m.ManageRequest, member: RingMember) -> list[Effect]:
         """Begin to ask for another state of a member."""
         action = request.action
-        since = request.newcomers
+        since = request.newcomers  # for these actions, the epoch at which the call began, or 0
         if action == m.Management.REMOVE and member.node_id in self.state.peers.up:
             text = (
                 f"cannot remove member {member.address}, because it is up: call leave() on it, so "
@@ -276,8 +275,8 @@ class Manager:
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """A member may be gone now, or this one may learn that it is still leaving."""
         state = self.state
-        ring = self.state.ring
-        now = self.state.clock.monotonic()
+        ring = state.ring
+        now = state.clock.monotonic()
         self.hand_over.on_topology_changed(changed)
         self.change_of_n.on_topology_changed()
         mine = ring.topology.member(state.node_id) if ring.topology is not None else None
@@ -315,6 +314,7 @@ class Manager:
         if _is_granted(request, member):
             self._granted.add(request.id)
             return []
+        # A record has shown this leave, and now the member stays again.
         was_undone = request.id in self._granted and request.state == MemberState.LEAVING
         if was_undone and not self._may_have_restarted_beside_earlier_leader:
             request = request._replace(state=m.LEAVING_AGAIN)
@@ -322,9 +322,10 @@ class Manager:
 
     @property
     def _may_have_restarted_beside_earlier_leader(self) -> bool:
-        """Such a leader cannot say whether a restart has undone a leave, or an operator."""
+        """Whether a restart may have undone a leave, under a leader from before release 0.8. Such a
+        leader cannot tell that from an operator's ``stay``."""
         state = self.state
-        leader = self.state.leader() or b""
+        leader = state.leader() or b""
         return state.settings.leave_on_exit and state.features.lacks(leader, Feature.RELEASE_0_8)
 
     def _pursue_stay(self, origin: Origin, request: m.ChangeRequest) -> list[Effect]:
@@ -383,6 +384,8 @@ class Manager:
         if (leader := self.state.leader()) is None:
             return []
         is_here = leader == self.state.node_id
+        # An operator's leave names the epoch of its call, so that the leader can tell whether a
+        # ``stay`` came later. A host that stops asks with the id 0.
         is_called_for = request.id and request.state == MemberState.LEAVING
         if is_called_for and (is_here or self.state.features.supports(leader, Feature.RELEASE_0_9)):
             request = request._replace(state=m.LEAVING_SINCE + self._leave_began[request.node_id])

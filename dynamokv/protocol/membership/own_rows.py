@@ -79,7 +79,7 @@ class OwnRowRepair:
     def tick(self, now: float) -> list[Effect]:
         """Write the own rows again that the store has quarantined."""
         state = self.state
-        topology = self.state.ring.topology
+        topology = state.ring.topology
         quarantined = state.reader.quarantined()
         if not quarantined or topology is None or state.ring.stored_epoch < topology.epoch:
             return []

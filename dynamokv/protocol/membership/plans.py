@@ -49,6 +49,8 @@ def options_of(request: ManageRequest) -> tuple[list[str], PlanOptions]:
     names = request.members
     count = len(PlanOptions._fields)
     if request.action == Management.PLAN_WITH_OPTIONS:
+        # The options follow the names. Each is empty if it is not given, and else has a prefix of
+        # one character, so that an empty region or zone can be given.
         region, zone, n = (word[1:] if word else None for word in names[-count:])
         return names[:-count], PlanOptions(region, zone, None if n is None else int(n))
     if request.action == Management.PLAN_IN_REGION and names:
@@ -128,7 +130,8 @@ def _outcome(record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> RingReco
     roomy = _after_plans(record, PLANS_MAX, regroup=False)
     if not lacking(roomy, rooms):
         return roomy
-    record, everyone = _moved(record, {}), frozenset(record.region_of)
+    everyone = frozenset(record.region_of)
+    record = _moved(record, {})  # without the moves under way
     for _ in range(ROUNDS_MAX):
         ledger = RoomLedger(record, rooms_after(record, rooms))
         presence = Presence(everyone, crowded=ledger.crowded)

@@ -16,7 +16,6 @@ from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet, same_name
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
-from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
@@ -53,7 +52,7 @@ def _n_of(state: ProcessState) -> int:
     return (state.ring.topology or state.settings).n
 
 
-def no(
+def refuse_join(
     origin: Origin, reason: m.JoinReason, detail: str, cause: m.Cause = m.NO_CAUSE
 ) -> list[Effect]:
     """Refuse a place; ``reason`` says whether to ask again."""
@@ -67,7 +66,7 @@ def no(
     ]
 
 
-def alive(address: str, member: bytes) -> str:
+def already_running(address: str, member: bytes) -> str:
     """Why a second process with the identity of a live member is refused."""
     return (
         f"member {member.hex()[:8]} is alive at {address} too, on a copy of this data directory: "
@@ -76,7 +75,7 @@ def alive(address: str, member: bytes) -> str:
     )
 
 
-def taken(address: str, holder: bytes) -> str:
+def address_taken(address: str, holder: bytes) -> str:
     """Why the address of a live member is refused to a process with another identity."""
     return (
         f"address {address} belongs to member {holder.hex()[:8]}: start that member with its data "
@@ -87,13 +86,13 @@ def taken(address: str, holder: bytes) -> str:
 def member_of(request: m.AnyJoinRequest, state: MemberState = MemberState.UP) -> RingMember:
     """The sender of a join request, as an entry of the record."""
     return RingMember(
-        NodeId(request.node_id),
-        request.address,
-        request.zone,
-        request.weight,
-        state,
-        request.durable,
-        request.region,
+        node_id=NodeId(request.node_id),
+        address=request.address,
+        zone=request.zone,
+        weight=request.weight,
+        state=state,
+        durable=request.durable,
+        region=request.region,
     )
 
 
@@ -116,13 +115,13 @@ def turn_away(
     The ``n`` of this process's ``ring`` wins over the asker's, unless the asker may run a release
     before 0.8, which could not restart with another one.
     """
-    follows = ring and max(ring.level, level_named_by(request.id)) >= Feature.CHANGE_OF_N
-    layout = request.cluster, request.partitions, me.n if follows else request.n
+    takes_rings_n = ring and max(ring.level, level_named_by(request.id)) >= Feature.CHANGE_OF_N
+    layout = request.cluster, request.partitions, me.n if takes_rings_n else request.n
     try:
         # The request has no ``run``, and any number other than this process's will do.
         asker = newcomer(*layout, member_of(request).node_id, request.address, me.run ^ 1)
     except ValueError as error:
-        return no(origin, m.JoinReason.MISMATCH, str(error))
+        return refuse_join(origin, m.JoinReason.MISMATCH, str(error))
     if meet(asker, me) not in (IGNORE, STOP):
         return []
     # These are the first three fields of ``me``. ``same_name`` is ``==``, except that it ignores
@@ -133,7 +132,7 @@ def turn_away(
         if not same_name(ours, theirs)
     )
     reason = m.JoinReason.MISMATCH if differences else m.JoinReason.DUPLICATE
-    return no(origin, reason, differences or taken(me.address, me.member))
+    return refuse_join(origin, reason, differences or address_taken(me.address, me.member))
 
 
 def done(origin: Origin, result: dict[str, Any]) -> Effect:
@@ -165,7 +164,7 @@ def cannot_serve(state: NodeState, origin: Origin) -> bool:
     topology = state.ring.topology
     if topology is None or not state.ring.is_member(state.node_id):
         return True
-    return origin.peer != LOCAL and not GroupService(topology, state.peers.up).can_decide()
+    return origin.peer != LOCAL and not topology.has_voter_majority(state.peers.up)
 
 
 def give_up(origin: Origin) -> list[Effect]:

@@ -9,14 +9,13 @@ one of the partitions has changed owners since.
 
 A request that waits is *parked*. After each event that may have changed the topology, the node
 calls ``take_due``, which has such requests received again. The gate also refuses what this member
-is unfit for. While its disk hangs, ``health.holds_off_writes`` makes it refuse writes. Once it is
-also ``stalled``, it has *withdrawn*: the other owners go on without it, and it refuses nearly all
-requests. Each type of message declares *traits*, and ``having`` returns the types with one.
+is unfit for: writes while its disk hangs, and nearly all requests once it has *withdrawn*, which
+means that the other owners go on without it until its disk answers again.
 
 Rules:
-    - With the number of all partitions, and not only of its own, a request is compared by two
-      integers in the usual case. The price is that it may wait for a topology that did not concern
-      it.
+    - The request's number is the highest version of any partition, and not only of those that it is
+      about. So the usual check compares two integers. The price is that a request may wait for a
+      topology that did not concern it.
     - A refusal (``Refresh``) names the epoch only. Its receiver fetches the topology once, and not
       with each refusal.
     - A partition is compared with others only when the topology is on the disk. It is there behind
@@ -43,13 +42,22 @@ from dynamokv.protocol.repair.recovery.abstention import abstain
 from dynamokv.protocol.replica import eligibility
 from dynamokv.records.keys import partition_of
 from dynamokv.types import NODE_ID_BYTES
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.messages.read_leases import Invalidate
 from dynamokv.wire.schema import Trait, having
 
-Parked: TypeAlias = list[tuple[bytes, Any, float]]
-"""For each request: its sender, the message, and when it expires."""
+
+class ParkedRequest(NamedTuple):
+    """A request that waits for a topology, with its sender."""
+
+    peer: bytes
+    message: Any
+    expires_at: float
+
+
+Parked: TypeAlias = list[ParkedRequest]
 
 Handler: TypeAlias = Callable[[Any, bytes, Any], list[Effect]]  # (state, sender, request)
 
@@ -64,8 +72,8 @@ _WRITES: Final = _RECORDS | {Accept, AcceptAll}
 _NEED_NO_STORE: Final = frozenset({m.CopyReport, m.Poll, m.Publish, Invalidate})
 """The requests that a member still serves while it has *withdrawn*, because its disk hangs."""
 
-_BY_KEYS: Final = having(Trait.BY_KEYS)
-_BY_NAMES: Final = having(Trait.BY_NAMES)
+_BY_KEYS: Final = having(Trait.BY_KEYS)  # the types of message that list row keys
+_BY_NAMES: Final = having(Trait.BY_NAMES)  # those that list names
 
 
 def partitions_of(state: NodeState, message: Any) -> Iterable[int]:
@@ -126,7 +134,8 @@ def catch_up_soon(state: NodeState, refused: m.Message) -> None:
 def _is_held_off(state: NodeState, message: Any) -> bool:
     """Whether a member with a stalled disk refuses a request. One that has withdrawn does not read
     for others either."""
-    return type(message) not in _NEED_NO_STORE if state.health.stalled else type(message) in _WRITES
+    has_withdrawn = state.health.stalled
+    return type(message) not in _NEED_NO_STORE if has_withdrawn else type(message) in _WRITES
 
 
 def has_to_wait(state: NodeState, message: Any) -> bool:
@@ -151,10 +160,12 @@ def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Ef
     # Only a member is named by a node id.
     is_client = len(peer) != NODE_ID_BYTES
     version = version_of(message)
+    # The topology is here already, or an earlier parked request has asked for it.
     needs_no_fetch = state.ring.epoch >= version or any(
-        (is_client or entry[0] == peer) and version_of(entry[1]) >= version for entry in parked
+        (is_client or entry.peer == peer) and version_of(entry.message) >= version
+        for entry in parked
     )
-    parked.append((peer, message, state.clock.monotonic() + budget))
+    parked.append(ParkedRequest(peer, message, state.clock.monotonic() + budget))
     asked = state.leader() if is_client else peer
     if needs_no_fetch or asked is None or asked == state.node_id:
         return []
@@ -164,8 +175,8 @@ def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Ef
 def take_due(state: NodeState, parked: Parked) -> list[Effect]:
     """The requests that need not wait any more, without expired ones. Each is a step of its own,
     because one may build on what another writes."""
-    due = [entry for entry in parked if not has_to_wait(state, entry[1])]
-    parked[:] = [entry for entry in parked if has_to_wait(state, entry[1])]
+    due = [entry for entry in parked if not has_to_wait(state, entry.message)]
+    parked[:] = [entry for entry in parked if has_to_wait(state, entry.message)]
     now = state.clock.monotonic()
     return [e.Requeue(e.Received(peer, message)) for peer, message, until in due if until > now]
 
@@ -245,5 +256,5 @@ class RequestGate(Mechanism):
 
     def upkeep(self, now: float) -> list[Effect]:
         """Drop the requests that have waited too long."""
-        self.parked = [entry for entry in self.parked if entry[2] > now]
+        self.parked = [entry for entry in self.parked if entry.expires_at > now]
         return []

@@ -61,7 +61,7 @@ def test_only_a_restart_lets_a_leave_go_on_that_was_undone():
 
     def refuses(origin, state):
         request = m.ChangeRequest(origin.id, lone.me, state)
-        return lone.node.life.join_server.called_off.refuses(origin, request)
+        return lone.node.life.join_server.called_off.note_request(origin, request)
 
     assert refuses(first, m.LEAVING_AGAIN), "a new leader knows of no restart"
     assert not refuses(first, MemberState.LEAVING)

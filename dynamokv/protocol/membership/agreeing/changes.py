@@ -13,22 +13,8 @@ to its *next owners* in three phases, as in Raft's joint consensus::
 A *lost* member is one that the ring has given up. A member *in memory* has no data directory. In a
 ring of two, a member that stops *steps aside*: the other is the only owner until it returns.
 
-The steps are mostly methods of the record. A move is ``begun``, made ``joint``, and ``settled``; it
-may be ``postponed`` (back to copying) or ``aborted``. A member is ``marked`` as ``LEAVING`` or
-``LOST``, and is ``UP`` otherwise: that state says that it stays, not that it is reachable.
-``batched`` joins any number of steps into one epoch.
-
-From its neighbours:
-    - A ``Presence`` lists the members that are ``up``, and those that have announced a stop:
-      ``exiting`` for good, or ``pausing`` until they restart.
-    - ``peers.full`` are the members whose disks refuse writes.
-    - ``departures.confirmed`` lists the members in memory that are known to have ended.
-    - ``ballots.is_busy`` holds while a proposal of this member is under way, or backs off.
-    - ``ring.stored_epoch`` is the latest epoch whose record is durable here.
-    - ``lost_owners.without_quorum`` lists the partitions whose other owners may lack an
-      acknowledged write. ``with_what_is_left`` lets them go on with those owners all the same.
-    - Of the ``limits``, silence of ``JOINT_SECONDS`` postpones a move, that of ``REMOVE_SECONDS``
-      loses a member in memory, and that of ``VOTER_SECONDS`` replaces a voter.
+The record gives each member a state: ``LEAVING``, ``LOST``, or else ``UP``, which says that it
+stays, not that it is reachable.
 
 Rules:
     - One record carries all changes that are due. So the number of records hardly grows with the
@@ -41,17 +27,18 @@ Rules:
     - A joint partition returns to copying while a new owner is unreachable, because requests wait
       for it. It keeps its copy.
     - A move is aborted if a new owner has stopped copying for lack of room, which frees its rows.
-    - No partition waits for a move that is *blocked* by a member that is down.
+    - Ready partitions wait for each other, to share a record. But they do not wait for a move that
+      is *blocked* by a member that is down.
     - A move to a newcomer that owns nothing ends if that is silent for a while. But a member that
       has stepped aside keeps its way back.
     - While a member stops, or partitions shrink, the leader is *hurried*, and hardly waits to
       batch changes: the platform will kill that member, or requests wait.
     - A member in memory that is silent for a while is lost: it cannot return with its data. One
       with a data directory stays a member until it is removed, on request or by ``removals``.
-    - But a member in memory may only be cut off. So it stays one if a partition would have too few
-      owners left to copy from. Nothing could replace it there.
-    - One that is known to have ended (``departures``) is lost in any case. A partition that has
-      lost too many owners in memory goes on with what is left, because their data cannot return.
+    - But a member in memory may only be cut off. So it is not given up if a partition would have
+      too few owners left to copy from.
+    - A member in memory whose process is known to have ended is lost in any case. A partition that
+      has lost too many such owners goes on with the others, because their data cannot return.
     - A member with a full disk cannot store a record or a copy. So moves treat it as unreachable,
       and another member votes in its place if there is one.
     - A region begins to own data once ``n`` of its members are there. Moves need a write quorum of
@@ -84,7 +71,14 @@ from dynamokv.protocol.membership.leaving.departures import Departures
 from dynamokv.protocol.membership.leaving.hint_reports import HintReports
 from dynamokv.protocol.membership.leaving.removals import Removals
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import MemberState, MovePhase, RingRecord, Step, choose_voters
+from dynamokv.ring.record import (
+    MemberState,
+    MovePhase,
+    RingRecord,
+    Step,
+    choose_voters,
+    ids_in_state,
+)
 from dynamokv.ring.record_codec import encode
 from dynamokv.ring.record_plan import due_regions, stepped_aside, voters_of
 from dynamokv.ring.regions import Owners, is_cut_off
@@ -172,11 +166,10 @@ class Changes:
     Attributes:
         wanted: by the member that they are about.
         when_idle: each may return a next record, if no other change is due.
-        is_in_round: whether this record is between two steps of a round of regrouping. A plan
-            would then move partitions back, to even out the loads.
+        is_in_round: whether partitions are being regrouped into fewer sets of owners, and this
+            record is halfway there. A plan would then move them back, to even out the loads.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
-        attendance: who is up, and who has said that it stops (``exiting`` for good, or
-            ``pausing``).
+        attendance: who is up, and who has said that it stops.
         departures, removals: which members in memory have ended, and which others are away too
             long.
         hint_reports: which leaving members still hold hints.
@@ -195,15 +188,17 @@ class Changes:
         self.when_idle: list[Callable[[RingRecord], RingRecord | None]] = []
         self.is_in_round: Callable[[RingRecord], bool] = lambda _: False
         self.due = math.inf
-        # By partition and next owner, the *mark* of its last report: the epoch at which the move
-        # began for "caught up", and the partition's version for "complete".
+        # By partition and next owner, the epoch that its last report names. "Caught up" names the
+        # epoch at which the move began, and "complete" the partition's version.
         self._reports: dict[int, dict[bytes, int]] = {}
         self._first_since = math.inf  # since when it is the first voter up; -inf once it leads
+        # Who is up, and who has announced a stop: for good (``exiting``), or until a restart
+        # (``pausing``).
         self._presence = self.attendance.presence()
         self._is_hurried = False
         self._proposed_in = 0  # the epoch in which it last proposed
-        # The earliest time for the next proposal, and when moves last could change their phases.
-        self._next_at = self._phase_at = 0.0
+        self._next_at = 0.0  # the earliest time for the next proposal
+        self._phase_at = 0.0  # when moves last could change their phases
         self._silent: dict[NodeId, float] = {}  # since when each member is down or has a full disk
         self._plans = MovePlans()
 
@@ -221,8 +216,8 @@ class Changes:
 
     def on_report(self, peer: bytes, message: CopyReport) -> list[Effect]:
         """A next owner has caught up, or is complete, in these partitions."""
-        for partition, mark in zip(message.partitions, message.marks, strict=True):
-            self._reports.setdefault(partition, {})[peer] = mark
+        for partition, epoch in zip(message.partitions, message.marks, strict=True):
+            self._reports.setdefault(partition, {})[peer] = epoch
         self.wake()
         return []
 
@@ -233,8 +228,8 @@ class Changes:
         self.attendance.on_topology_changed(changed)
         self.due = self.state.clock.monotonic()
 
-    def answers(self) -> list[Effect]:
-        """Answer those whose change is in the present topology."""
+    def answer_granted(self) -> list[Effect]:
+        """Answer those whose change is in the present topology, and forget these changes."""
         topology = self.state.ring.record
         effects = list[Effect]()
         for node_id, wanted in list(self.wanted.items()):
@@ -256,15 +251,17 @@ class Changes:
         if now < self.due:
             return []
         if self._plans.under_way:
-            next(self._plans.under_way)
+            next(self._plans.under_way)  # a large plan is computed in slices, one for each tick
             return []
         self.due = self.state.deadlines.next_upkeep(now)
         state = self.state
-        topology = self.state.ring.topology
-        if topology is None or not self._leads(topology, now) or self.ballots.is_busy:
+        topology = state.ring.topology
+        # The ballots are busy while an earlier proposal is being voted on, or backs off.
+        if topology is None or not self._claim_lead(topology, now) or self.ballots.is_busy:
             return []
         if state.ring.stored_epoch < topology.epoch:
-            # A vote for the next record replaces the one for this record, its only copy so far.
+            # This record is not on the disk yet. Its only durable copy may be the vote for it,
+            # which a vote for the next record would overwrite.
             return []
         if now < self._next_at:
             self.due = min(self.due, self._next_at)
@@ -280,8 +277,9 @@ class Changes:
         state.counters["topology_changes"] += 1
         return effects + self.ballots.propose(codec.encode(encode(record)))
 
-    def _leads(self, topology: RingRecord, now: float) -> bool:
-        """Whether this node proposes. The voters before it get some time to return first."""
+    def _claim_lead(self, topology: RingRecord, now: float) -> bool:
+        """Take or give up the lead, and return whether this node proposes. The voters before it get
+        some time to return first."""
         if self.state.leader() != self.state.node_id:
             # Those who asked for changes repeat that, to the member that leads.
             self.wanted.clear()
@@ -317,7 +315,7 @@ class Changes:
         """The record with all changes that are due, if there are any, and the answers to those that
         the topology does not allow."""
         # A request is repeated until its sender has the record with the change.
-        effects = self.answers()
+        effects = self.answer_granted()
         steps: list[Step] = []
         after = topology
         for node_id, wanted in list(self.wanted.items()):
@@ -367,9 +365,9 @@ class Changes:
     def _lost(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
         """Members in memory that have ended, or else those that have been silent for a while."""
         living = [it for it in after.members if it.state is not MemberState.LOST]
-        down = [m.node_id for m in living if not m.durable and m.node_id not in self.state.peers.up]
-        ended = self.departures.confirmed()
         up = self.state.peers.up
+        down = [m.node_id for m in living if not m.durable and m.node_id not in up]
+        ended = self.departures.confirmed()  # their processes are known to have exited
         silent = [member for member in down if self._is_silent(member, limits.REMOVE_SECONDS, now)]
         lost = [member for member in down if member in ended]
         if silent and not lost:
@@ -377,7 +375,7 @@ class Changes:
             # others, ``expendable`` keeps those whose partitions have enough owners left.
             reached = [it for it in silent if not is_cut_off(after, after.region_of[it], up)]
             lost = lost_owners.expendable(after, reached)
-        staying = [m for m in after.members if m.state is MemberState.UP and m.node_id not in lost]
+        staying = ids_in_state(after.members, MemberState.UP).difference(lost)
         if lost and staying:
             yield voting_without(self.state.peers, after, lost)
         for node_id in lost if staying else ():
@@ -402,9 +400,11 @@ class Changes:
         settled = found[NextPhase.SETTLED]
         incomplete = len(found[NextPhase.INCOMPLETE])
         copying = len(joint) + len(found[NextPhase.COPYING])
-        # Enough have caught up to be worth a record. The next batch also waits for the joint ones.
+        # Enough have caught up to be worth a record.
         enough = len(joint) >= min(copying, topology.partitions / READY_SHARE) or not may_wait
-        if ((enough or settled) and not incomplete) or not may_wait:
+        # The next batch also waits until the partitions that are joint already can settle.
+        is_batch_ready = (enough or settled) and not incomplete
+        if is_batch_ready or not may_wait:
             if not self._is_hurried:
                 joint = joint[: max(JOINT_MIN, topology.partitions // JOINT_SHARE) - incomplete]
             if joint and enough:
@@ -442,7 +442,7 @@ class Changes:
     def _possible_owners(self, after: RingRecord, topology: RingRecord, now: float) -> set[NodeId]:
         """Members that may get partitions. One that owns nothing must not be silent for long."""
         owning = stepped_aside(topology).union(*topology.owners)
-        staying = {it.node_id for it in after.members if it.state is MemberState.UP}
+        staying = ids_in_state(after.members, MemberState.UP)
         silent = {it for it in staying - owning if self._is_silent(it, limits.REMOVE_SECONDS, now)}
         return staying - silent
 
@@ -469,13 +469,14 @@ class Changes:
             return NextPhase.POSTPONED
         return NextPhase.INCOMPLETE
 
-    def _reported(self, partition: int, mark: int) -> set[bytes]:
-        """The next owners that have reported this mark."""
+    def _reported(self, partition: int, epoch: int) -> set[bytes]:
+        """The next owners whose last report names this epoch."""
         reports = self._reports.get(partition, {})
-        return {node for node, reported in reports.items() if reported == mark}
+        return {node for node, reported in reports.items() if reported == epoch}
 
     def _regions(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
-        """Regions that have enough members now. The last of them has no link yet."""
+        """Regions that have enough members now. Members that join in this very record count,
+        although there is no connection to them yet."""
         new = after.region_of.keys() - topology.region_of.keys()
         for name in due_regions(after, self._working | new):
             yield partial(RingRecord.with_region, name=name)
@@ -497,9 +498,9 @@ class Changes:
         """Members that leave or are lost, and own nothing any more. One that begins to leave stays
         for this record, which tells it that it was not removed against its will. It also stays,
         without a vote, until it has handed its hints on."""
-        begins = {m.node_id for m in after.members if m.state is MemberState.LEAVING}
-        begins -= {m.node_id for m in topology.members if m.state is MemberState.LEAVING}
-        used = begins.union(*after.owners)
+        just_leaving = ids_in_state(after.members, MemberState.LEAVING)
+        just_leaving -= ids_in_state(topology.members, MemberState.LEAVING)
+        used = just_leaving.union(*after.owners)
         used.update(owner for move in after.moves if move for owner in move.next_owners)
         gone = [m for m in after.members if m.state is not MemberState.UP and m.node_id not in used]
         leaving = {member.node_id for member in gone}
@@ -522,7 +523,8 @@ class Changes:
         # If the voters change anyway, none is chosen that is down.
         if able & up and choose_voters(after, able) != after.voters:
             able &= up
-        # Leave these out, unless that makes for fewer voters.
+        # Leave out those with a full disk, and those about to restart, unless that makes for fewer
+        # voters.
         for unfit in (self.state.peers.full, self._presence.pausing):
             sound = able - unfit
             if sound and len(choose_voters(after, sound)) == len(choose_voters(after, able)):
@@ -554,13 +556,13 @@ def _with_too_few_owners(after: RingRecord, _: RingRecord, __: float) -> Iterabl
     """Partitions with too few owners left to copy from, if the lost ones were in memory."""
     lost = lost_owners.lost_members(after)
     in_memory = {m.node_id for m in after.members if m.node_id in lost and not m.durable}
-    if in_memory and (partitions := lost_owners.without_quorum(after, in_memory)):
+    if in_memory and (partitions := lost_owners.partitions_at_risk(after, without=in_memory)):
         yield lambda record: lost_owners.with_what_is_left(record, partitions)
 
 
 def voting_without(peers: Peers, record: RingRecord, gone: Iterable[NodeId]) -> Step:
     """The step to other voters than these: if possible, members that are up and can write."""
     able = set(voters_of(record)).difference(gone)
-    reached = able & peers.up or able
-    working = reached - peers.full or reached
+    reached = (able & peers.up) or able
+    working = (reached - peers.full) or reached
     return lambda record: record.with_voters(working)

@@ -5,8 +5,8 @@ lowest version that a writer must know, or the proposer refuses it (``paxos/deci
 
     application ── FenceRequest ──> any member ── WantFence ──> leader ── next record ──> voters
 
-The application repeats its request until a member's record has the change. The leader's ``Changes``
-calls ``_next_record`` when it has nothing else to propose.
+A ``WantFence`` is called a *wish* here. The application repeats its request until a member's record
+has the change. The leader calls ``_next_record`` when it has nothing else to propose.
 
 Rules:
     - A fence never falls, and is lifted only by a caller that knows its version. So a late request
@@ -15,9 +15,10 @@ Rules:
       record refuses a proposer that has not heard of it.
     - A wish counts only for the record that follows its epoch, so that a delayed one does not bring
       back a fence that was lifted.
-    - The command ``abandon`` gives up rows while their member is stopped, and leaves a note. The
-      member then wishes for a new era of each fence, as any other loss brings (``lost_owners``),
-      and serves only once the record has that.
+    - After rows were lost, any index may lack entries. So each fence jumps to its next *era*, a
+      version far above that of any catalog, which marks the stored indexes as outdated.
+    - The command ``abandon`` gives up damaged rows while their member is stopped, and leaves a note
+      in the store. That member then asks for the next eras, and serves only once they are recorded.
 """
 
 from __future__ import annotations
@@ -61,6 +62,7 @@ class Fences(Mechanism):
 
     def upkeep(self, now: float) -> list[Effect]:
         """After ``abandon``, repeat the wishes until the record has them. Then delete the note."""
+        # ``abandoned`` is the ring record from before the loss, or None if no rows were given up.
         if not (abandoned := self._life.abandoned):
             return []
         ring = self._state.ring

@@ -28,7 +28,6 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.records.keys import RELEASES_ROW
-from dynamokv.ring.service import GroupService
 from dynamokv.wire.messages.features import FINISHED_LEVEL
 
 CONNECT_SECONDS: Final = 2.0
@@ -56,11 +55,10 @@ class KnownReleases:
     @property
     def may_count(self) -> bool:
         """Whether the row may stand in for the members that are down. Just after a start, or
-        without a majority of the voters (``can_decide``), they may be running, and only not be
-        connected."""
+        without a majority of the voters, they may be running, and only not be connected."""
         state = self._state
         has_waited = state.clock.monotonic() >= self._started + CONNECT_SECONDS
-        return has_waited and GroupService(state.ring.record, state.member_ids_up()).can_decide()
+        return has_waited and state.ring.record.has_voter_majority(state.member_ids_up())
 
     def of_absent(self) -> dict[bytes, int]:
         """The levels of the members that are down."""
@@ -70,13 +68,14 @@ class KnownReleases:
     def store(self) -> list[Effect]:
         """Write the row, if it has changed or the disk may have refused it."""
         state = self._state
-        record = self._state.ring.topology
+        record = state.ring.topology
         if record is None or record.level >= FINISHED_LEVEL:
             return []
         known = self._levels | state.features.last_levels
         levels = {peer: level for peer, level in known.items() if state.ring.is_member(peer)}
         is_due = levels != self._levels or self._has_failed
-        self._levels, self._has_failed = levels, bool(levels) and not state.health.writable
+        self._levels = levels
+        self._has_failed = bool(levels) and not state.health.writable
         if self._has_failed or not is_due:
             return []
         value = b"".join([_ENTRY.pack(*entry) for entry in sorted(levels.items())])

@@ -1,13 +1,16 @@
 """The leader's plan of moves: when it plans again, and which of its moves begin.
 
-``Changes`` asks ``due`` for each record that it may propose. ``plan_in_room`` says where
-partitions should go, and ``admit`` which of these moves fit now. The others are kept as *waiting*.
+A *plan* says which partitions should move to which owners. It follows from the ring record and from
+the *presence*: which members are up, are about to stop, or are ``crowded`` (have no room for
+another partition). Only the moves that fit into the members' free space begin. The others are
+*waiting*. This module caches the plan, and the leader calls ``due`` for each record that it may
+propose.
 
 Rules:
     - A plan holds up requests for some milliseconds. So it is made only if its inputs have changed.
-      A new report of room alone only has the waiting moves judged again.
-    - So does a new record while the ring is *calm*: partitions move, all members are up, and no
-      copy is missing.
+      If only the members' free space has changed, the waiting moves are checked against that.
+    - A new record needs no new plan either while the ring is *calm*: partitions move, all members
+      are up, and no copy is missing.
     - But calm ends after a few seconds. Otherwise one move that hangs would keep the partitions
       that have settled from moving on.
     - A plan of many partitions is made in steps, between which requests are served. If its inputs
@@ -44,12 +47,12 @@ class _Plan(NamedTuple):
     moves: Moves
 
     def holds_for(self, record: RingRecord, presence: Presence, now: float) -> bool:
-        """Whether it needs no renewal, room aside."""
+        """Whether it is still valid, apart from which members are crowded."""
         if presence != self.presence._replace(crowded=presence.crowded):
             return False
         old = self.record
         is_recent = now < self.made_at + CALM_SECONDS
-        is_alike = (record.members, record.regions, record.n) == (old.members, old.regions, old.n)
+        is_alike = record.has_same_layout(old)
         return record == old or (is_alike and is_recent and _is_calm(record, presence))
 
     def waiting(self, record: RingRecord) -> Moves:
@@ -71,9 +74,10 @@ class MovePlans:
 
     def __init__(self) -> None:
         self.under_way: Stepwise[None] | None = None
-        self._has_stepped = False
+        self._has_stepped = False  # a plan in steps has ended since the last call of ``due``
         self._last: _Plan | None = None
-        # The record and the reports by which none of its moves could begin.
+        # The record and the reports of free space with which no move could begin last time. While
+        # both are the same objects, another try would be in vain.
         self._in_vain: tuple[object, object] = None, None
 
     def due(
@@ -116,4 +120,5 @@ class MovePlans:
 
 def _is_calm(record: RingRecord, presence: Presence) -> bool:
     are_all_there = len(presence.up - presence.exiting - presence.pausing) == len(record.members)
+    # ``replicas`` is the fewest copies that a partition has, and ``safe_n`` what it needs.
     return are_all_there and any(record.moves) and record.replicas >= record.safe_n

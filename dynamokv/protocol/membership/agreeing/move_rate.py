@@ -20,12 +20,21 @@ from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.ring.record import MovePhase, PartitionMove, RingRecord
 from dynamokv.ring.record_plan import Moves, plan_moves
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 
 STEPS: Final = 16
 """Topology changes over which the rate is measured. A count suits partitions of any size."""
 
 JOINT_WORK: Final = 1 / 8
 """The share of a move's work that is left when it becomes joint: the comparison of the copies."""
+
+
+class _CachedPlan(NamedTuple):
+    """All moves, begun or not, as planned for this record while these members were up."""
+
+    record: RingRecord
+    up: frozenset[NodeId]
+    moves: Moves
 
 
 class MoveRate:
@@ -37,17 +46,15 @@ class MoveRate:
         self._moves: tuple[PartitionMove | None, ...] = ()  # those of the present topology
         # For each topology that has brought progress: its time, and all work done until then.
         self._steps: deque[tuple[float, float]] = deque(maxlen=STEPS)
-        # The last plan: its record, the members that were up, and its moves, begun or not.
-        self._plan: tuple[RingRecord, frozenset[NodeId], Moves] | None = None
+        self._plan: _CachedPlan | None = None
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         topology = self._ring.topology
         now = self._clock.monotonic()
         before = self._moves
         self._moves = topology.moves if topology is not None else ()
-        if (
-            topology is None or not any(before) or not any(self._moves)
-        ):  # moves begin, or have ended
+        # Moves begin, or have all ended: measure anew.
+        if topology is None or not any(before) or not any(self._moves):
             self._steps.clear()
             self._steps.append((now, 0.0))
         elif done := sum(_work_done(it, topology, p) for p, it in enumerate(before) if it):
@@ -57,8 +64,8 @@ class MoveRate:
         """The moves that have yet to begin. A plan holds up requests, so it is kept for as long as
         partitions move among the same members."""
         record = self._ring.record
-        if self._plan is None or self._plan[1] != up or not _goes_on(self._plan[0], record):
-            self._plan = record, frozenset(up), begun(record) | plan_moves(record, up)
+        if self._plan is None or self._plan.up != up or not _goes_on(self._plan.record, record):
+            self._plan = _CachedPlan(record, frozenset(up), begun(record) | plan_moves(record, up))
         old, _, moves = self._plan
         return {
             p: following
@@ -70,8 +77,8 @@ class MoveRate:
         """Partitions per second; None until one has made a step."""
         if len(self._steps) < 2:
             return None
-        (began, first) = self._steps[0]
-        (_, last) = self._steps[-1]
+        began, first = self._steps[0]
+        _, last = self._steps[-1]
         seconds = self._clock.monotonic() - began
         return (last - first) / seconds if seconds > 0 else None
 
@@ -88,7 +95,7 @@ def begun(record: RingRecord) -> Moves:
 
 def _goes_on(old: RingRecord, record: RingRecord) -> bool:
     """Whether a record is this one, or a later step of the same change."""
-    is_alike = (record.members, record.regions, record.n) == (old.members, old.regions, old.n)
+    is_alike = record.has_same_layout(old)
     return record is old or (is_alike and any(record.moves))
 
 

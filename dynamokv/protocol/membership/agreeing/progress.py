@@ -22,7 +22,7 @@ from typing import Any, Final, TypeAlias
 from dynamokv.errors import recover_advice
 from dynamokv.protocol.membership.agreeing.move_rate import begun
 from dynamokv.protocol.membership.health.alerts import why_undecidable
-from dynamokv.protocol.membership.leaving.lost_owners import lost_members, without_quorum
+from dynamokv.protocol.membership.leaving.lost_owners import lost_members, partitions_at_risk
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.admission import needed
@@ -47,6 +47,7 @@ _WRONG_CLOCK: Final = (
 )
 
 _ByRole: TypeAlias = defaultdict[tuple[NodeId, bool], set[NodeId]]
+"""Other members, by a member and its role in moves: whether it gives partitions, or takes them."""
 
 
 def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
@@ -57,11 +58,10 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
     if topology is None:
         return {}
     waiting = _waiting(life)
-    wanted = placed_by_region(topology)
+    wanted = placed_by_region(topology)  # by region, the copies that each partition is to have
     fewest = min(wanted.values())
-    # By member, the number of partitions that move to it, and of those that it drops as surplus.
-    coming = Counter[NodeId]()
-    dropping = Counter[NodeId]()
+    coming = Counter[NodeId]()  # by member, the partitions that move to it
+    dropping = Counter[NodeId]()  # by member, the partitions that it drops as surplus copies
     for partition, following in (begun(topology) | waiting).items():
         owners = topology.owners[partition]
         coming.update(set(following).difference(owners))
@@ -104,7 +104,9 @@ def _waiting(life: Lifecycle) -> Moves:
     which all moves begin at once."""
     record = life.state.ring.record
     rooms = life.changes.rooms.known
-    crowded = RoomLedger(record, rooms).crowded
+    crowded = RoomLedger(record, rooms).crowded  # no room for another partition
+    # No move waits if each partition has just the copies that it needs, no member goes, and room
+    # is no concern.
     is_usual = (
         record.replicas == record.widest == record.safe_n
         and all(member.state is MemberState.UP for member in record.members)
@@ -112,9 +114,10 @@ def _waiting(life: Lifecycle) -> Moves:
         and not crowded
     )
     waiting = {} if is_usual else life.move_rate.waiting(life.state.member_ids_up())
+    # Leave out the moves that would only even out the loads at an owner without room.
     if not (full_owners := crowded and crowded.intersection(chain(*record.owners))):
         return waiting
-    urgent = set(needed(record, waiting))
+    urgent = set(needed(record, waiting))  # these add a missing copy
     return {
         p: following
         for p, following in waiting.items()
@@ -124,7 +127,8 @@ def _waiting(life: Lifecycle) -> Moves:
 
 def _rows_of_partition(state: NodeState) -> float | None:
     """The average over the partitions of which this node has a whole copy."""
-    trees, me = state.trees.by_partition.items(), state.node_id  # Merkle trees count their rows
+    trees = state.trees.by_partition.items()  # Merkle trees count their rows
+    me = state.node_id
     rows = [tree.rows for partition, tree in trees if me in state.ring.owners_of(partition)]
     return sum(rows) / len(rows) if rows else None
 
@@ -139,16 +143,14 @@ class _Obstacles:
 
     def __init__(self, life: Lifecycle, waiting: Moves) -> None:
         state = life.state
-        record = life.state.ring.record
+        record = state.ring.record
         self._life = life
         self._lost = lost_members(record)
         self._working = state.peers.up - state.peers.full - self._lost
         self._wrong_clocks = life.reach.vitals.wrong_clocks()
-        # By member, and whether it gives the partitions or takes them: those that its moves need,
-        # those whose clocks matter to them, and those without room for them.
-        self._needed: _ByRole = defaultdict(set)
-        self._involved: _ByRole = defaultdict(set)
-        self._crowded: _ByRole = defaultdict(set)
+        self._needed: _ByRole = defaultdict(set)  # those without which its moves cannot end
+        self._involved: _ByRole = defaultdict(set)  # those whose clocks matter to its moves
+        self._crowded: _ByRole = defaultdict(set)  # those that have no room for its moves
         moves = begun(record) | waiting
         if self._wrong_clocks or not self._working.issuperset(record.region_of):
             kinds = {(record.owners[p], following, p in waiting) for p, following in moves.items()}
@@ -156,10 +158,12 @@ class _Obstacles:
                 self._note_members(*kind)
         rooms = life.changes.rooms.known
         has_stopped = any(it.large or it.stopped for it in rooms.values())
+        # Room matters only if a copy has run out of it, or some member could not hold all data.
         if moves and (has_stopped or lacking_for_all(record, rooms)):
             self._note_rooms(moves)
 
     def _note_members(self, owners: Owners, following: Owners, is_waiting: bool) -> None:
+        """Note which members a move from ``owners`` to ``following`` depends on."""
         record = self._life.state.ring.record
         working = self._working
         new = set(following).difference(owners)
@@ -177,6 +181,7 @@ class _Obstacles:
             self._involved[member, gives].update(owners, new)
 
     def _note_rooms(self, moves: Moves) -> None:
+        """Note the new owners that have no room for these moves."""
         record = self._life.state.ring.record
         rooms = self._life.changes.rooms
         ledger = RoomLedger(record, rooms.known)
@@ -198,7 +203,7 @@ class _Obstacles:
         """Why no move can end."""
         state = self._life.state
         # The partitions whose remaining owners may lack an acknowledged write.
-        if self._lost and (incomplete := without_quorum(state.ring.record, self._lost)):
+        if self._lost and (incomplete := partitions_at_risk(state.ring.record, without=self._lost)):
             return (
                 f"{len(incomplete)} partitions have too few owners to copy from: start the members "
                 f"that are down; {recover_advice(state.contact)}"
@@ -206,7 +211,7 @@ class _Obstacles:
         return ""
 
     def of(self, node_id: NodeId, *, leaves: bool) -> str:
-        """``blocked_by``."""
+        """What the moves from or to this member wait for; empty while they make progress."""
         state = self._life.state
         role = (node_id, leaves)
         if undecided := why_undecidable(state):
@@ -238,12 +243,12 @@ def filling(life: Lifecycle) -> dict[str, Any] | None:
     when it has none to make."""
     state = life.state
     copies = life.transfers
+    # The partitions that this member copies, and does not own yet.
     new = [p for p in copies.moving if state.node_id not in state.ring.owners[p]]
     if not new:
         return None
     seconds = state.clock.monotonic() - copies.began
-    # ``copies.moving`` has the partitions that this member copies. The counters run since the
-    # start, so their values from when the copying ``began`` are taken off.
+    # The counters run since the start, so their values from before the copying are taken off.
     rows = state.counters["repaired_by_exchange_fetched"] - copies.rows_before
     size = state.counters["copied_bytes"] - copies.bytes_before
     waiting = _waiting(life)

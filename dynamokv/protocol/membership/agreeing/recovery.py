@@ -11,21 +11,12 @@ epoch above all that a lost member may know::
                   that member adopts the forced record, and announces it
 
 Every call enters at ``Recovery.begin``. A forced one ends in ``VotedRecovery`` too, which finds the
-change in the record already, and only waits for the comparisons. A call ends as ``done``, as
-``refused`` if nothing has changed, or as ``undecided`` if the change may still come. One that
-another member has *forwarded* may have been proposed by an earlier leader, so it counts as asked.
+change in the record already, and only waits until the remaining owners have compared their copies.
+A call ends as ``done``, as ``refused`` if nothing has changed, or as ``undecided`` if the change
+may still come. A member that does not lead *forwards* its call to the leader.
 
-From its neighbours:
-    - ``lost_members`` are those that a record has given up. ``without_quorum`` lists the partitions
-      that may lack an acknowledged write without some members.
-    - ``can_decide`` says whether a set of members has a majority of the voters.
-    - The leader's ``Changes`` proposes each ``Wanted``: steps from one record to the next, and a
-      test of whether a record has the change. If a step raises ``ValueError``, it answers with a
-      ``JoinAnswer``. A leader that refuses a forwarded call answers ``Failed`` with ``USAGE``.
-    - ``departures.ended`` lists the members in memory that have probably exited. ``confirmed``
-      lists those of them for which the evidence is enough even if data is lost with them.
-    - ``doubt_status`` is ``None`` unless this member has copies to compare with other owners.
-    - A member is ``displaced`` if another process answers at its address.
+A member *in memory* has no data directory. A partition is *at risk* if its remaining owners may
+lack an acknowledged write.
 
 Rules:
     - In a forced recovery, every remaining member has to answer. A silent member may know a newer
@@ -58,19 +49,18 @@ from dynamokv.protocol.base.rpc import ANY_LEADER, Rpc, RpcCaller
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
 from dynamokv.protocol.membership.leaving.lost_owners import (
     lost_members,
+    partitions_at_risk,
     recover_command,
     too_few,
     with_what_is_left,
     without_lost_owners,
-    without_quorum,
 )
 from dynamokv.protocol.membership.replies import done, refused, undecided, unknown_member
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.catching_up import doubt_status
-from dynamokv.ring.record import RECOVERY_BITS, MemberState, RingRecord, named
+from dynamokv.ring.record import RECOVERY_BITS, MemberState, RingRecord, addresses_of, named
 from dynamokv.ring.record_codec import decode, encode
 from dynamokv.ring.record_plan import voters_of
-from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec
@@ -89,7 +79,8 @@ class _WaitingCall(NamedTuple):
         request: what the leader is asked.
         lost: the members to give up.
         until: when the call ends without a record.
-        was_asked: a leader may have proposed the record.
+        was_asked: a leader may have proposed the record. That holds for every forwarded call,
+            because an earlier leader may have had it.
     """
 
     request: m.ManageRequest
@@ -110,7 +101,7 @@ class VotedRecovery:
     def begin(self, origin: Origin, lost: frozenset[NodeId], *, accept_loss: bool) -> list[Effect]:
         """Give these members up, unless the record shows that already."""
         state = self.state
-        now = self.state.clock.monotonic()
+        now = state.clock.monotonic()
         names = sorted(node_id.hex() for node_id in lost)
         request = m.ManageRequest(
             id=state.new_id(),
@@ -137,16 +128,16 @@ class VotedRecovery:
     def _pursue(self, origin: Origin, now: float) -> list[Effect]:
         state = self.state
         call = self._calls[origin]
-        leader = self.state.leader()
+        leader = state.leader()
         if state.ring.topology is not None and _is_done(state.ring.topology, call.lost):
             # Until its comparisons end, this member is *in doubt*: it may lack acknowledged writes.
-            doubt = doubt_status(state)
+            doubt = doubt_status(state)  # None once they have ended
             # Do not wait for comparisons with owners that cannot be reached.
             is_comparing = doubt is not None and not doubt["unreachable"]
             return [] if is_comparing else self._end(origin, [done(origin, {})])
         if not call.was_asked:
             current = state.ring.topology
-            if current is None or not GroupService(current, state.peers.up).can_decide():
+            if current is None or not current.has_voter_majority(state.peers.up):
                 silent = set(state.ring.member_ids) - state.peers.up - call.lost
                 refusal = refused(origin, _no_answer(state, silent, call.lost))
                 return [] if now < call.until else self._end(origin, refusal)
@@ -160,9 +151,13 @@ class VotedRecovery:
             return [] if leader is None or is_forwarded else [Send(leader, call.request)]
         if any(_key(it) in self._changes.wanted for it in self._calls.values()):
             return []  # a record changes the owners of a partition only once
-        steps = (lambda record: self._checked(record, call),)
-        asker = Origin(state.node_id, call.request.id)
-        self._changes.want(_key(call), Wanted(steps, lambda it: _is_done(it, call.lost), asker))
+        # This member leads. The outcome of its own proposal arrives at ``_on_answer``.
+        wanted = Wanted(
+            steps=(lambda record: self._checked(record, call),),
+            done=lambda record: _is_done(record, call.lost),
+            origin=Origin(state.node_id, call.request.id),
+        )
+        self._changes.want(_key(call), wanted)
         return []
 
     def _checked(self, record: RingRecord, call: _WaitingCall) -> RingRecord:
@@ -172,7 +167,7 @@ class VotedRecovery:
         up = state.member_ids_up() - state.peers.displaced
         if back := call.lost & up:
             raise ValueError(_is_up(state.ring.address_of(min(back))))
-        incomplete = without_quorum(record, lost)
+        incomplete = partitions_at_risk(record, without=lost)
         if incomplete and not call.request.accept_loss:
             raise ValueError(too_few(incomplete))
         after = _given_up(record, call.lost)
@@ -182,10 +177,12 @@ class VotedRecovery:
 
     def _on_answer(self, asked: Rpc[Origin], message: Any) -> list[Effect]:
         state = self.state
-        ring = self.state.ring
+        ring = state.ring
         origin = asked.subject
         if ring.topology is not None and _is_done(ring.topology, self._calls[origin].lost):
             return self._pursue(origin, state.clock.monotonic())
+        # The refusal of ``_checked`` comes as a ``JoinAnswer`` if this member leads, and as
+        # ``Failed`` from another leader.
         is_refusal = type(message) is m.JoinAnswer or (
             type(message) is m.Failed and message.code == m.FailedCode.USAGE
         )
@@ -225,9 +222,9 @@ def _no_answer(state: NodeState, silent: Set[NodeId], lost: Set[NodeId]) -> str:
 
 
 def _is_done(record: RingRecord, lost: frozenset[NodeId]) -> bool:
-    gone = lost_members(record)
-    staying = {member.node_id for member in record.members} - gone
-    return lost.isdisjoint(staying) and not without_quorum(record, gone)
+    """Whether the record has given these members up, and no partition still depends on them."""
+    staying = addresses_of(record)  # of the members that are not lost
+    return lost.isdisjoint(staying) and not partitions_at_risk(record, without=lost_members(record))
 
 
 def _given_up(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
@@ -240,7 +237,7 @@ def _given_up(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
     ]
     # ``with_voters`` has raised the epoch, and ``with_what_is_left`` does so again. Undo one.
     after = replace(after, epoch=record.epoch, members=tuple(members))
-    return with_what_is_left(after, without_quorum(after, lost_members(after)))
+    return with_what_is_left(after, partitions_at_risk(after, without=lost_members(after)))
 
 
 class _Attempt(NamedTuple):
@@ -286,11 +283,12 @@ class Recovery:
     def begin(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
         """The application gives these members up, by address or by the start of their ids."""
         state = self.state
-        topology = self.state.ring.record
+        topology = state.ring.record
         if self._voted.has(origin):
             return []  # a member repeats its request until it has the record
         found = lost_members(topology)
         up = state.member_ids_up() - state.peers.displaced
+        # The addresses of lost members, at which their successors may run.
         taken_over = {member.address for member in topology.members if member.node_id in found}
         # An earlier leader may have proposed a forwarded call, so only ``Changes`` refuses it.
         is_forwarded = state.ring.is_member(origin.peer)
@@ -306,8 +304,8 @@ class Recovery:
                 return refused(origin, _is_up(name))
             found.add(member.node_id)
         lost = frozenset(found)
-        # ``can_decide``: the members that remain (``region_of`` has all) are most of the voters.
-        if is_forwarded or GroupService(topology, topology.region_of.keys() - lost).can_decide():
+        remaining = topology.region_of.keys() - lost  # every member is a key of ``region_of``
+        if is_forwarded or topology.has_voter_majority(remaining):
             return self._voted.begin(origin, lost, accept_loss=request.accept_loss)
         return self._ask([origin], lost, accept_loss=request.accept_loss)
 
@@ -328,19 +326,20 @@ class Recovery:
             silent = self._asked(attempt.lost) - attempt.records.keys()
             return self._end(attempt, _no_answer(state, silent, attempt.lost))
         topology = state.ring.topology
-        if topology is None or GroupService(topology, state.peers.up).can_decide():
+        if topology is None or topology.has_voter_majority(state.peers.up):
             self._majority_at = now
             self._warned = False
             return []
         waited = now - self._majority_at >= limits.REMOVE_SECONDS
         effects = self._warn(topology) if waited and not self._warned else []
-        # That they have probably exited is enough only after a wait, and if no write is lost.
+        # Members in memory that have probably exited are given up only after a wait, and if no
+        # write is lost with them. Otherwise their exit has to be confirmed.
         ended = self._departures.ended()
-        if not waited or without_quorum(topology, ended | lost_members(topology)):
+        if not waited or partitions_at_risk(topology, without=ended | lost_members(topology)):
             ended = self._departures.confirmed()
         first = state.leader() or min(state.member_ids_up())
         # Only one member acts, and only if those that have ended are a majority of the voters.
-        if first != state.node_id or not GroupService(topology, ended).can_decide():
+        if first != state.node_id or not topology.has_voter_majority(ended):
             return effects
         recovery = self._ask([], frozenset(ended), accept_loss=True)
         return recovery if self._attempt is None else effects + recovery
@@ -390,7 +389,7 @@ class Recovery:
     ) -> list[Effect]:
         """Begin a forced recovery, or let the calls join an equal one that is under way."""
         state = self.state
-        topology = self.state.ring.record
+        topology = state.ring.record
         running = self._attempt
         if running is not None and (running.lost, running.accept_loss) == (lost, accept_loss):
             running.origins.extend(origins)
@@ -400,7 +399,12 @@ class Recovery:
         until = state.clock.monotonic() + limits.FOUND_GRACE_SECONDS
         effects = self._end(self._attempt, SUPERSEDED, m.Cause.SUPERSEDED) if self._attempt else []
         self._attempt = attempt = _Attempt(
-            state.new_id(), origins, lost, accept_loss, {state.node_id: mine}, until
+            id=state.new_id(),
+            origins=origins,
+            lost=lost,
+            accept_loss=accept_loss,
+            records={state.node_id: mine},
+            until=until,
         )
         others = self._asked(lost) - {state.node_id}
         if not others:
@@ -408,11 +412,13 @@ class Recovery:
         return effects + [Send(peer, m.RecoverRequest(attempt.id)) for peer in sorted(others)]
 
     def _asked(self, lost: frozenset[NodeId]) -> set[NodeId]:
+        """The members that have to answer in a forced recovery: all that remain."""
         return set(self.state.ring.member_ids) - lost
 
     def _recover(self, attempt: _Attempt) -> list[Effect]:
+        """All have answered: force a record that follows the newest one."""
         newest = max(attempt.records.values(), key=lambda record: record.epoch)
-        incomplete = without_quorum(newest, attempt.lost | lost_members(newest))
+        incomplete = partitions_at_risk(newest, without=attempt.lost | lost_members(newest))
         if incomplete and not attempt.accept_loss:
             return self._end(attempt, too_few(incomplete))
         able = set(voters_of(newest)) - attempt.lost

@@ -47,6 +47,7 @@ STABLE_SECONDS: Final = 600.0
 
 
 def regroups_by_itself(record: RingRecord) -> bool:
+    """Whether regrouping is enabled, so that it needs no operator's request."""
     return record.level >= Feature.REGROUPING and not record.regrouping_held
 
 
@@ -64,22 +65,22 @@ class Regrouping(Mechanism):
         self._members: tuple[RingMember, ...] = ()
         self._stable_at = inf  # when the ring will have been stable for long enough
         self._is_wanted = False  # an operator has asked for it
-        self._round = 0  # the epoch of the record that has begun the latest round
+        self._round_epoch = 0  # the epoch of the record that has begun the latest round
         # The next round for the present record, once it is known.
         self._planned: Moves | None = None
         # The round that this member leads: the record for which it was planned, and its moves.
-        self._whole: tuple[RingRecord, Moves] | None = None
+        self._led_round: tuple[RingRecord, Moves] | None = None
         self._moved_at = -inf  # when the topology last had moves
         self.handlers = {WantRegrouping: self._on_want, RegroupingRound: self._on_round}
         changes.when_idle.append(self._next_record)
-        changes.is_in_round = lambda record: bool(self._rest(record))
+        changes.is_in_round = lambda record: bool(self._rest_of_round(record))
 
     @property
     def is_running(self) -> bool:
         """Whether partitions are moving, and all of them for regrouping."""
         record = self._state.ring.topology
         # A move's ``began`` is the epoch of the record that started it.
-        return record is not None and {it.began for it in record.moves if it} == {self._round}
+        return record is not None and {it.began for it in record.moves if it} == {self._round_epoch}
 
     def is_done(self) -> bool:
         """Whether the ring regroups by itself, and has nothing left to move."""
@@ -110,8 +111,8 @@ class Regrouping(Mechanism):
             self._moved_at = now
         leads = self._state.leader() == self._state.node_id
         if not leads or now >= self._moved_at + 2 * HALT_SECONDS:
-            self._whole = None
-        return self._name_round() if leads and self._round and self.is_running else []
+            self._led_round = None
+        return self._name_round() if leads and self._round_epoch and self.is_running else []
 
     def tick(self, now: float) -> list[Effect]:
         """Tell of the round that this member has just proposed."""
@@ -138,13 +139,13 @@ class Regrouping(Mechanism):
     def _restart_wait(self) -> None:
         self._stable_at = self._state.clock.monotonic() + STABLE_SECONDS
         self._is_wanted = False
-        self._whole = None
+        self._led_round = None
 
     def _are_all_in_order(self) -> bool:
         """Whether all members are up, stay, have room, and are not *in doubt* of having lost
         writes."""
         state = self._state
-        health = self._state.health
+        health = state.health
         if health.doubt.partitions or health.memory_full:
             return False
         presence = self._changes.attendance.presence()
@@ -160,10 +161,10 @@ class Regrouping(Mechanism):
 
     def _name_round(self) -> list[Effect]:
         peers = filter(self._knows_regrouping, self._others())
-        return [Send(peer, RegroupingRound(self._round)) for peer in peers]
+        return [Send(peer, RegroupingRound(self._round_epoch)) for peer in peers]
 
     def _on_round(self, _: bytes, message: RegroupingRound) -> list[Effect]:
-        self._round = max(self._round, message.began)
+        self._round_epoch = max(self._round_epoch, message.began)
         return []
 
     def _on_want(self, _: bytes, __: WantRegrouping) -> list[Effect]:
@@ -173,18 +174,18 @@ class Regrouping(Mechanism):
 
     def _next_moves(self) -> Moves:
         """The rest of this round, or the next one, which is planned only once for each record."""
-        if rest := self._rest(self._state.ring.record):
+        if rest := self._rest_of_round(self._state.ring.record):
             return rest
         if self._planned is None:
             record = self._state.ring.record
             self._planned = plan_moves(record, record.region_of.keys(), regroup=True)
         return self._planned
 
-    def _rest(self, record: RingRecord) -> Moves:
+    def _rest_of_round(self, record: RingRecord) -> Moves:
         """The moves of this member's round that have yet to begin."""
-        if self._whole is None:
+        if self._led_round is None:
             return {}
-        first, moves = self._whole
+        first, moves = self._led_round
         if (first.members, first.n) != (record.members, record.n):
             return {}
         return {
@@ -214,7 +215,7 @@ class Regrouping(Mechanism):
             return record.needing(Feature.REGROUPING.value) if all_know else None
         if not (moves := self._next_moves()):
             return None
-        is_first = not self._rest(record)
+        is_first = not self._rest_of_round(record)
         if is_first and self._lack_of_room(record, moves):
             self._restart_wait()
             return None
@@ -222,11 +223,9 @@ class Regrouping(Mechanism):
         if not (step := admit(record, moves, ledger, self._changes.attendance.presence())):
             return None
         if is_first:
-            self._whole, self._moved_at, self.due = (
-                (record, moves),
-                now,
-                now,
-            )  # ``tick`` tells of it
+            self._led_round = (record, moves)
+            self._moved_at = now
+            self.due = now  # ``tick`` logs the round, and names it to the other members
         # ``begun`` returns the next record, in which these moves start.
-        self._round = record.epoch + 1
+        self._round_epoch = record.epoch + 1
         return record.begun(step)

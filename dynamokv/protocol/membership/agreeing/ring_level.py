@@ -1,19 +1,14 @@
 """Ring level: the lowest feature level that a member needs, like Kafka's metadata version.
 
-``features.needed_level`` reads it from the record. A new ring has the level of its founders
-(``joining/founding.py``), and ``finish_upgrade`` gives an upgraded ring that of its members. Until
-then, whatever an earlier release would misread raises it permanently: a member asks
-``RingMap.may_use``, and an application ``api/plumbing/ring_level.py``. Regions, and a ``clear()``
-that is not finished, raise it while they last.
+The level is a field of the ring record. It keeps out earlier releases, which would misread what the
+ring has stored. A new ring has the level of its founders. An upgraded ring keeps its old level, so
+that it can be rolled back, until an operator finishes the upgrade or a newer feature is first used.
+From then on the level never falls. Regions, and a ``clear()`` that is not finished, raise the
+needed level only while they last.
 
 A member *names* its own level to each peer that connects. The ring's level rises in three steps::
 
     application ── RaiseLevel ──> any member ── WantLevel ──> leader ── next record ──> voters
-
-``state.features`` has the ``levels`` that connected members have named, the ``last_levels``, which
-outlive a connection, the members whose answers are still ``awaited``, and those that are
-``refused`` as too old. The leader's ``Changes``, which proposes records, calls ``_next_record``
-when it has nothing else to propose.
 
 Rules:
     - By itself, the level rises only as far as a feature needs. The ring can go back to any release
@@ -45,7 +40,6 @@ from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.membership.agreeing.known_releases import KnownReleases
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
-from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Cause, Failed, FailedCode, JoinAnswer, JoinReason
 from dynamokv.wire.messages.features import (
@@ -83,7 +77,9 @@ class RingLevel(Mechanism):
         self._greet = greet
         self.releases = KnownReleases(state)
         self._wanted = 0  # the level that this member was last asked for, as the leader
-        self._way_back = state.settings.rollback_to  # empty once it has warned
+        # The earlier release to which the operator wants to be able to go back. It is emptied once
+        # this member has warned that it is too late.
+        self._way_back = state.settings.rollback_to
         self.handlers = {WantLevel: self._on_want}
         self.gated = {RaiseLevel: lambda _, peer, it: self.on_request(Origin(peer, it.id), it)}
         changes.when_idle.append(self._next_record)
@@ -93,7 +89,7 @@ class RingLevel(Mechanism):
         state = self._state
         effects = self.releases.store() + self._warn_if_no_way_back()
         features = state.features
-        # Let refused members in again if the record's level has fallen.
+        # Members that were refused as too old are let in again if the needed level has fallen.
         for peer in sorted(features.refused):
             if not why_too_old(state.ring.topology, features.last_levels[peer]):
                 del features.refused[peer]
@@ -136,7 +132,7 @@ class RingLevel(Mechanism):
     def _obstacle(self, level: int) -> tuple[FailedCode, str] | None:
         """The error code and text if the ring cannot rise to this level now; None if it may."""
         state = self._state
-        ring = self._state.ring
+        ring = state.ring
         named = self._named_levels(level)
         for member in ring.member_ids:
             if named.get(member, level) < level:
@@ -146,10 +142,10 @@ class RingLevel(Mechanism):
         changed = [it for it, at in state.peers.changed_at.items() if at > lately]
         expected = state.member_ids_up().union(changed)
         absent = [it for it in ring.member_ids if it not in expected]
-        remembered = self.releases.of_absent().keys()
+        remembered = self.releases.of_absent().keys()  # down, but their levels are on this disk
         # The leader may remember a release that this member has never heard of.
         may_know = state.leader() != state.node_id or named.keys() | remembered >= {*absent}
-        if may_know and GroupService(ring.record, expected).can_decide():
+        if may_know and ring.record.has_voter_majority(expected):
             return None
         down = ", ".join(map(ring.address_of, absent[:3])) or "most voters"
         return FailedCode.UNAVAILABLE, f"{down} cannot be reached: {UNFINISHED}"
@@ -162,13 +158,13 @@ class RingLevel(Mechanism):
     def refuse_if_too_old(self, peer: NodeId) -> list[Effect]:
         """A member has named its level. Nothing follows if that is enough."""
         state = self._state
-        ring = self._state.ring
+        ring = state.ring
         text = why_too_old(ring.topology, state.features.levels[peer])
         if not text:
             return []
         effects = self._drop(e.PeerDown(peer))
         state.features.refused[peer] = text
-        # For this reason, every release stops or logs the text, and none sets its store aside.
+        # On the reason ``DUPLICATE``, every release stops or logs the text, and keeps its store.
         refusal = Send(
             peer, JoinAnswer(id=0, reason=JoinReason.DUPLICATE, detail=text, cause=Cause.TOO_OLD)
         )
@@ -181,11 +177,13 @@ class RingLevel(Mechanism):
         return []
 
     def _next_record(self, record: RingRecord) -> RingRecord | None:
-        """A wish counts once. The member that has it repeats it."""
+        """The record with the wanted level, if all members have that. The leader calls this when it
+        has nothing else to propose. The wish is used up either way, and its sender repeats it."""
         wanted = self._wanted
         self._wanted = 0
         if wanted <= record.level or not self._all_have(wanted):
             return None
+        # An upgrade alone must not switch regrouping on, which would move data.
         is_held = record.regrouping_held or record.level < Feature.REGROUPING < wanted
         return replace(record.needing(wanted), regrouping_held=is_held)
 
@@ -197,10 +195,11 @@ class RingLevel(Mechanism):
         """By member, the level that counts for it. Above ``RAISED_LEVEL``, which only an
         application asks for, that includes the last levels of members that are down."""
         state = self._state
-        features = self._state.features
+        features = state.features
+        # ``levels`` has the connected members only, and ``last_levels`` outlives a connection.
         known = features.levels if wanted <= RAISED_LEVEL else features.last_levels
         if wanted > RAISED_LEVEL and self.releases.may_count:
             known = self.releases.of_absent() | known
-        # A member with a new connection may have been restarted with another release.
+        # A member whose answer on a new connection is still awaited may run another release now.
         named = {peer: level for peer, level in known.items() if peer not in features.awaited}
         return named | {state.node_id: state.named_level}

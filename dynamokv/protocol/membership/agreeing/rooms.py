@@ -83,7 +83,7 @@ class Rooms(Mechanism):
     def tell(self, room: MemberRoom, now: float) -> list[Effect]:
         """Take this member's present room, and tell those who do not know it."""
         state = self._state
-        me = self._state.node_id
+        me = state.node_id
         if me not in self.known or _differs(self.known[me], room):
             self._told_at.clear()
             self._note(me, room)

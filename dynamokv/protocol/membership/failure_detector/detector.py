@@ -10,24 +10,13 @@ Every message also carries *updates*, the gossip that a member is alive, slow, s
 *full* probe and its answer carry all of them. The ``MemberTable`` keeps the updates and this node's
 own evidence, and derives the *verdict* on each member: up, slow or down.
 
-One probe is an ``Asked``. It ends at an answer, or tells the table of its silence in two stages:
-    - At its first deadline, ``missed`` marks the target as silent, and so as slow. A probe that is
-      not ``thorough`` ends here. A thorough one asks ``helpers``, which are ``quiet`` until they
-      answer.
-    - At its second deadline, ``accuse`` spreads a suspicion. ``expire`` declares the suspect down
-      if no refutation or other sign of life comes in time.
-    - At the target's answer, ``answered`` returns whether it was not silent. ``answered_late`` ends
-      a silence, unless the answer is to a probe from before the last missed one.
+A probe that gets no answer has two deadlines::
 
-Of the table's entry for a peer, this module uses ``linked`` (the connection works; ``None`` if
-unknown), ``asked`` (a probe is outstanding), ``timed`` (the id of the probe whose round trip is
-measured), ``vouched_at`` (when a helper last reached it), ``given_up`` (it is declared down, and
-not connected) and ``due`` (it is suspected or answers badly, and its next extra probe is due).
-Adding a peer to ``touched`` has its verdict renewed at the end of the step.
+    sent ──> first deadline: the target counts as slow, and helpers are asked
+         ──> second deadline: the target is suspected ──> no sign of life: it is declared down
 
-Of the settings, ``answer_within`` is the timeout of a probe, to which ``round_trips.patience`` adds
-time for distance. A lag of ``late`` seconds is a stall. Full probes are ``full_every`` seconds
-apart, but only ``full_retry`` after a new connection, until one is answered.
+An *extra* probe, sent before the target's turn, uses no helpers, and ends at its first deadline.
+A *link* is the connection to a member.
 
 Rules:
     - Once a period, the next member of a shuffled round is probed. So each member finds a failed
@@ -66,9 +55,9 @@ from dynamokv.protocol.membership.failure_detector.members import (
     MemberVerdict,
 )
 from dynamokv.protocol.membership.failure_detector.probes import (
-    Asked,
     Health,
     IndirectProbe,
+    OwnProbe,
     ProbeTable,
     Turns,
     shuffled,
@@ -108,7 +97,7 @@ class FailureDetector:
         # Ids start at a random number, so that a late answer to a probe from before a restart
         # matches no probe of this process.
         self._id = int.from_bytes(rng.randbytes(6))
-        self._asked: ProbeTable[Asked] = ProbeTable()  # its own outstanding probes
+        self._own_probes: ProbeTable[OwnProbe] = ProbeTable()  # its own outstanding probes
         self._relays: ProbeTable[IndirectProbe] = ProbeTable()  # those that it makes as a helper
         self._turns = Turns(rng)
         self._period_at: float | None = None  # when the next period begins
@@ -124,34 +113,34 @@ class FailureDetector:
         """Set the members. They come from the topology, never from gossip."""
         added = self.member_table.set_members(ids, now)
         self._turns.become(self.member_table.peers, added)
-        self._asked.keep(self.member_table.peers)
+        self._own_probes.keep(self.member_table.peers)
         self._relays.keep(self.member_table.peers)
 
     def tick(self, now: float) -> Outgoing:
         """Handle expired deadlines, and start the next period if it is due."""
-        self._wake(now)
+        self._allow_for_stall(now)
         if self._period_at is None:
             # A random first period, so that members that start together do not probe together.
             self._period_at = self.origin = now + self.settings.period * self._rng.random()
-        for id in self._asked.expired(now):
+        for id in self._own_probes.expired(now):
             self._unanswered(id, now)
         for id in self._relays.expired(now):
             self._nack(self._relays.pop(id))
-        self.member_table.expire(now)
+        self.member_table.expire_suspicions(now)
         if self._period_at <= now:
             self._period_at = next_beat(now, self.settings.period, self.origin)
-            self._period(now, self._lag)
+            self._begin_period(now, self._lag)
             self._lag = 0.0
-        return self._settle(now)
+        return self._finish_step(now)
 
     def on_message(self, peer: NodeId, message: LivenessMessage, now: float) -> Outgoing:
         """Handle a probe, an answer, or a request to probe."""
-        self._wake(now)
+        self._allow_for_stall(now)
         member_table = self.member_table
         updates = updates_of(message)
         if updates[0].id != peer:  # the first update is always about the sender
             member_table.counters["probes_malformed"] += 1
-            return self._settle(now)
+            return self._finish_step(now)
         for update in updates:
             member_table.learn(update, now)
         known = member_table.peers.get(peer)
@@ -159,51 +148,52 @@ class FailureDetector:
             known.heard_at = now
             known.is_unheard = False
             # The sender has not seen the latest update about itself, so later messages carry it.
-            known.behind = updates[0].rank < known.update.rank
-            member_table.touched[peer] = None
+            known.lacks_own_update = updates[0].rank < known.update.rank
+            member_table.needs_verdict[peer] = None
         if type(message) is Probe:
             self._send(peer, ProbeAck, message.id, full=message.full)
         elif type(message) is ProbeAck:
             self._on_ack(peer, message.id, now)
         elif type(message) is ProbeFor:
             self._on_probe_for(peer, message, now)
-        elif (asked := self._asked.get(message.id)) is not None and asked.nack(peer):
+        elif (asked := self._own_probes.get(message.id)) is not None and asked.nack(peer):
             assert type(message) is ProbeNack
-            if message.linked:
+            if message.linked:  # the helper got no answer, but its connection to the target works
                 member_table.peers[asked.target].vouched_at = now
-        return self._settle(now)
+        return self._finish_step(now)
 
     def on_link(self, peer: NodeId, up: bool, now: float) -> Outgoing:
         """The connection to a member was established, or broke."""
-        self._wake(now)
+        self._allow_for_stall(now)
         known = self.member_table.peers.get(peer)
         if known is not None:
             known.linked = up
             known.is_unheard |= not up
             known.silent_since = None
-            self.member_table.touched[peer] = None
+            self.member_table.needs_verdict[peer] = None
             # Probes over the old connection are lost, and the peer may have restarted since.
-            for id in self._asked.of(peer):
+            for id in self._own_probes.of(peer):
                 self._forget(id)
             if up:
+                # Updates may have been missed, so exchange all of them soon.
                 self._full_at = min(self._full_at, now + self.settings.full_retry)
-            self._probe(peer, now, thorough=True)
-        return self._settle(now)
+            self._probe(peer, now, uses_helpers=True)
+        return self._finish_step(now)
 
     def doubt(self, peer: NodeId, now: float) -> Outgoing:
         """Probe a member before its turn, because its answer to a request is late."""
-        self._wake(now)
+        self._allow_for_stall(now)
         known = self.member_table.peers.get(peer)
         if known is not None and known.probed_at + self.settings.answer_within <= now:
-            self._check(peer, now)
-        return self._settle(now)
+            self._probe_extra(peer, now)
+        return self._finish_step(now)
 
     def tell_all(self, now: float) -> Outgoing:
         """Probe all members, so that they get this node's update without the delay of gossip."""
-        self._wake(now)
+        self._allow_for_stall(now)
         for id in self.member_table.peers:
-            self._check(id, now)
-        return self._settle(now)
+            self._probe_extra(id, now)
+        return self._finish_step(now)
 
     # --- outputs ----------------------------------------------------------------------------------
 
@@ -217,7 +207,7 @@ class FailureDetector:
         return MemberStatus(MemberVerdict.DOWN, "no member", 0.0)
 
     def changed(self) -> list[NodeId]:
-        """Members whose verdict changed since the last call."""
+        """Return the members whose verdicts have changed since the last call, and forget them."""
         found = list(self._changed)
         self._changed.clear()
         return found
@@ -229,32 +219,32 @@ class FailureDetector:
 
     # --- time -------------------------------------------------------------------------------------
 
-    def _wake(self, now: float) -> None:
+    def _allow_for_stall(self, now: float) -> None:
         """If this node's event loop stalled, extend all pending deadlines by the stall. Add the
         time of one answer, because answers that arrived meanwhile may not have been read yet."""
         late = now - self._due
-        if self._period_at is None or late < self.settings.late:
+        if self._period_at is None or late < self.settings.late:  # too short to count as a stall
             return
         self._lag = max(self._lag, late)
         more = late + self.settings.answer_within
-        self._asked.extend(more)
+        self._own_probes.extend(more)
         self._relays.extend(more)
         for suspicion in self.member_table.suspects.values():
             suspicion.start += more
         self._due = now
 
-    def _settle(self, now: float) -> Outgoing:
+    def _finish_step(self, now: float) -> Outgoing:
         """End of every step: probe new suspects, update verdicts, and return the messages to
         send."""
         member_table = self.member_table
         for id in member_table.take_to_check():
-            self._check(id, now)
+            self._probe_extra(id, now)
         for id in member_table.judge(now):
             self._changed[id] = None
         if self._period_at is not None:
             self._due = min(
                 self._period_at,
-                self._asked.next_deadline(),
+                self._own_probes.next_deadline(),
                 self._relays.next_deadline(),
                 member_table.next_deadline(),
             )
@@ -262,7 +252,7 @@ class FailureDetector:
         self._out = []
         return out
 
-    def _period(self, now: float, lag: float) -> None:
+    def _begin_period(self, now: float, lag: float) -> None:
         """Begin a period: probe the next member of the round, and a few that are in question."""
         late = lag >= self.settings.late
         self.member_table.record_lag(int(lag * 1000), late)
@@ -271,38 +261,40 @@ class FailureDetector:
         peers = self.member_table.peers
         for _ in range(len(peers)):
             id = self._turns.next(peers)
-            if not peers[id].asked and not peers[id].given_up:
-                self._probe(id, now, thorough=True)
+            if not peers[id].has_open_probe and not peers[id].is_down_and_unlinked:
+                self._probe(id, now, uses_helpers=True)
                 break
         rising = self.round_trips.rising  # members whose round trips seem to grow
         waiting = [
             (peer.probed_at, id)
             for id, peer in peers.items()
-            if peer.due(now, self.settings, is_rising=id in rising)
+            if peer.needs_extra_probe(now, self.settings, is_rising=id in rising)
         ]
         for _, id in sorted(waiting)[: self.settings.rechecks]:
-            self._check(id, now)
+            self._probe_extra(id, now)
 
     # --- probing ----------------------------------------------------------------------------------
 
-    def _check(self, id: NodeId, now: float) -> None:
+    def _probe_extra(self, id: NodeId, now: float) -> None:
         """Probe a member before its turn, without helpers."""
         peer = self.member_table.peers.get(id)
-        if peer is not None and not peer.asked and not peer.given_up:
-            self._probe(id, now, thorough=False)
+        if peer is not None and not peer.has_open_probe and not peer.is_down_and_unlinked:
+            self._probe(id, now, uses_helpers=False)
 
-    def _probe(self, id: NodeId, now: float, *, thorough: bool) -> None:
-        """Send a probe. If a ``thorough`` one is not answered, helpers are asked."""
+    def _probe(self, id: NodeId, now: float, *, uses_helpers: bool) -> None:
+        """Send a probe. With ``uses_helpers``, others are asked if it gets no answer."""
         peer = self.member_table.peers[id]
-        peer.asked = True
+        peer.has_open_probe = True
         peer.probed_at = now
-        self._id = peer.timed = self._id + 1
+        self._id += 1
+        peer.timed_probe = self._id
         linked = peer.linked is not False  # None: no news of the connection yet
         full = linked and now >= self._full_at
         if full:
+            # Try again soon. An answer puts the next full probe off for longer.
             self._full_at = now + self.settings.full_retry
         deadline = now + self._timeout(id) * self.health.timeout_factor
-        self._asked[self._id] = Asked(id, deadline, full=full, thorough=thorough)
+        self._own_probes[self._id] = OwnProbe(id, deadline, full=full, uses_helpers=uses_helpers)
         if linked:
             # The first ``full`` is a field, which asks for a full answer. The second attaches all
             # updates.
@@ -311,28 +303,30 @@ class FailureDetector:
             self._ask_others(self._id, now)
 
     def _timeout(self, id: NodeId) -> float:
+        """The timeout of a probe, with extra time for a distant member."""
         return self.round_trips.patience(self.settings.answer_within, (id,))
 
     def _unanswered(self, id: int, now: float) -> None:
         """A probe is overdue: ask helpers, or suspect the target if they were asked already."""
-        asked = self._asked[id]
+        asked = self._own_probes[id]
         target = asked.target
         if asked.helpers:
             # A helper without an answer sends a negative one. If that is missing too, this node may
             # be the one that receives nothing.
-            self.health.change(+len(asked.quiet))
+            self.health.change(+len(asked.silent_helpers))
             self._forget(id)
             self.member_table.accuse(target, now)
             return
-        self.member_table.missed(target, id, now)
-        if asked.thorough:
+        self.member_table.on_probe_overdue(target, id, now)
+        if asked.uses_helpers:
             self._send(target, Probe, id, False)
             self._ask_others(id, now)
         else:
             self._forget(id)
 
     def _ask_others(self, id: int, now: float) -> None:
-        asked = self._asked[id]
+        """Ask random helpers, slow ones last, to probe the target of the probe with this id."""
+        asked = self._own_probes[id]
         peers = self.member_table.peers
         able = [
             other
@@ -343,26 +337,26 @@ class FailureDetector:
         able.sort(key=lambda other: peers[other].status.verdict is MemberVerdict.SLOW)
         if not able:
             # Without a helper, only a broken connection shows that the fault is not this node's.
-            self.health.change(+int(peers[asked.target].linked is not False))
+            self.health.change(0 if peers[asked.target].linked is False else +1)
             self._forget(id)
             self.member_table.accuse(asked.target, now)
             return
         asked.helpers = able[: self.settings.helpers]
-        asked.quiet = list(asked.helpers)
+        asked.silent_helpers = list(asked.helpers)
         timeout = self.round_trips.patience(self.settings.answer_within)
         asked.deadline = now + 2 * timeout * self.health.timeout_factor
         for helper in asked.helpers:
             self._send(helper, ProbeFor, id, asked.target)
 
     def _forget(self, id: int) -> None:
-        self.member_table.peers[self._asked.pop(id).target].asked = False
+        self.member_table.peers[self._own_probes.pop(id).target].has_open_probe = False
 
     # --- answers ----------------------------------------------------------------------------------
 
     def _on_ack(self, peer: NodeId, id: int, now: float) -> None:
         """The answer is to a probe that this node relays, from a helper, or from the target."""
         relay = self._relays.get(id)
-        asked = self._asked.get(id)
+        asked = self._own_probes.get(id)
         if relay is not None and relay.target == peer:
             self._relays.pop(id)
             self._send(relay.asker, ProbeAck, relay.id)
@@ -373,16 +367,16 @@ class FailureDetector:
             self._forget(id)
             if asked.full:
                 self._full_at = now + self.settings.full_every
-            # A timely answer improves the local health.
-            if self.member_table.answered(peer):
+            is_timely = self.member_table.note_answer(peer)
+            if is_timely:
                 self.health.change(-1)
-        self.member_table.answered_late(peer, id)
+        self.member_table.end_silence(peer, id)
         known = self.member_table.peers.get(peer)
-        if known is not None and known.timed == id:
-            known.timed = 0
+        if known is not None and known.timed_probe == id:
+            known.timed_probe = 0
             # ``measure`` returns whether it wants another sample at once.
             if self.round_trips.measure(peer, now - known.probed_at):
-                self._check(peer, now)
+                self._probe_extra(peer, now)
 
     def _on_probe_for(self, asker: NodeId, message: ProbeFor, now: float) -> None:
         target = NodeId(message.target)

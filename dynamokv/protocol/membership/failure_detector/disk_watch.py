@@ -79,7 +79,7 @@ class DiskWatch(Mechanism):
         self._withdrawn: set[NodeId] = set()
         self._waited: dict[Hashable, float] = {}  # seconds, by unfinished job
         self._looked_at = self._slow_at = -inf
-        self._stalled_at = inf
+        self._stalled_at = inf  # when the stall began; infinite without one
 
     def tick(self, now: float) -> list[Effect]:
         """Look again at a slow disk, and report the members that have withdrawn since the last
@@ -104,13 +104,11 @@ class DiskWatch(Mechanism):
             self._stalled_at = min(self._stalled_at, now)
         elif now - self._slow_at >= QUICK_SECONDS:
             self._stalled_at = inf
-        # ``_stalled_at`` is infinite without a stall. ``health.stalled`` means that it has
-        # withdrawn.
         is_stalled = self._stalled_at < inf
         self.due = now + LOOK_SECONDS if waited or is_stalled else inf
         if not (is_stalled or was_stalled):
             return []
-        had_withdrawn = state.health.stalled
+        had_withdrawn = state.health.stalled  # set only by a withdrawal, not by every stall
         lasts = now - self._stalled_at >= WITHDRAW_SECONDS
         withdraws = lasts and (is_slow or had_withdrawn) and self._can_be_spared()
         is_backlogged = is_stalled and state.reader.backlog_bytes() > BACKLOG_BYTES_MAX
@@ -121,7 +119,7 @@ class DiskWatch(Mechanism):
             state.load.background_rate.suspend(now + limits.UPKEEP_SECONDS)
         if (is_stalled, withdraws) == (was_stalled, had_withdrawn):
             return []
-        state.counters["disk_stalls"] += not was_stalled
+        state.counters["disk_stalls"] += 0 if was_stalled else 1
         effects = self._reach.on_stall(is_stalled=is_stalled, withdraws=withdraws)
         if is_stalled:
             return [*effects, Report("storage", "WARNING", _WITHDRAWN if withdraws else _WAITING)]

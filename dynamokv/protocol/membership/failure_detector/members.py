@@ -10,12 +10,8 @@ order. A member reports its own disk by a reserved id in ``by``: ``DISK`` if tha
 A verdict only routes requests. Placement and quorums never use it, because two nodes with different
 verdicts would count different quorums.
 
-The detector calls ``missed`` when a probe is overdue, and ``accuse`` if its *helpers*, the members
-that it asks to probe in its place, get no answer either. At an answer it calls ``answered`` and
-then ``answered_late``, and at the end of each step ``judge``. A ``Lateness`` counts late against
-timely observations: it turns ``slow`` at three more late ones, and ``note`` returns whether
-``slow`` has changed. ``Dissemination`` counts how often each update was sent. ``NEVER`` is the
-incarnation of a member without any update.
+A suspicion begins when a probe is overdue, and the *helpers*, other members that were asked to
+probe the same target, get no answer either.
 
 Rules:
     - Updates converge to the same state on all nodes. A verdict belongs to this node alone, and its
@@ -160,31 +156,33 @@ class Peer:
         is_unheard: it has sent none since its connection broke.
         vouched_at: when a helper last reported an answer or a working connection.
         silent_since: since when a probe is overdue; an answer clears it.
-        missed: id of the last overdue probe.
-        asked: whether a probe is outstanding.
-        timed: id of the probe that was sent at ``probed_at``, until it is answered.
-        behind: whether the last update that it sent about itself was older than ``update``.
+        overdue_probe: id of the last overdue probe.
+        has_open_probe: whether a probe is outstanding.
+        timed_probe: id of the probe that was sent at ``probed_at``, until it is answered.
+        lacks_own_update: the last update that it sent about itself was older than ``update``.
         lateness: whether its answers are late as a rule.
     """
 
     def __init__(self, id: NodeId, now: float) -> None:
-        self.update = Update(id, *NEVER, ProbedState.DOWN, 0, id)
+        # The incarnation ``NEVER`` ranks below that of any real update.
+        self.update = Update(id, *NEVER, state=ProbedState.DOWN, lag_ms=0, by=id)
         self.updated_at = now
         self.linked: bool | None = None
         self.heard_at = -inf
         self.is_unheard = False
         self.vouched_at = -inf
         self.silent_since: float | None = None
-        self.missed = self.timed = 0
-        self.asked = False
+        self.overdue_probe = self.timed_probe = 0
+        self.has_open_probe = False
         self.probed_at = -inf
-        self.behind = False
+        self.lacks_own_update = False
         self.lateness = Lateness()
         self.suspicion: Suspicion | None = None
         self.status = MemberStatus(MemberVerdict.DOWN, "not heard of yet", now)
 
     @property
     def known(self) -> bool:
+        """Whether any update about it has arrived."""
         return self.update.incarnation != NEVER
 
     @property
@@ -195,14 +193,16 @@ class Peer:
     @property
     def disputed(self) -> bool:
         """Whether the update about it may differ from its own view."""
-        return self.known and (self.behind or self.update.state >= ProbedState.SUSPECT)
+        return self.known and (self.lacks_own_update or self.update.state >= ProbedState.SUSPECT)
 
     @property
-    def given_up(self) -> bool:
+    def is_down_and_unlinked(self) -> bool:
         """Whether it is declared down and not connected, so that probes are useless."""
         return self.linked is False and self.update.state == ProbedState.DOWN
 
-    def due(self, now: float, settings: DetectorSettings, *, is_rising: bool = False) -> bool:
+    def needs_extra_probe(
+        self, now: float, settings: DetectorSettings, *, is_rising: bool = False
+    ) -> bool:
         """Whether to probe it before its turn, because it is suspected, answers badly, or its round
         trip seems to rise. The longer it is silent, the longer the pause, because it has to answer
         all these probes on its return."""
@@ -251,11 +251,13 @@ class MemberTable:
     """The status of all members, as this node sees it.
 
     Attributes:
-        full, stalled, withdrawn: the members by the state of their disks, as in ``Peers``.
+        full: the members that cannot write, because their disks refuse or they have withdrawn.
+        stalled: those whose disks hang.
+        withdrawn: those of the stalled ones that are not to be asked.
         refuses_writes: this node's disk has lately refused a write.
         address_of: names an accuser in the reason for a verdict.
         own: the update that this node spreads about itself.
-        touched: the members whose verdicts ``judge`` has to renew, as an ordered set.
+        needs_verdict: the members whose verdicts ``judge`` has to renew, as an ordered set.
     """
 
     def __init__(
@@ -267,7 +269,9 @@ class MemberTable:
     ) -> None:
         self.me = me
         self.address_of: Callable[[NodeId], str] = bytes.hex
-        self.own = Update(me, *max(incarnation, NEVER.next()), ProbedState.ALIVE, 0, me)
+        self.own = Update(
+            me, *max(incarnation, NEVER.next()), state=ProbedState.ALIVE, lag_ms=0, by=me
+        )
         self.settings = settings
         self.peers: dict[NodeId, Peer] = {}
         self.suspects: dict[NodeId, Suspicion] = {}
@@ -276,11 +280,11 @@ class MemberTable:
         self.stalled: set[NodeId] = set()
         self.withdrawn: set[NodeId] = set()
         self.refuses_writes = False
-        self._stall = b""
-        self.touched: dict[NodeId, None] = {}
+        self._stall = b""  # ``STALLED_DISK`` or ``WITHDRAWN`` while the own disk hangs
+        self.needs_verdict: dict[NodeId, None] = {}
         self._to_check: list[NodeId] = []
-        self._lateness = Lateness()
-        self._dissemination = Dissemination()
+        self._lateness = Lateness()  # whether the own event loop is late as a rule
+        self._dissemination = Dissemination()  # counts how often each update was sent
         self._times = 0  # how often each update is sent
 
     def set_members(self, ids: Iterable[NodeId], now: float) -> list[NodeId]:
@@ -312,7 +316,7 @@ class MemberTable:
         if update.state <= ProbedState.SUSPECT:
             self.learn(update._replace(state=ProbedState.SUSPECT, by=self.me), now)
 
-    def expire(self, now: float) -> None:
+    def expire_suspicions(self, now: float) -> None:
         """Declare suspects down whose timeout has passed without a refutation or another sign of
         life."""
         for id in [id for id, suspicion in self.suspects.items() if suspicion.deadline <= now]:
@@ -323,34 +327,34 @@ class MemberTable:
             else:
                 self._adopt(peer, peer.update._replace(state=ProbedState.DOWN, by=self.me), now)
 
-    def missed(self, id: NodeId, probe: int, now: float) -> None:
+    def on_probe_overdue(self, id: NodeId, probe: int, now: float) -> None:
         """The probe with this id is overdue."""
         peer = self.peers[id]
-        peer.missed = probe
+        peer.overdue_probe = probe
         if peer.silent_since is None:
             peer.silent_since = now
-            self.touched[id] = None
+            self.needs_verdict[id] = None
 
-    def answered(self, id: NodeId) -> bool:
+    def note_answer(self, id: NodeId) -> bool:
         """The member has answered a probe. Returns whether no earlier probe is overdue."""
         peer = self.peers[id]
         if peer.silent_since is None:
-            peer.lateness.note(False)
+            peer.lateness.note(late=False)
             return True
         return False
 
-    def answered_late(self, id: NodeId, probe: int) -> None:
+    def end_silence(self, id: NodeId, probe: int) -> None:
         """Clear the silence of a member, unless the answer is to a probe before the last overdue
         one. Such an answer may be old, and proves nothing."""
         peer = self.peers.get(id)
-        if peer is not None and peer.silent_since is not None and probe >= peer.missed:
+        if peer is not None and peer.silent_since is not None and probe >= peer.overdue_probe:
             peer.silent_since = None
-            peer.lateness.note(True)
+            peer.lateness.note(late=True)
 
     def judge(self, now: float) -> list[NodeId]:
         """Update all verdicts. Returns the members whose verdict has changed."""
-        touched = [self.peers[id] for id in self.touched if id in self.peers]
-        self.touched.clear()
+        touched = [self.peers[id] for id in self.needs_verdict if id in self.peers]
+        self.needs_verdict.clear()
         return [peer.update.id for peer in touched if peer.judge(now, self.address_of)]
 
     def take_to_check(self) -> list[NodeId]:
@@ -360,7 +364,7 @@ class MemberTable:
         return found
 
     def next_deadline(self) -> float:
-        """When ``expire`` has something to do, in monotonic seconds."""
+        """When ``expire_suspicions`` has something to do, in monotonic seconds."""
         if not self.suspects:
             return inf
         return min(suspicion.deadline for suspicion in self.suspects.values())
@@ -369,7 +373,8 @@ class MemberTable:
         """Record the lag of this node's event loop. If it is late as a rule, announce this node as
         slow."""
         self.own = self.own._replace(lag_ms=lag_ms)
-        if self._lateness.note(late):
+        has_changed = self._lateness.note(late)
+        if has_changed:
             self._announce(self.own.incarnation.next(), self._lateness.slow)
 
     def record_disk(self, *, full: bool) -> None:
@@ -399,6 +404,7 @@ class MemberTable:
         return columns(updates)
 
     def _gravity(self, id: NodeId) -> int:
+        """Worse states are spread first."""
         return self.peers[id].update.state
 
     def _apply(self, peer: Peer, update: Update, now: float) -> None:
@@ -429,7 +435,7 @@ class MemberTable:
         peer.update = update
         peer.updated_at = now
         self._dissemination.add(id)
-        self.touched[id] = None
+        self.needs_verdict[id] = None
 
     def _refute(self, update: Update) -> None:
         own = self.own
@@ -441,12 +447,15 @@ class MemberTable:
 
     def _announce(self, incarnation: Incarnation, slow: bool) -> None:
         """Make a new update about this node, with the state of its disk."""
-        by = DISK if self.refuses_writes and self._stall != WITHDRAWN else self._stall or self.me
+        # A withdrawal is the gravest news, then a disk that refuses writes, then a mere stall.
+        reports_full = self.refuses_writes and self._stall != WITHDRAWN
+        by = DISK if reports_full else (self._stall or self.me)
         self._note_disk(self.me, by)
         state = ProbedState.SLOW if self.me in self.full or slow else ProbedState.ALIVE
         self.own = Update(self.me, *incarnation, state, self.own.lag_ms, NodeId(by))
 
     def _note_disk(self, id: NodeId, accuser: bytes) -> None:
+        """File a member by the state of its disk, which the field ``by`` of its update names."""
         for members, accusers in (
             (self.full, (DISK, WITHDRAWN)),
             (self.stalled, (STALLED_DISK, WITHDRAWN)),

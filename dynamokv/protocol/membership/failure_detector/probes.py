@@ -15,31 +15,31 @@ from dynamokv.ports import Rng
 from dynamokv.types import NodeId
 
 
-class Asked:
+class OwnProbe:
     """A probe that this node has sent for itself.
 
     Attributes:
         helpers: members asked for an indirect probe; empty while only the target was asked.
-        quiet: helpers that have not answered yet.
+        silent_helpers: helpers that have not answered yet.
         full: whether it exchanges all that both sides know of the members, and not only news.
-        thorough: if the target does not answer, ask helpers, and then suspect it.
+        uses_helpers: if the target does not answer, ask helpers, and then suspect it.
     """
 
-    __slots__ = ("deadline", "full", "helpers", "quiet", "target", "thorough")
+    __slots__ = ("deadline", "full", "helpers", "silent_helpers", "target", "uses_helpers")
 
-    def __init__(self, target: NodeId, deadline: float, *, full: bool, thorough: bool) -> None:
+    def __init__(self, target: NodeId, deadline: float, *, full: bool, uses_helpers: bool) -> None:
         self.target = target
         self.deadline = deadline
         self.full = full
-        self.thorough = thorough
+        self.uses_helpers = uses_helpers
         self.helpers: list[NodeId] = []
-        self.quiet: list[NodeId] = []
+        self.silent_helpers: list[NodeId] = []
 
     def nack(self, helper: NodeId) -> bool:
         """A helper had no answer. Returns False if that helper has already answered, or is none."""
-        if helper not in self.quiet:
+        if helper not in self.silent_helpers:
             return False
-        self.quiet.remove(helper)
+        self.silent_helpers.remove(helper)
         return True
 
 
@@ -55,7 +55,7 @@ class IndirectProbe:
         self.deadline = deadline
 
 
-ProbeT = TypeVar("ProbeT", Asked, IndirectProbe)
+ProbeT = TypeVar("ProbeT", OwnProbe, IndirectProbe)
 
 
 class ProbeTable(dict[int, ProbeT]):

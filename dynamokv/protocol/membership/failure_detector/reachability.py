@@ -67,12 +67,17 @@ class Reachability(Mechanism):
 
     def __init__(self, state: NodeState) -> None:
         self.state = state
-        # ``None`` stands for the detector's default settings.
         self.detector = FailureDetector(
-            state.node_id, next_boot(state), state.rng, None, state.counters, state.round_trips
+            state.node_id,
+            next_boot(state),
+            state.rng,
+            counters=state.counters,
+            round_trips=state.round_trips,
         )
         self.on_return: list[Callable[[NodeId], list[Effect]]] = []
-        self.speaks = self.is_probing = self.is_passed_over = False
+        self.speaks = False
+        self.is_probing = False
+        self.is_passed_over = False
         self.vitals = VitalSigns(state)
         self.missing_since: dict[NodeId, float] = {}
         self._slow_since: dict[NodeId, float] = {}
@@ -117,7 +122,7 @@ class Reachability(Mechanism):
         does not count, nor does one at whose address another process has answered (displaced).
         """
         state = self.state
-        now = self.state.clock.monotonic()
+        now = state.clock.monotonic()
         late = {
             peer
             for peer in state.peers.slow
@@ -140,7 +145,7 @@ class Reachability(Mechanism):
     def adopt(self, member_ids: Iterable[NodeId]) -> None:
         """A new topology has these members."""
         state = self.state
-        now = self.state.clock.monotonic()
+        now = state.clock.monotonic()
         self.detector.members(member_ids, now)
         self.missing_since = {
             peer: self.missing_since.get(peer, now)
@@ -151,12 +156,12 @@ class Reachability(Mechanism):
     def begin(self) -> list[Effect]:
         """Start to probe. From now on, verdicts decide where requests are sent."""
         state = self.state
-        now = self.state.clock.monotonic()
+        now = state.clock.monotonic()
         self.is_probing = True
         out: Outgoing = []
         for peer in self.detector.member_table.peers:
             if peer in state.peers.linked:
-                out += self.detector.on_link(peer, True, now)
+                out += self.detector.on_link(peer, up=True, now=now)
         out += self.detector.tick(now)
         # ``origin`` is the time of one of the detector's probes. Other periodic work aligns its
         # ticks with it.
@@ -219,7 +224,7 @@ class Reachability(Mechanism):
         # ``linked`` is ``None`` until the first event of the connection, and then true or false.
         if type(message) is not Probe or known is None or known.linked is not None:
             return []
-        return self._route(self.detector.on_link(peer, False, self.state.clock.monotonic()))
+        return self._route(self.detector.on_link(peer, up=False, now=self.state.clock.monotonic()))
 
     def tick(self, now: float) -> list[Effect]:
         """Run the failure detector, and probe the members whose answers to requests are late.
@@ -305,12 +310,12 @@ class Reachability(Mechanism):
         else:
             peers.slow.discard(peer)
             slow_since = self._slow_since.pop(peer, now)
-        # The two sides are equal if it goes down (``DOWN``, but still in ``up``) or comes up
-        # (neither). What comes and goes at the address of a ``displaced`` member is another
-        # process.
-        if (verdict is MemberVerdict.DOWN) == (peer in peers.up) and peer not in peers.displaced:
+        counts_as_up = verdict is not MemberVerdict.DOWN
+        has_changed = counts_as_up != (peer in peers.up)
+        # What comes and goes at the address of a displaced member is another process.
+        if has_changed and peer not in peers.displaced:
             peers.changed_at[peer] = now
-        if verdict is MemberVerdict.DOWN:
+        if not counts_as_up:
             peers.up.discard(peer)
             return []
         if peer not in peers.up:

@@ -73,7 +73,7 @@ class VitalSigns(Mechanism):
         return {self._state.node_id} if 2 * len(apart) > len(known) else apart
 
     def why_ahead(self) -> str:
-        """The same as a text for operators."""
+        """A text for operators if this member's clock is too far ahead; else empty."""
         if not self.own_lead_ms:
             return ""
         return (
@@ -89,11 +89,13 @@ class VitalSigns(Mechanism):
         for known in (self.ahead_ms, self.full, self._own_lead_ms, told_at):
             for gone in known.keys() - state.peers.up:
                 del known[gone]
-        # Despite its name, ``memory_full`` is set for any store that is at its size limit.
         wall_ms = state.clock.wall_ms()
+        # Despite its name, ``memory_full`` is set for any store that is at its size limit.
         is_full = state.health.memory_full is not None
-        if abs(wall_ms - now * 1000 - self._offset_ms) > JUMP_MS or is_full != self._was_full:
-            self._offset_ms = wall_ms - now * 1000
+        offset_ms = wall_ms - now * 1000
+        has_jumped = abs(offset_ms - self._offset_ms) > JUMP_MS
+        if has_jumped or is_full != self._was_full:
+            self._offset_ms = offset_ms
             self._was_full = is_full
             told_at.clear()
         # Longest untold first. A peer that has complained of this clock is asked again at once.

@@ -1,16 +1,8 @@
 """Alerts for operators: what the ring lacks, and what a new record has cost.
 
-These functions only make texts, for the log, ``status()`` and errors. They read this member's view
-of its peers, ``state.peers``: who is ``up``, has a ``full`` disk, has ``withdrawn`` because its
-disk hangs, is ``in_doubt`` because it may have lost writes, or is ``displaced`` by another process
-at its address. ``GroupService`` computes which partitions a set of members can serve, and
-``state.contact`` is the address for the commands that a text advises.
-
-A ``GroupService`` gets the members that count in a quorum, and optionally those that are reachable.
-``unserved`` lists the partitions for which they miss a consistency level, and ``ownerless`` those
-of which they have no owner. ``without_quorum`` lists the partitions that may lack an acknowledged
-write without some members. ``undecidable`` words why too few voters are up and can write, and is
-empty if enough are. ``health.refusal`` is the reason why this member serves nothing, if it has one.
+These functions only make texts, for the log, ``status()`` and errors. Each one named ``why_...``
+describes a fault and its cure, as this member sees it, or returns an empty text. Commands in the
+advice name ``state.contact``, the address of a running member.
 """
 
 from __future__ import annotations
@@ -20,9 +12,9 @@ from collections.abc import Set
 from dynamokv.errors import RECOVER_ADVICE, recover_advice
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.health.regions import region_healths, region_title, why_cut_off
-from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
+from dynamokv.protocol.membership.leaving.lost_owners import partitions_at_risk
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import MemberState, RingRecord, undecidable
+from dynamokv.ring.record import MemberState, RingRecord, ids_in_state, undecidable
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.ring.service import GroupService
 from dynamokv.types import Consistency, NodeId
@@ -44,12 +36,13 @@ def why_no_majority(state: NodeState) -> str:
     up = state.member_ids_up() - peers.displaced
     if record is None or len(up) >= len(record.members):
         return ""
+    # A member that may have lost writes (is in doubt) counts in no quorum.
     counted = up - peers.in_doubt - ({state.node_id} if state.health.doubt.partitions else set())
-    service = GroupService(record, counted, peers.up)
+    service = GroupService(record, members=counted, up=peers.up)
     cure = f"start the members that are down; {recover_advice(state.contact)}"
 
     def lacking(level: int, region: str, members: Set[NodeId]) -> str:
-        # A doubt or a move ends by itself while all owners are up.
+        # Only partitions with an owner that is down count. Any other recovers by itself.
         down = members - up
         count = sum(not down.isdisjoint(record.owners[p]) for p in service.unserved(level, region))
         text = f"{count} of {record.partitions} partitions lack a majority of their owners"
@@ -70,7 +63,8 @@ def why_no_majority(state: NodeState) -> str:
 
 def with_cure(state: NodeState, text: str) -> str:
     """This text, followed by ``why_no_majority`` unless it has the advice already."""
-    # A refusal has its own cure. The others may be running, and a recovery would split their ring.
+    # The reason why this member refuses to serve has its own cure. The other members may be
+    # running then, and a recovery would split their ring.
     cure = "" if RECOVER_ADVICE in text or text == state.health.refusal else why_no_majority(state)
     return f"{text}; {cure}" if cure not in text else text
 
@@ -83,7 +77,7 @@ def write_copies(state: NodeState) -> int:
 
 def copies_meant(record: RingRecord) -> int:
     """How many owners a write should reach: in each region all that it has, and at least
-    ``safe_n``."""
+    ``safe_n``, which is ``n`` up to three."""
     return max(record.safe_n * max(1, len(record.regions)), min(map(len, record.owners)))
 
 
@@ -157,9 +151,9 @@ def losses(before: RingRecord, after: RingRecord) -> list[str]:
     if not forced and after.epoch != before.epoch + 1:
         # Members that are missing after several records may have left in good order.
         return []
-    staying = {m.node_id for m in after.members if m.state is not MemberState.LOST}
     named = {m.node_id for m in after.members}
-    left = {m.node_id for m in before.members if m.state is MemberState.LEAVING} - named
+    staying = named - ids_in_state(after.members, MemberState.LOST)
+    left = ids_in_state(before.members, MemberState.LEAVING) - named
     accounted_for = staying | left
     lost = {m.node_id: m.address for m in before.members if m.node_id not in accounted_for}
     if not lost:
@@ -172,7 +166,9 @@ def losses(before: RingRecord, after: RingRecord) -> list[str]:
             "if those members still run behind a network cut, there are two rings now, so stop "
             "them"
         )
-    if reduced := [p for p in without_quorum(before, lost) if before.owners[p] != after.owners[p]]:
+    if reduced := [
+        p for p in partitions_at_risk(before, without=lost) if before.owners[p] != after.owners[p]
+    ]:
         texts.append(
             f"the members at {names} are lost, and their data is gone: {len(reduced)} of "
             f"{after.partitions} partitions continue with the remaining copies, and may lack "

@@ -3,24 +3,12 @@
 A member is *healthy* if calls for all keys succeed now. It is *ready* if its host should get
 requests. The two differ where a fault of the ring would take all hosts out of the load balancer.
 
-The runtime calls ``judge``, which only reads the member's ``Lifecycle``. A *level* is a consistency
-level here; the *sloppy* ones also count fallback members. A member is *in doubt* while it may lack
-writes that it has acknowledged. ``life.reach`` is the failure detector's view: who is ``answering``
-now, and since when each other member is missing (``missing_since``).
+``judge`` changes nothing. It asks in this order: is this member itself unfit, do the answering
+members serve the caller's consistency level, and is there room for writes? Each function named
+``why_...`` returns a fault as text, or an empty text if there is none.
 
-``judge`` asks in this order: is this member itself unfit, do the answering members serve the level,
-and is there room for writes? Each ``why_...`` returns a fault as text, or an empty one.
-
-From its neighbours:
-    - ``life.phase`` is ``SERVING`` once the member has joined, ``LEFT`` after it was told to leave,
-      and ``OUT`` after it was removed or replaced. All other phases are steps of a start.
-    - ``health.refusal`` says why it serves nothing, as on the losing side of a split brain.
-      ``meetings.split`` describes a split brain on either side. Both are usually empty.
-    - ``GroupService.levels`` lists the levels that some members reach as owners, and
-      ``sloppy_levels`` those that they reach as fallback members too.
-    - ``doubt_status`` is ``None`` unless this member is in doubt.
-    - ``peers.seen_up`` are the members that this process has seen up at some time.
-    - ``vitals.why_ahead`` says that this member's clock is too far ahead of the others'.
+A *level* is a consistency level here; the *sloppy* ones also count fallback members. A member is
+*in doubt* while it may lack writes that it has acknowledged.
 
 Rules:
     - A member that owned nothing is ready once it is an owner. In a ring that lacks copies, it has
@@ -64,6 +52,7 @@ START_SECONDS: Final = 30.0
 """How long a member that starts expects the members that it has not seen yet."""
 
 _NAMES: Final = {Phase.SERVING: "serving", Phase.LEFT: "left", Phase.OUT: "replaced"}
+"""The phases as operators see them. All others are steps of a start."""
 
 
 class MemberHealth(NamedTuple):
@@ -98,7 +87,7 @@ def judge(
     """
     if reason := _why_unfit(life) or fault:
         ready_at = () if fault else _ready_in_doubt_at(life)
-        return MemberHealth(reason, level in ready_at, (), ready_at)
+        return MemberHealth(reason, ready=level in ready_at, ready_at=ready_at)
     state = life.state
     members = life.reach.answering()
     ready_at = _ready_at(life)
@@ -106,10 +95,11 @@ def judge(
     unreadable = {it: why_unreadable(state, members, it) for it in SLOPPY}
     outage = unreadable.get(level, "") if level in reached else _why_unserved(state, level)
     full = why_stalled(state) or full_disk or why_hints_full(state)
+    split_brain = life.meetings.split  # describes another ring of this name, if one was met
     # Both are named, because a caller at another level may be affected by only one.
-    reason = "; ".join(filter(None, (outage, full))) or life.meetings.split
+    reason = "; ".join(filter(None, (outage, full))) or split_brain
     healthy_at = () if full else tuple(it for it in reached if not unreadable.get(it))
-    return MemberHealth(reason, level in ready_at, healthy_at, ready_at)
+    return MemberHealth(reason, ready=level in ready_at, healthy_at=healthy_at, ready_at=ready_at)
 
 
 def levels_served(
@@ -122,8 +112,8 @@ def levels_served(
     levels = service.levels(ring.region, quantifier)
     # ``strict`` are the members whose releases have no sloppy levels.
     levels += [] if state.features.strict else service.sloppy_levels(ring.region)
-    is_same = Consistency.QUORUM in levels and not ring.regional
-    return tuple(sorted((REGIONAL - SLOPPY).union(levels)) if is_same else levels)
+    implies_regional = Consistency.QUORUM in levels and not ring.regional
+    return tuple(sorted((REGIONAL - SLOPPY).union(levels)) if implies_regional else levels)
 
 
 def _why_unserved(state: NodeState, level: int) -> str:
@@ -136,7 +126,7 @@ def _ready_in_doubt_at(life: Lifecycle) -> tuple[int, ...]:
     state = life.state
     if state.health.refusal or life.phase is not Phase.SERVING or _other_fault(life):
         return ()
-    doubt = doubt_status(state)
+    doubt = doubt_status(state)  # None unless it is in doubt
     # The doubt ends only after a comparison with owners, some of which are ``unreachable``.
     is_lasting = doubt and doubt["unreachable"] and not _is_starting(life)
     others = life.reach.answering() - {state.node_id} if is_lasting else set()
@@ -145,9 +135,9 @@ def _ready_in_doubt_at(life: Lifecycle) -> tuple[int, ...]:
 
 def _why_unfit(life: Lifecycle) -> str:
     """What is wrong with this member itself, so that other hosts serve better."""
-    if life.state.health.refusal:
-        has_left = life.phase is Phase.LEFT
-        return "this member has left the ring" if has_left else life.state.health.refusal
+    # It serves nothing: it has left, was replaced, or is on the losing side of a split brain.
+    if refusal := life.state.health.refusal:
+        return "this member has left the ring" if life.phase is Phase.LEFT else refusal
     if life.phase is not Phase.SERVING:
         return f"joining: {why_not_ready(life)}"
     reason = why_in_doubt(life.state) or _other_fault(life)
@@ -156,15 +146,16 @@ def _why_unfit(life: Lifecycle) -> str:
 
 def _other_fault(life: Lifecycle) -> str:
     """What makes a serving member unfit, apart from a doubt."""
-    return life.reach.vitals.why_ahead() or why_region_unfit(life.state) or _why_no_owner(life)
+    wrong_clock = life.reach.vitals.why_ahead()
+    return wrong_clock or why_region_unfit(life.state) or _why_no_owner(life)
 
 
 def _why_no_owner(life: Lifecycle) -> str:
     state = life.state
-    topology = life.state.ring.record
-    me = life.state.node_id
-    # ``is_arriving``: it owns nothing, or is new and has yet to get partitions that lack copies. It
-    # waits only if some are moving to it (``newcomers``), or will be (``has_share``).
+    topology = state.ring.record
+    me = state.node_id
+    # A new member that still lacks partitions is unfit only if some are moving to it
+    # (``newcomers``), or will be (``has_share``).
     if not state.is_arriving or not (newcomers(topology)[me] or has_share(topology, me)):
         return ""
     blocked = blocked_by(life, me, leaves=False)
@@ -177,6 +168,7 @@ def _ready_at(life: Lifecycle) -> tuple[int, ...]:
     now = state.clock.monotonic()
     counted = life.reach.answering()
     for peer, since in life.reach.missing_since.items():
+        # It has been up during this run, and has only just gone.
         if peer in state.peers.seen_up and now - since < state.settings.restart_seconds:
             counted.add(peer)
     return levels_served(state, counted, all if _is_starting(life) else any)
@@ -196,8 +188,7 @@ def _was_missed(life: Lifecycle, peer: NodeId) -> bool:
     """Whether the ring ran without this peer before this member started. Gossip has the boot times
     of dead members too, and forgets them only if all members stop."""
     peers = life.reach.detector.member_table.peers
-    before = life.state.clock.wall_ms()
-    before -= round(START_SECONDS * 1000)
+    before = life.state.clock.wall_ms() - round(START_SECONDS * 1000)
     # Gossip has the peer as down, and some member has been running for a while.
     return peers[peer].update.state == ProbedState.DOWN and any(
         it.known and it.update.boot_ms < before for it in peers.values()

@@ -8,23 +8,6 @@ one of them, the *founder*, creates it.
 2. After a restart, the member checks that no other ring or copy of it has taken over.
 3. The voters record its address, zone and weight, if these are new.
 4. A new member copies its partitions.
-
-``life.seeker`` exists only in step 1, and ``Phase.CHECKING`` is step 2. In step 3,
-``life.move.correction`` is the member's entry as it should be. In step 4, ``filling`` returns the
-progress. ``health.refusal`` is the reason why a member serves nothing, if there is one.
-
-The advice in step 1 follows from what the seeker knows:
-    - ``search`` is ``REFETCHING`` for a member whose stored topology is damaged, and ``REJOINING``
-      on a host that has left a ring.
-    - ``leader`` is the address of the member that decides about its place, if known. ``knows_ring``
-      says only that a ring exists. ``hearsay_ends`` is in the future while a process that waits
-      itself has told of a ring.
-    - ``is_founder`` says that this process founds the ring if there is none. ``election.winner`` is
-      the seed that was elected for that, if any.
-    - A founder waits in turn for the ``slow_seeds``, whose first answer may still come; until it
-      has ``asked_enough`` seeds that know no ring; until the list of seeds ``has_settled``; and
-      until it and the ``candidates``, which ask it for a place, are as many as ``expected``.
-    - ``own`` has this process's addresses, and ``said`` each seed's last answer.
 """
 
 from __future__ import annotations
@@ -49,15 +32,15 @@ def why_not_ready(life: Lifecycle) -> str:
 
 def _waits_for(life: Lifecycle) -> str:
     state = life.state
-    health = life.state.health
-    if life.seeker is not None:
+    health = state.health
+    if life.seeker is not None:  # step 1
         return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"
-    if health.refusal or life.phase is Phase.CHECKING:
+    if health.refusal or life.phase is Phase.CHECKING:  # step 2, or it has lost that check
         asking = "this member is asking its seeds and peers whether its ring is still theirs"
         return health.refusal or life.meetings.why_behind() or asking
     topology = state.ring.record
     mine = topology.member(state.node_id)
-    voters = [m.address for m in topology.members if m.node_id in topology.voters]
+    voters = topology.voter_addresses
     if mine is not None and mine.address != state.settings.address:
         return (
             f"this member has moved from {mine.address} to {state.settings.address}, and a "
@@ -67,10 +50,10 @@ def _waits_for(life: Lifecycle) -> str:
         )
     if state.node_id in state.peers.full:
         return "the disk of this member refuses writes: its log has the cause, such as a full disk"
-    progress = filling(life)
+    progress = filling(life)  # step 4
     if progress is not None:
         return _copying(life, progress)
-    if life.move.correction:
+    if life.move.correction:  # its entry in the record differs from its settings
         return (
             "the voters have not recorded this member's new zone or weight yet: "
             f"{', '.join(voters)}"
@@ -97,7 +80,7 @@ def _to_do(state: NodeState, seeker: Seeker) -> str:
             "This member's stored topology is damaged, so it needs that of another member: start "
             "the other members, and name them in seeds"
         )
-    if seeker.leader:
+    if seeker.leader:  # a member has named the one that decides about places
         return (
             f"The member at {seeker.leader} admits new members: check that it is up, and resolve "
             f"what its answer names; {GONE}"
@@ -114,7 +97,7 @@ def _to_do(state: NodeState, seeker: Seeker) -> str:
             f"A member of the ring told this process to wait: check that this member is up; {GONE}"
         )
     now = state.clock.monotonic()
-    if now < seeker.hearsay_ends:
+    if now < seeker.hearsay_ends:  # only another waiting process has told of a ring
         return (
             "Other processes wait to join a ring that this process cannot reach, so no new ring "
             "is founded: start the members of that ring; if the whole ring is gone, restart the "
@@ -142,14 +125,15 @@ def _founding(state: NodeState, seeker: Seeker, now: float) -> str:
             f"Before it founds a ring, this process waits up to {seeds.SLOW_SECONDS:.0f} s for the "
             f"answer of {slow}, which may know one: check that seed, or raise the timeout"
         )
-    if not seeker.asked_enough(now):
+    if not seeker.asked_enough(now):  # too few seeds have said that they know no ring
         return (
             "This seed has the lowest address, so it founds the ring. Because it may have lost "
             "its data, it first needs more than half of the seeds to confirm that no ring "
             "exists: start the other seeds. To found a ring without them, set expect_members=1, "
             "but only if this ring never had data"
         )
-    have = 1 + len(seeker.candidates)
+    have = 1 + len(seeker.candidates)  # this process, and those that ask it for a place
+    # It waits until the seeds' names have resolved to the same addresses for a while.
     if not seeker.has_settled(state, now) or have >= seeker.expected:
         return (
             "This process founds the ring in some seconds, unless the seeds resolve to further "
@@ -175,7 +159,7 @@ def _which_seed(state: NodeState, seeker: Seeker) -> str:
 def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
     """The progress of a member that has its place, and still copies its data."""
     state = life.state
-    topology = life.state.ring.record
+    topology = state.ring.record
     sources = list[str]()
     to_do = "If these numbers stop changing, check cannot_give in each source's status()"
     for member in topology.members:

@@ -5,11 +5,6 @@ weight, has its entry in the topology corrected.
 member sends a join request under its old id. The leader checks it (``join_server.py``), and has the
 voters choose a topology with the new entry.
 
-``region_names`` has the rules for a region's name. ``renames`` says that another name in this
-member's settings would rename its whole region, and not move the member. Each ``why_not_...``
-returns an obstacle as text, or an empty one: ``why_not_moved`` if the member may not take the name
-at all, and ``why_not_yet`` if some member's release has no regions.
-
 Rules:
     - The member first asks who runs at its old address, because its directory may be a copy
       (``meetings.py``).
@@ -36,7 +31,6 @@ from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.joining.meetings import Meetings
 from dynamokv.protocol.membership.replies import join_request
 from dynamokv.ring.record import RingMember, RingRecord
-from dynamokv.ring.service import GroupService
 from dynamokv.wire import messages as m
 
 
@@ -54,10 +48,10 @@ class AddressChange:
         self.state = server.state
         self._server = server
         self._meetings = meetings
-        # Settled: there is no other name of its region to ask for.
+        # Whether the region's name needs no change: the settings name none, or the recorded one.
         self._is_region_settled = not self.state.settings.region
-        # It has warned of serving under the region's old name; its peers have let it serve.
-        self._has_warned = self._has_consent = False
+        self._has_warned = False  # that it serves under the old name of its region
+        self._has_consent = False  # its peers have let it serve before the entry is corrected
 
     @property
     def holds_back(self) -> bool:
@@ -73,17 +67,17 @@ class AddressChange:
             return None
         entry = replace(this_member(self.state), state=mine.state)
         # A valid new name for the whole region does not make the entry wrong.
-        may_wait = region_names.renames(record, mine) and not region_names.why_not_moved(
+        renames_region = region_names.renames(record, mine) and not region_names.why_not_moved(
             record, mine, entry.region
         )
-        if self._is_region_settled or may_wait:
+        if self._is_region_settled or renames_region:
             entry = replace(entry, region=mine.region)
         return None if entry == mine else entry
 
     def tick(self) -> list[Effect]:
         """Ask again, as long as the entry is wrong."""
         state = self.state
-        record = self.state.ring.topology
+        record = state.ring.topology
         mine = record.member(state.node_id) if record else None
         if record is None or mine is None:
             return []
@@ -92,10 +86,12 @@ class AddressChange:
         self._is_region_settled |= named == mine.region
         effects: list[Effect] = []
         if not self._is_region_settled:
+            # The member may not take this name at all.
             if text := region_names.why_not_moved(record, mine, named):
                 # A second region may appear while it serves under the old name. It then keeps that.
                 self._is_region_settled = self._has_warned
                 return [JoinFailed(m.JoinReason.MISMATCH, text)]
+            # The name would rename the whole region, which takes the consent of all its members.
             if region_names.renames(record, mine) and not (
                 self._has_warned or self._meetings.is_waiting
             ):
@@ -107,7 +103,7 @@ class AddressChange:
         # Nothing is wrong, or the change awaits its vote here, or this member may be a copy.
         if not entry or state.node_id in self._server.changes.wanted or self._meetings.is_waiting:
             return effects
-        if not GroupService(record, state.peers.up).can_decide():  # too few voters are up
+        if not record.has_voter_majority(state.peers.up):
             self._has_consent |= self._region_has_connected(record, mine.region)
         elif state.leader() == state.node_id:
             return effects + self._server.correct(None, entry)

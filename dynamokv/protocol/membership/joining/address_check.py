@@ -22,7 +22,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Origin, Send
 from dynamokv.protocol.base.features import needed_level, why_too_old
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.membership.replies import no
+from dynamokv.protocol.membership.replies import refuse_join
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import AnyJoinRequest, Cause, Identified, Identify, JoinReason
 
@@ -66,15 +66,15 @@ class AddressChecks:
             f"checking which process runs at {request.address}: members must reach this process "
             "there, so check its advertise setting and the firewall"
         )
-        # ``no`` refuses the request, and ``BUSY`` makes its sender repeat it.
-        effects = [*no(origin, JoinReason.BUSY, text), e.Connect(link, request.address)]
+        # ``BUSY`` makes the sender repeat its request.
+        effects = [*refuse_join(origin, JoinReason.BUSY, text), e.Connect(link, request.address)]
         # A link that exists already does not come up again, so the question is repeated here.
         return effects if last is None or last.passed else effects + self.on_link_up(link)
 
     def on_link_up(self, link: bytes) -> list[Effect]:
         """A process listens at an address: ask for its feature level, or at once for its id."""
         state = self.state
-        ring = self.state.ring
+        ring = state.ring
         check = self._checks.get(link)
         if check is None:
             return []
@@ -87,7 +87,7 @@ class AddressChecks:
         if (check := self._checks.get(link)) is None:
             return []
         if text := why_too_old(self.state.ring.topology, level):
-            return no(check.origin, JoinReason.REFUSED, text, Cause.TOO_OLD)
+            return refuse_join(check.origin, JoinReason.REFUSED, text, Cause.TOO_OLD)
         return [Send(link, Identify(0))]
 
     def on_identified(self, link: bytes, message: Identified) -> list[Effect]:

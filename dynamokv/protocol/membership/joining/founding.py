@@ -53,8 +53,8 @@ def founding_topology(
     rng = state.rng
     count = settings.partitions
     now_ms = state.clock.wall_ms()
-    # ``named_level`` is the feature level that this process announces.
     founder = members[0]
+    # ``named_level`` is the feature level that this process announces.
     level = min(level, state.named_level)
     members = tuple([replace(it, region=it.region or founder.region) for it in members])
     # In a durable ring, only members with a data directory own data or vote.

@@ -1,28 +1,13 @@
 """Join server: answers requests to join the ring, to replace a member, or to change an address.
 
 A process repeats its ``JoinRequest`` until a topology gives it a *place*, which is an entry among
-the members. Meanwhile it gets refusals (``no``), of which ``BUSY`` and ``ASK`` mean "ask again". To
-grant a request, the leader hands ``Changes`` a ``Wanted``: steps, each a function from one record
-to the next, which the voters then choose. A member's ``ChangeRequest``, to mark a member as leaving
-or as lost (removed), takes the same way.
+the members. Meanwhile it gets refusals, of which ``BUSY`` and ``ASK`` mean "ask again". To
+grant a request, the leader queues a ``Wanted``: steps, each a function from one record to the next,
+which the voters then choose. A step refuses its change by raising ``ValueError``. A member's
+``ChangeRequest``, to mark a member as leaving or as lost (removed), takes the same way.
 
 A *lost* member is one that the ring has given up. It stays in the record until its partitions are
 copied. The state ``UP`` in a record says that a member stays, not that it is reachable.
-
-From its neighbours:
-    - ``changes.wanted`` has the granted changes that await their vote, by node id. A step refuses
-      its change by raising ``ValueError``.
-    - ``checks.hold_back`` returns the effects that make an asker wait until it has answered at its
-      address, and nothing once it has.
-    - ``peers.linked`` are the members with a working connection. Those of them that the failure
-      detector trusts are ``up``, and may be ``slow``. At the address of a ``displaced`` one,
-      another process has answered ``Identify``, the question for its id.
-    - ``why_undecidable`` is empty while the voters can choose a record. ``alive`` words the refusal
-      of a copy of a running member, and ``taken`` that of another process at its address.
-    - ``region_names.renames`` says that another region in a member's request is a new name for its
-      whole region, and no move. ``refusal`` says why a newcomer's region is not admitted.
-    - An ``unconfirmed`` address comes from a directory that may be a copy. It may lead to the
-      original ring, so it is not connected to.
 
 Rules:
     - Only the leader admits members. Other members answer with the leader's address.
@@ -34,7 +19,7 @@ Rules:
     - The last member that can vote cannot leave, because no other record could be chosen.
     - Addresses are reused, and a working connection proves only that some process listens. So a
       request for a member's place waits until the link to that member breaks, or another process
-      has answered there (``Peers.displaced``). It is refused if the member goes on answering.
+      has answered there. It is refused if the member goes on answering.
     - If a process without a member's data is at its address, it replaces the member. One with a
       data directory may have moved, and still be starting, so it has to be silent for a while
       first. Only one member is replaced so at a time: the others may hold the copies that its
@@ -66,12 +51,27 @@ from dynamokv.protocol.membership.joining import region_names
 from dynamokv.protocol.membership.joining.address_check import AddressChecks
 from dynamokv.protocol.membership.leaving.lost_owners import removed
 from dynamokv.protocol.membership.leaving.removals import too_few_without
-from dynamokv.protocol.membership.replies import AS_NEW, alive, member_of, no, taken
+from dynamokv.protocol.membership.replies import (
+    AS_NEW,
+    address_taken,
+    already_running,
+    member_of,
+    refuse_join,
+)
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import MemberState, RingMember, RingRecord, Step, addresses_of, named
+from dynamokv.ring.record import (
+    MemberState,
+    RingMember,
+    RingRecord,
+    Step,
+    addresses_of,
+    ids_in_state,
+    named,
+)
 from dynamokv.ring.record_codec import encode
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 
 CLAIM_SECONDS: Final = 5.0
@@ -95,6 +95,13 @@ _ASKED_STATES: Final[dict[int, MemberState]] = {
 """The state for which each kind of ``ChangeRequest`` asks."""
 
 
+class _Claim(NamedTuple):
+    """When a process first asked for a member's place, and when it last did."""
+
+    first_at: float
+    last_at: float
+
+
 class JoinServer:
     """One member's handling of these requests. In its methods, ``known`` is the asker's present
     entry, and ``holder`` the member whose place a new process wants.
@@ -115,8 +122,8 @@ class JoinServer:
         # The members whose places were granted, with their successors, until the voters agree.
         self._replacing: dict[RingMember, NodeId] = {}
         self._granted: dict[str, NodeId] = {}  # by address, the newcomers that await the vote
-        # By the asker and the member whose place it wants: its first request, and its last.
-        self._claims: dict[tuple[bytes, NodeId], tuple[float, float]] = {}
+        # By the asker and the member whose place it wants.
+        self._claims: dict[tuple[bytes, NodeId], _Claim] = {}
 
     def on_join_request(self, origin: Origin, request: m.AnyJoinRequest) -> list[Effect]:
         """Grant a place, or say why not. The caller has checked that the asker's settings fit the
@@ -151,22 +158,25 @@ class JoinServer:
             self.changes.departures.on_newcomer(request.node_id, request.address)
         if known is not None and known.state is MemberState.LOST:
             text = f"member {request.address} was replaced, and cannot rejoin: {AS_NEW}"
-            return no(origin, m.JoinReason.REPLACED, text)
+            return refuse_join(origin, m.JoinReason.REPLACED, text)
         if known is not None and known == self._entry(request):
             return [answer(origin, m.TopologyReply(origin.id, encode(topology)))]
         if known is not None and known.node_id == self.state.node_id:
             # This node has moved and has reached itself, or there is a copy of it.
             if known.address != self.state.settings.address:
                 return []
-            return no(origin, m.JoinReason.DUPLICATE, alive(known.address, known.node_id))
+            return refuse_join(
+                origin, m.JoinReason.DUPLICATE, already_running(known.address, known.node_id)
+            )
         if elsewhere := self._not_leading(origin, topology):
             return elsewhere
-        if request.node_id in self.changes.wanted:
-            return no(origin, m.JoinReason.BUSY, self._choosing(topology))
+        if request.node_id in self.changes.wanted:  # it is granted, and awaits the vote
+            return refuse_join(origin, m.JoinReason.BUSY, self._choosing(topology))
         ring = self.state.ring
         features = self.state.features
+        # A newcomer may ask for a region that the ring cannot admit.
         if known is None and (refusal := region_names.refusal(ring, features, request)):
-            return no(origin, *refusal)
+            return refuse_join(origin, *refusal)
         living = [it for it in topology.members if it.state is not MemberState.LOST]
         holder = next((it for it in living if it.address == request.address), None)
         if known is not None:
@@ -178,8 +188,9 @@ class JoinServer:
                 text = (
                     f"cannot replace {request.replace!r}: no member has this address or id prefix"
                 )
-                return no(origin, m.JoinReason.REFUSED, text)
+                return refuse_join(origin, m.JoinReason.REFUSED, text)
         if holder is None:
+            # It has to wait until it has answered at its address.
             return self.checks.hold_back(origin, request) or self._grant(origin, request, [])
         return self._replace(origin, holder, request)
 
@@ -195,12 +206,14 @@ class JoinServer:
         if elsewhere := self._not_leading(origin, topology):
             return elsewhere
         if_spare = request.state == m.LEAVING_IF_SPARE
+        # All numbers from ``LEAVING_SINCE`` on are that request, with an epoch added.
         if (wanted := _ASKED_STATES.get(min(request.state, m.LEAVING_SINCE))) is None:
             why = f"this release does not know the member state {request.state}"
             refusal = m.JoinAnswer(origin.id, m.JoinReason.REFUSED, f"{why}: upgrade all members")
             return self.changes.tell(origin, refusal)
         node_id = NodeId(request.node_id)
-        if self.called_off.refuses(origin, request):
+        is_called_off = self.called_off.note_request(origin, request)
+        if is_called_off:
             why = f"the leave of {self.state.ring.address_of(node_id)} was called off by stay()"
             return self.changes.tell(origin, m.JoinAnswer(origin.id, m.JoinReason.REFUSED, why))
         # The other members that may vote.
@@ -216,7 +229,8 @@ class JoinServer:
             steps.insert(0, voting_without(self.state.peers, topology, [node_id]))
 
         def is_done(record: RingRecord) -> bool:
-            # The voters may be choosing a leave, so only a record of this leader shows a stay.
+            # The voters may be choosing a leave. So a stay is done only once a proposal of this
+            # leader has won a later epoch.
             if request.state == m.STAYING and self.changes.ballots.won_epoch <= topology.epoch:
                 return False
             member = record.member(node_id)
@@ -245,7 +259,7 @@ class JoinServer:
     def _leaving(self, record: RingRecord, node_id: NodeId, *, if_spare: bool) -> RingRecord:
         """The next record, in which this member leaves. Raises ``ValueError`` if it is needed."""
         able = set(voters_of(record)) - {node_id}
-        if not any(it.state is MemberState.UP and it.node_id in able for it in record.members):
+        if able.isdisjoint(ids_in_state(record.members, MemberState.UP)):
             raise ValueError(
                 "the last member that can vote cannot leave the ring: add another member first"
             )
@@ -275,17 +289,19 @@ class JoinServer:
             # The member that would recover the ring has to know who waits for a place.
             leader = min(self.state.member_ids_up())
         if leader is None or leader == self.state.node_id:
-            voters = [it.address for it in topology.members if it.node_id in topology.voters]
+            voters = topology.voter_addresses
             text = f"all voters are down: start at least one of {', '.join(voters)}"
-            return no(origin, m.JoinReason.BUSY, f"{text}; {recover_advice(self.state.contact)}")
-        return no(origin, m.JoinReason.ASK, self.state.ring.address_of(leader))
+            return refuse_join(
+                origin, m.JoinReason.BUSY, f"{text}; {recover_advice(self.state.contact)}"
+            )
+        return refuse_join(origin, m.JoinReason.ASK, self.state.ring.address_of(leader))
 
     def _change(self, origin: Origin, known: RingMember, request: m.AnyJoinRequest) -> list[Effect]:
         """A member has another address, zone, region or weight than before."""
         effects: list[Effect] = []
         if known.address != request.address:
             is_here = self.moved.get(known.node_id) == request.address
-            if not is_here and (refusal := self._if_alive(origin, request, known)):
+            if not is_here and (refusal := self._refuse_if_alive(origin, request, known)):
                 return refusal
             effects = [self._connect(known, request.address)]
             if unchecked := self.checks.hold_back(origin, request):
@@ -316,7 +332,12 @@ class JoinServer:
     def tend_links(self, unconfirmed: Container[str]) -> list[Effect]:
         """Connect again to the members whose links were dropped, because another process had
         answered. For any other link, that changes nothing. A member that does not answer where it
-        said that it is may be at its old address after all, unless that is ``unconfirmed``."""
+        said that it is may be at its old address after all.
+
+        Args:
+            unconfirmed: addresses that must not be called. They come from a directory that may be a
+                copy, and may lead to the original ring.
+        """
         addresses = addresses_of(self.state.ring.topology)
         unreached = sorted(addresses.keys() - self.state.peers.linked)
         before = self.state.clock.monotonic() - CLAIM_SECONDS
@@ -334,16 +355,18 @@ class JoinServer:
         # its present address.
         if holder.node_id in (self.state.node_id, *self.moved) and not request.replace:
             text = f"the member at {holder.address} has moved: waiting for its new address"
-            return no(origin, m.JoinReason.BUSY, text)
-        if refusal := self._if_alive(origin, request, holder):
+            return refuse_join(origin, m.JoinReason.BUSY, text)
+        if refusal := self._refuse_if_alive(origin, request, holder):
             return refusal
-        left = limits.REPLACE_SECONDS - self._claimed_for(request, holder)
+        left = limits.REPLACE_SECONDS - self._note_claim(request, holder)
         if holder.durable and not request.replace and left > 0:
-            text = taken(holder.address, holder.node_id)
+            text = address_taken(holder.address, holder.node_id)
             text += f"; this process replaces that member if it stays down for {left:.0f} s more"
-            return no(origin, m.JoinReason.BUSY, with_cure(self.state, text))
+            return refuse_join(origin, m.JoinReason.BUSY, with_cure(self.state, text))
         if self._successor in self.changes.wanted or _is_replacing(self.state.ring.record):
-            return no(origin, m.JoinReason.BUSY, with_cure(self.state, ANOTHER_REPLACEMENT))
+            return refuse_join(
+                origin, m.JoinReason.BUSY, with_cure(self.state, ANOTHER_REPLACEMENT)
+            )
         if unchecked := self.checks.hold_back(origin, request):
             return unchecked
         topology = self.state.ring.record
@@ -388,35 +411,41 @@ class JoinServer:
         steps = (*before, lambda record: record.with_member(member))
         # The asker may try again: its address may be that of its former self, which is replaced.
         wanted = Wanted(
-            steps, lambda it: it.member(member.node_id) == member, origin, m.JoinReason.BUSY
+            steps,
+            done=lambda it: it.member(member.node_id) == member,
+            origin=origin,
+            refusal=m.JoinReason.BUSY,
         )
         self.changes.want(member.node_id, wanted)
         return []
 
-    def _if_alive(
+    def _refuse_if_alive(
         self, origin: Origin, request: m.AnyJoinRequest, member: RingMember
     ) -> list[Effect]:
         """Refuse or postpone a request for the place of a member, unless that is gone."""
         peers = self.state.peers
-        waited = self._claimed_for(request, member)
+        waited = self._note_claim(request, member)
+        # It is gone if its connection is broken, or another process has answered on that.
         if member.node_id not in peers.linked - peers.displaced:
             return []
         # The link to a host that has just died is still up, but its probes go unanswered.
         if member.node_id in peers.up - peers.slow and waited >= limits.OLD_PLACE_SECONDS:
-            why = alive if request.node_id == member.node_id else taken
-            return no(origin, m.JoinReason.DUPLICATE, why(member.address, member.node_id))
-        # The link asked the same when it came up, but that frame may be lost.
+            why = already_running if request.node_id == member.node_id else address_taken
+            return refuse_join(origin, m.JoinReason.DUPLICATE, why(member.address, member.node_id))
+        # Ask who is there. That was asked when the link came up, but the frame may be lost.
         text = f"checking which process runs at {member.address}"
-        return [*no(origin, m.JoinReason.BUSY, text), Send(member.node_id, m.Identify(0))]
+        return [*refuse_join(origin, m.JoinReason.BUSY, text), Send(member.node_id, m.Identify(0))]
 
-    def _claimed_for(self, request: m.AnyJoinRequest, member: RingMember) -> float:
+    def _note_claim(self, request: m.AnyJoinRequest, member: RingMember) -> float:
         """Note a request for a member's place. Returns for how many seconds it has been made."""
         now = self.state.clock.monotonic()
         at = (request.node_id, member.node_id)
-        self._claims = {key: it for key, it in self._claims.items() if now - it[1] < CLAIM_SECONDS}
-        began = self._claims.get(at, (now, now))[0]
-        self._claims[at] = began, now
-        return now - began
+        self._claims = {
+            key: it for key, it in self._claims.items() if now - it.last_at < CLAIM_SECONDS
+        }
+        first_at = self._claims[at].first_at if at in self._claims else now
+        self._claims[at] = _Claim(first_at, last_at=now)
+        return now - first_at
 
 
 def _is_replacing(record: RingRecord) -> bool:

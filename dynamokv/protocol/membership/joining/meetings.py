@@ -17,27 +17,9 @@ a link comes up, it sends ``_HELLO``. The answer arrives in ``on_introduction``,
 on the worst verdict of all that it has met. The process that is asked judges too, so it is enough
 if one side knows the other. A starting member does not serve while it ``is_waiting``.
 
-An introduction has the node id (``member``), the ``address``, the ``ring`` id (empty without a
-ring), the ``epoch``, the ``reach`` (whether that ring has a minority, has a majority, or is
-``SERVING``) and the ``stake`` (what it would lose). Its ``intent`` is a ``QUESTION``, which wants
-one back, an ``ANSWER``, or a ``RELAY`` of a rival's by a fellow.
-
-From its neighbours:
-    - ``remembered`` keeps the ``unconfirmed`` addresses, and the ``sightings`` at them (see the
-      second rule). ``usable`` filters those addresses out. ``on_seeds`` confirms all if a seed has
-      led to one, ``on_caller`` the one that has called, and ``on_answer`` one whose process has
-      this member's record, if the settings lead to that ring. A member that may move without seeds
-      also has its former peers confirmed, by ``on_original_absent``.
-    - ``check`` (``record_check.py``) asks the peers for their epochs, and ``expects_answers`` for a
-      while after a start. ``ahead`` lists those with a newer record. If a peer's record has this
-      member elsewhere, ``address_of_copy`` returns that address for some seconds, which
-      ``on_copy_met`` prolongs. ``why_superseded`` has a text if the ring counts on that process.
-    - ``profile.has_served`` says that this run has been ready. Until then, an outranked member that
-      cannot give way fails its start (``JoinFailed``).
-    - ``seeds.in_progress`` returns the links that are up or still connecting.
-    - ``AskAnyRing`` sends a message that a process of another ring accepts too. ``AskAnonymously``
-      sends one without this member's id.
-    - ``health.on_refusal`` stops this member with a reason, or lets it serve again with none.
+An introduction is a ``QUESTION``, which wants one back, an ``ANSWER``, or a ``RELAY``, by which a
+fellow passes on that of a rival. It travels in ``AskAnyRing``, an effect that sends a frame which
+a process of another ring accepts too.
 
 Rules:
     - A member that restarts asks before it serves. It waits for slow addresses (``seeds.py``).
@@ -81,9 +63,10 @@ from dynamokv.protocol.membership.joining.verdicts import (
     is_rival,
     meet,
 )
-from dynamokv.protocol.membership.replies import alive
+from dynamokv.protocol.membership.replies import already_running
 from dynamokv.ring.record import addresses_of
 from dynamokv.ring.ring_id import founded_ms
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import introductions as wire
 
@@ -103,11 +86,19 @@ ALONE_SECONDS: Final = 0.1
 _HELLO: Final = m.Identify(wire.ASKS_INTRODUCTION)
 
 
+class _Heard(NamedTuple):
+    """An introduction that has not come on one of the open links, and until when it counts."""
+
+    introduction: wire.Introduction
+    until: float
+
+
 class Meetings:
     """The meetings of one member. A *link* is the name of a connection that is opened for them.
 
     Args:
         profile: makes this member's introduction, as a cheap ``sketch`` or in ``full``.
+        remembered: tracks which addresses from the directory are still unconfirmed.
         check: finds out whether the peers' records have this member elsewhere. It is then
             *superseded* by a copy.
         topology_for: the ring's record, as it may be sent on a link.
@@ -136,11 +127,10 @@ class Meetings:
         self.asked: dict[bytes, str] = {}
         # By the links that are up: the last answer, or None before the first.
         self._answers: dict[bytes, wire.Introduction | None] = {}
-        # By their addresses: the processes that were met in other ways, and until when they count.
-        self._heard: dict[str, tuple[wire.Introduction, float]] = {}
+        self._heard: dict[str, _Heard] = {}  # by the address of the process
         self._old_address = ""  # where the record has this member, if it runs elsewhere now
         self._began = self._state.clock.monotonic()
-        self._outranked_at = inf
+        self._outranked_at = inf  # since when a stronger rival is known
 
     @property
     def is_waiting(self) -> bool:
@@ -148,16 +138,15 @@ class Meetings:
         state = self._state
         answers = self._answers
         me = self._profile.sketch()
+        old_link = _link(self._old_address)
         # A process at the old address may be the original, however long it takes to say so.
-        # The default ``me`` only tells a link that is down from one without an answer (``None``).
-        if state.health.refusal or answers.get(_link(self._old_address), me) is None:
-            return True
-        if self.why_behind():
+        awaits_original = old_link in answers and answers[old_link] is None
+        if state.health.refusal or awaits_original or self.why_behind():
             return True
         known = {link: it for link, it in answers.items() if it and meet(me, it) != LEARN}
         # A fellow that serves has been asking all the time.
         if any(is_fellow(me, it) and it.reach == wire.Reach.SERVING for it in known.values()):
-            return bool(self._old_address) and self._expects({_link(self._old_address)} - {*known})
+            return bool(self._old_address) and self._expects({old_link} - {*known})
         return self._check.expects_answers or self._expects(self.asked.keys() - known.keys())
 
     def why_behind(self) -> str:
@@ -166,7 +155,7 @@ class Meetings:
         me = self._profile.sketch()
         answers = self._answers.items()
         ahead = [self.asked[link] for link, it in answers if it and meet(me, it) is LEARN]
-        ahead += map(self._state.ring.address_of, self._check.ahead())
+        ahead += map(self._state.ring.address_of, self._check.ahead())  # by their greetings
         if not (ahead := self._remembered.usable(ahead)):
             return ""
         return (
@@ -192,19 +181,19 @@ class Meetings:
             seconds = limits.OLD_PLACE_SECONDS
         elif len(state.ring.member_ids) == 1 and not state.seeds:
             seconds = ALONE_SECONDS
-        if seeds.in_progress(state, links):
+        if seeds.in_progress(state, links):  # some are up, or still connecting
             # A restart needs neither DNS nor seeds, so this wait must not use up a short timeout.
             seconds = max(seconds, min(seeds.SLOW_SECONDS, state.settings.join_timeout / 2))
         return bool(links) and state.clock.monotonic() < self._began + seconds
 
-    def _has_heard_out(self, link: bytes) -> bool:
+    def _is_done_asking(self, link: bytes) -> bool:
         """Whether the process at this link has answered, or there is none."""
         return bool(self._answers[link]) if link in self._answers else not self._expects({link})
 
     def why_gone(self) -> str:
         """A warning if no seed is a member that is up, so that a new host would find no ring."""
         state = self._state
-        members = addresses_of(self._state.ring.topology)
+        members = addresses_of(state.ring.topology)
         up = {at for peer, at in members.items() if peer in state.peers.up}
         up |= {self.asked[at] for at, it in self._answers.items() if it and it.member in members}
         if not state.seeds or not members or any(map(up.intersection, state.seeds.values())):
@@ -225,29 +214,31 @@ class Meetings:
     def tick(self, now: float, *, is_starting: bool) -> list[Effect]:
         """Connect to the addresses that are to be asked now, and repeat the open questions."""
         state = self._state
-        members = addresses_of(self._state.ring.topology)
+        members = addresses_of(state.ring.topology)
         recorded = members[state.node_id]
         old_address = "" if recorded == state.settings.address else recorded
         if old_address and old_address != self._old_address:
             self._began = now
         self._old_address = old_address
         wanted = {*seeds.addresses(state).values()}
+        # The seeds may confirm remembered addresses, and so may the absence of the original.
         self._remembered.on_seeds(wanted)
         self._remembered.forget_former()
-        if old_address and self._has_heard_out(_link(old_address)):
+        if old_address and self._is_done_asking(_link(old_address)):
             self._remembered.on_original_absent(old_address)
-        # Later, the links to members tell when another process takes their addresses.
-        wanted -= set() if is_starting else {*members.values()}
-        # ``stand_ins`` are former peers that take the place of seeds. ``displaced`` are the members
-        # at whose address another process answers.
-        wanted |= self._remembered.stand_ins if is_starting else set()
+        if is_starting:
+            wanted |= self._remembered.stand_ins  # former peers that take the place of seeds
+        else:
+            # The usual links to members tell when another process takes their addresses.
+            wanted -= {*members.values()}
+        # Also ask where another process has answered in place of a member.
         wanted |= {old_address, *(members[peer] for peer in state.peers.displaced & members.keys())}
-        wanted |= {*self._remembered.unconfirmed, self._address_of_copy()}
+        wanted |= {*self._remembered.unconfirmed, self._follow_copy()}
         wanted -= {"", state.settings.address}
         before = self.asked
         self.asked = {_link(at): at for at in sorted(wanted)}
         self._answers = {link: it for link, it in self._answers.items() if link in self.asked}
-        self._heard = {at: heard for at, heard in self._heard.items() if now < heard[1]}
+        self._heard = {at: heard for at, heard in self._heard.items() if now < heard.until}
         return [
             *(e.Disconnect(link) for link in before if link not in self.asked),
             *(e.Connect(link, at) for link, at in self.asked.items() if link not in before),
@@ -255,8 +246,9 @@ class Meetings:
             *self._judge(repeats=True),
         ]
 
-    def _address_of_copy(self) -> str:
-        """Two copies that have met stay in touch, also without the peer that led one there."""
+    def _follow_copy(self) -> str:
+        """Where a copy of this member may run; empty if nowhere. If it has answered there, the
+        search is prolonged, so the two stay in touch without the peer that led one there."""
         address = self._check.address_of_copy()
         if (it := self._answers.get(_link(address))) and it.member == self._state.node_id:
             self._check.on_copy_met()
@@ -283,7 +275,7 @@ class Meetings:
 
     def on_peer_down(self, link: bytes) -> None:
         if it := self._answers.pop(link, None):
-            self._heard[it.address] = it, self._state.clock.monotonic() + LAPSE_SECONDS
+            self._heard[it.address] = _Heard(it, self._state.clock.monotonic() + LAPSE_SECONDS)
 
     def on_other_ring(self, link: bytes, message: m.WrongCluster) -> list[Effect]:
         """A process of another ring has refused the question. If it is a rival, it is asked again
@@ -313,7 +305,7 @@ class Meetings:
             self._answers[peer] = it
             self._heard.pop(it.address, None)
         else:
-            self._heard[it.address] = it, state.clock.monotonic() + LAPSE_SECONDS
+            self._heard[it.address] = _Heard(it, state.clock.monotonic() + LAPSE_SECONDS)
         if self._is_unconfirmed(peer, it):
             return self._judge(repeats=False)
         if is_fellow(me, it):
@@ -324,8 +316,8 @@ class Meetings:
         invites = state.settings.finds_address and not self.may_be_copy
         if verdict is LEARN:
             effects.append(Send(peer, state.features.topology_request))
-        # An empty process is told only if it has the same settings as all hosts. It may then be the
-        # only seed, and know nobody to ask.
+        # A process without a ring is told only if all hosts may have the same settings. It may then
+        # be the only seed, and know nobody to ask.
         elif verdict is TELL and (is_fellow(me, it) if it.ring else invites):
             effects.append(Send(peer, m.TopologyReply(id=0, topology=self._topology_for(peer))))
         return effects + self._judge(repeats=False)
@@ -344,9 +336,9 @@ class Meetings:
         changed. ``health_log`` logs a split that lasts."""
         state = self._state
         me = self._profile.sketch()
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         met = {it.address: it for it in self._answers.values() if it}
-        met |= {address: it for address, (it, _) in self._heard.items()}
+        met |= {address: heard.introduction for address, heard in self._heard.items()}
         met = {address: met[address] for address in self._remembered.usable(met)}
         if self._remembered.sightings and self._old_address:
             return self._stay_out(now) + (self._ask_again(None) if repeats else [])
@@ -361,11 +353,13 @@ class Meetings:
         split = described(me, rival, is_stronger=bool(stronger)) if rival else sighted
         refusal = split if stronger else self._check.why_superseded()
         self.split = refusal or split
-        state.health.on_refusal(refusal)
+        state.health.on_refusal(refusal)  # it serves nothing while this text is not empty
         self._outranked_at = min(self._outranked_at, now) if stronger else inf
         seconds = now - self._outranked_at
         if stronger and FOLLOW in verdicts and seconds >= OBJECTION_SECONDS:
-            return self._give_way([stronger.address], self.split.partition(": ")[0])
+            why = self.split.partition(": ")[0]  # without the advice
+            return self._give_way([stronger.address], why)
+        # It cannot give way, and has never been ready in this run: its start fails.
         if stronger and not self._profile.has_served and seconds >= REFUSAL_SECONDS:
             reason = m.JoinReason.DUPLICATE if stronger.ring == me.ring else m.JoinReason.MISMATCH
             return [e.JoinFailed(reason, self.split)]
@@ -380,7 +374,7 @@ class Meetings:
         state = self._state
         sightings = self._remembered.sightings
         original = next((at for at, it in sightings.items() if it.member == state.node_id), "")
-        text = alive(original, state.node_id) if original else _not_led_to(min(sightings))
+        text = already_running(original, state.node_id) if original else _not_led_to(min(sightings))
         self.split = text
         state.health.on_refusal(text)
         silent = {link for link in self.asked if not self._answers.get(link)}
@@ -403,6 +397,7 @@ class Meetings:
             if self.asked[link] in self._remembered.unconfirmed:
                 effects.append(self._hello(link))
                 continue
+            # A stranger stays one, and a fellow that is not ahead has nothing new to say.
             if it and (meet(me, it) is IGNORE or (is_fellow(me, it) and it.epoch <= me.epoch)):
                 continue  # any other verdict may change: a process without a ring may found one
             # The other side has to judge too, unless it is of an earlier release, which names no
@@ -436,7 +431,7 @@ def described(me: wire.Introduction, rival: wire.Introduction, *, is_stronger: b
             cure = "keep its data directory, because that ring is older, and see its status"
         return f"another ring, or a copy of this member, runs at {rival.address}: {cure}"
     if rival.member == me.member:
-        return alive(rival.address, rival.member)
+        return already_running(rival.address, rival.member)
     return (
         f"another ring at {rival.address} serves in place of this one: rings cannot merge, so "
         "correct the seeds, or move this ring's data directories aside, keep them, and restart its "

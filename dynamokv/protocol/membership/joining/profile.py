@@ -6,29 +6,14 @@ made, ``cluster_id`` in the topology. Two processes of one cluster are *rivals* 
 rings, two topologies of one epoch (``lineage``, a hash of the members, tells these apart), or
 copies of one directory. ``run``, a random number, tells any two processes apart.
 
-Only one rival stays. Between different members, the first of these that differs decides:
+Only one rival may serve. Two facts weigh most in that choice:
 
-1. The higher ``stake``, which is what the ring would lose: ``NOTHING``, ``INDEPENDENCE`` (a member
-   has no seeds, so it was never told to join another ring), or ``WRITES``.
-2. The earlier founding time, which is part of the ring id. It does not help an only member that
-   does not serve yet, probably a forgotten disk, unless the other ring ``is_provisional``.
-3. The higher ``reach``: ``MINORITY``, ``MAJORITY`` (it has a quorum), or ``SERVING``.
-4. The larger ``size``, the number of members; then the earlier founding, and the higher ring id.
-
-At equal stakes, a ring with only a ``MINORITY`` makes no other stop.
-
-Between two copies of a member that has fellows, the order is ``reach``, ``is_home`` (it runs at the
-address that its directory has recorded), the epoch, and the earlier ``started_ms``. Of two copies
-of an only member, the one that started first stays. But the other does if its directory was used
-later (``used_ms``), and is at home or was last used before the first started. At equal times of
-use, the one at home stays, unless the first already serves.
-
-The loser stops serving. It joins the winner by itself only if it has nothing to lose, or if it
-``rejoins``, the winner serves, and its own ring is the same or was provisional. A ring that
-``is_durable`` never joins one that is only in memory.
+- ``stake`` is what the ring would lose by giving way: ``NOTHING``, ``INDEPENDENCE`` (a member has
+  no seeds, so it was never told to join another ring), or ``WRITES``.
+- ``reach`` is how much of the ring is there: a ``MINORITY``, a ``MAJORITY``, or it is ``SERVING``.
 
 Some processes cannot introduce themselves. ``of_earlier`` and ``of_other_ring`` make up facts for
-them, which put them at the right place in these orders. Their ``run ^ 1`` is just another number.
+them. Their ``run ^ 1`` is just a number that differs from this process's.
 """
 
 from __future__ import annotations
@@ -84,8 +69,8 @@ class Profile:
     def sketch(self) -> Introduction:
         """All but ``reach`` and ``stake``, which take time, and matter only between rivals."""
         state = self.state
-        ring = self.state.ring.topology
-        me = as_newcomer(self.state)
+        ring = state.ring.topology
+        me = as_newcomer(state)
         if ring is None:
             return me
         members = addresses_of(ring)
@@ -107,9 +92,10 @@ class Profile:
         )
 
     def full(self, fellows: Iterable[Introduction] = ()) -> Introduction:
-        """All facts. A ring serves if one of these ``fellows``, other members of it, does."""
+        """All facts. A ring serves if one of these ``fellows``, other members of it, does. A stake
+        of ``WRITES`` is remembered once it is found, because the search takes time."""
         state = self.state
-        health = self.state.health
+        health = state.health
         reach = Reach.MINORITY
         # A member is ``displaced`` if another process answers at its address.
         reachable = state.peers.up - state.peers.displaced

@@ -61,10 +61,6 @@ class RecordCheck:
     """What the peers of one member have said about their records. ``Meetings`` calls ``tick``, and
     stops the member if ``why_superseded`` has a reason.
 
-    A peer answers the question for its feature level only at the address in its own record, and
-    ``state.features.levels`` has the answers. So wherever that is tested here, it means "this
-    process is answered under its own id".
-
     Args:
         reach: knows since when each peer is silent.
         remembered: has the ``unconfirmed`` addresses. A directory that starts at a new address may
@@ -79,13 +75,17 @@ class RecordCheck:
         self._began = self._asked_at = self._state.clock.monotonic()
         # By the links that are up: the epoch that the peer has named. The next to ask comes first.
         self._epochs: dict[NodeId, int] = {}
-        # Where a peer's record has this member, and the epoch of that record.
-        self._elsewhere = ""
-        self._elsewhere_epoch = 0
-        self._search_ends = -inf
-        # Since when only anonymous questions are answered, and whether that has lasted.
-        self._unanswered_since = inf
-        self._is_passed_over = False
+        self._elsewhere = ""  # another address at which a peer's record has this member
+        self._elsewhere_epoch = 0  # the epoch of that record
+        self._search_ends = -inf  # until when a copy is looked for at that address
+        self._unanswered_since = inf  # since when only anonymous questions are answered
+        self._is_passed_over = False  # that has lasted long enough to count
+
+    @property
+    def _is_answered_under_own_id(self) -> bool:
+        """Whether some peer has answered the question for its feature level. A peer sends that
+        answer only to the address in its own record."""
+        return bool(self._state.features.levels)
 
     @property
     def expects_answers(self) -> bool:
@@ -93,7 +93,7 @@ class RecordCheck:
         state = self._state
         if self._may_be_passed_over:
             return True
-        # The first rule: wait 1 s if some peer has named an epoch, and else 10 s, which is enough
+        # Wait 1 s if some peer has named an epoch, and else 10 s, which is enough
         # for a slow connection. ``in_progress`` leaves out the peers whose connection has failed.
         seconds = limits.FOUND_GRACE_SECONDS if any(self._epochs.values()) else seeds.SLOW_SECONDS
         ends = self._began + min(seconds, state.settings.join_timeout / 2)
@@ -104,7 +104,7 @@ class RecordCheck:
         # Whether the verdict is still open. It needs a second anonymous question, which is sent
         # after ``SILENCE_SECONDS``, and its answer gets as long again.
         seconds = self._state.clock.monotonic() - self._unanswered_since
-        return 0 <= seconds < 2 * SILENCE_SECONDS and not self._state.features.levels
+        return 0 <= seconds < 2 * SILENCE_SECONDS and not self._is_answered_under_own_id
 
     def _unheard(self) -> set[NodeId]:
         """The peers that have yet to name their epoch. Not those at whose address another process
@@ -166,7 +166,7 @@ class RecordCheck:
         """Note a record that an anonymous request has got. Returns whether it has news of a
         copy."""
         state = self._state
-        mine = self._state.ring.topology
+        mine = state.ring.topology
         if mine is None or mine.cluster_id != record.cluster_id:
             return False
         address = addresses_of(record).get(state.node_id)
@@ -178,7 +178,7 @@ class RecordCheck:
         self._elsewhere_epoch = record.epoch
         now = state.clock.monotonic()
         self._search_ends = now + SEARCH_SECONDS
-        if record.epoch < mine.epoch and not state.features.levels:
+        if record.epoch < mine.epoch and not self._is_answered_under_own_id:
             self._unanswered_since = min(self._unanswered_since, now)
             # Half of the pause between two questions: a prompt answer to the first is too early to
             # count, and the answer to the second is not.
@@ -196,7 +196,7 @@ class RecordCheck:
         state = self._state
         ahead = self.ahead()
         since = now - SILENCE_SECONDS
-        if state.features.levels:
+        if self._is_answered_under_own_id:
             self._unanswered_since = inf
             self._is_passed_over = False
         unheard = sorted(self._unheard() & state.peers.linked) if is_starting else []

@@ -56,7 +56,8 @@ def members_of_region(record: RingRecord, region: str) -> set[NodeId]:
 
 def region_for(record: RingRecord, known: RingMember | None, named: str) -> str:
     """The region that a process is in, or asks for."""
-    return named or (known.region if known else (*record.regions, "")[0])
+    first_region = record.regions[0] if record.regions else ""
+    return named or (known.region if known else first_region)
 
 
 def renames(record: RingRecord, known: RingMember) -> bool:
@@ -113,7 +114,8 @@ def refusal(
     if not request.region or request.region in record.regions:
         return None
     # The limit on copies is checked here only once the first region has a name.
-    if record.regions[:1] not in ((), ("",)) and record.copies + record.n > limits.REPLICAS_MAX:
+    is_first_named = record.regions and record.regions[0]
+    if is_first_named and record.copies + record.n > limits.REPLICAS_MAX:
         return JoinReason.REFUSED, (
             f"a ring keeps at most {limits.REPLICAS_MAX} copies, n={record.n} in each region, so "
             f"{request.region!r} cannot be added: set region to one of {_all(record)}"

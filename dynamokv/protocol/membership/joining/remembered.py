@@ -64,7 +64,7 @@ class RememberedAddresses:
         self.stand_ins: set[str] = set()
         self._met: set[str] = set()  # addresses that the seeds have led to, or that have called
         self._former_seeds: set[str] = set()  # seeds that were addresses of members earlier
-        self._has_row = False
+        self._has_row = False  # the store has a row of unconfirmed addresses
 
     def load(self, stored: RingRecord | None, successors: Sequence[str]) -> None:
         """Find out whether the directory is at its own address.
@@ -77,9 +77,9 @@ class RememberedAddresses:
         state = self._state
         members = addresses_of(stored)
         here = state.settings.address
-        # Three rows: the addresses that an earlier run left unconfirmed; the member's last address,
-        # for when the record has dropped it; and the seeds that once were members' addresses.
+        # The addresses that an earlier run left unconfirmed.
         noted = words_in(state.reader, row_keys.UNCONFIRMED_ROW)
+        # The member's last address, for when the record has dropped it.
         last = words_in(state.reader, row_keys.LAST_ADDRESS_ROW) or [here]
         home = members.get(state.node_id, last[0])  # where the directory ran before
         self._has_row = bool(noted)

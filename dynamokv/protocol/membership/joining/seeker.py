@@ -19,13 +19,8 @@ writes the first topology. ``Lifecycle`` announces that when it is durable.
 
 If ``expect_members`` is a majority of the seeds, but not all, A may never start. So the seeds then
 choose the founder by Paxos: the ``election`` (``founding.py``) ``is_held``. A seed that is ready to
-found first proposes itself (``stand``), and founds only as the ``winner``. ``Lifecycle`` counts the
-votes, and reports the result to ``on_elected``. ``is_turn_of`` is true for the winner, or, while
-none is known, for a durable seed whose lower seeds have all been silent for long.
-
-Two settings matter besides. ``former_ring`` has the addresses of a ring that this host has left.
-``leave_on_exit`` says that hosts leave the ring when they stop, and their disks may be thrown away.
-``no`` builds a refusal, whose reasons are listed at ``_KEEP_ASKING``.
+found first proposes itself (``stand``), and founds only as the ``winner``. The lowest seed stands
+from the start, and a higher one with a data directory once all lower ones were silent for long.
 
 Rules:
     - The seed with the smallest address founds, whatever the order of the list (``seeds.py``),
@@ -79,21 +74,29 @@ from dynamokv.protocol.membership.joining.founding import (
 )
 from dynamokv.protocol.membership.joining.verdicts import FOLLOW, IGNORE, STOP, meet
 from dynamokv.protocol.membership.own_rows import topology_row
-from dynamokv.protocol.membership.replies import AS_NEW, as_newcomer, join_request, member_of, no
+from dynamokv.protocol.membership.replies import (
+    AS_NEW,
+    as_newcomer,
+    join_request,
+    member_of,
+    refuse_join,
+)
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingMember, RingRecord, is_withheld
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, level_named_by
 from dynamokv.wire.messages.introductions import ASKS_INTRODUCTION, Introduction, newcomer
 
 _KEEP_ASKING = (
-    *(m.JoinReason.NO_RING, m.JoinReason.BUSY, m.JoinReason.ASK),
-    *(m.JoinReason.WAITING, m.JoinReason.ELECTED),
+    m.JoinReason.NO_RING,  # the seed knows no ring
+    m.JoinReason.BUSY,  # a member says "not yet"
+    m.JoinReason.ASK,  # a member names the leader
+    m.JoinReason.WAITING,  # a process that waits itself has heard of a ring
+    m.JoinReason.ELECTED,  # the seed names the founder
 )
-"""The refusals that are not final. ``NO_RING``: the seed knows no ring. ``BUSY``: a member says
-"not yet". ``ASK``: a member names the leader. ``WAITING``: hearsay of a ring. ``ELECTED``: the seed
-names the founder."""
+"""The refusals that are not final."""
 
 GONE_SECONDS: Final = 30.0
 """How long no member has spoken before its ring may count as thrown away."""
@@ -119,6 +122,13 @@ class SearchState(Enum):
     """The process is a member whose stored topology is damaged. It asks only for the topology."""
 
 
+class _Candidate(NamedTuple):
+    """A process that asks the founder for a place, and when it last did."""
+
+    member: RingMember
+    asked_at: float
+
+
 class Seeker:
     """The search of one process. Times are monotonic seconds.
 
@@ -137,7 +147,7 @@ class Seeker:
         grace_ends: from then on it need not wait for absent seeds.
         changed_at: when it last learned something new of who the seeds are, or met a *rival*:
             another seed that takes itself for the founder.
-        candidates: processes that ask the founder for a place, and when they last did.
+        candidates: processes that ask the founder for a place.
         lowest_level: the lowest feature level that any of them has named.
         hearsay_ends: until then, a founder waits because a process that waits itself was told of a
             ring.
@@ -157,7 +167,8 @@ class Seeker:
         self.leader = ""
         self.grace_ends = now + limits.FOUND_GRACE_SECONDS
         self.changed_at = self._connected_at = now
-        self.candidates: dict[NodeId, tuple[RingMember, float]] = {}
+        self.candidates: dict[NodeId, _Candidate] = {}
+        # ``former_ring`` has the addresses of a ring that this host has left.
         first = SearchState.REJOINING if settings.former_ring else SearchState.SEARCHING
         self.search = SearchState.REFETCHING if is_member else first
         self.hearsay_ends = now
@@ -203,7 +214,7 @@ class Seeker:
             self.is_founder = True
         may_found = self.is_founder and self.search is SearchState.SEARCHING
         if may_found and self.has_settled(state, now) and self.asked_enough(now):
-            others = self._still_asking(now)
+            others = self._prune_candidates(now)
             are_enough = len(others) >= self.expected - 1
             if are_enough and election.is_held and election.winner not in self.own:
                 effects = election.stand(self.own, self.seeds)
@@ -248,6 +259,7 @@ class Seeker:
     def _ring_is_gone(self, state: NodeState, now: float) -> bool:
         """Whether the hosts of the ring that this process was told of have all been thrown away."""
         had_a_place = self.search in (SearchState.REJOINING, SearchState.REFETCHING)
+        # Only with this setting do hosts leave when they stop, so that their disks may be gone.
         if had_a_place or not state.settings.leave_on_exit:
             return False
         # Each address has just answered, but no member has for long: empty processes are there.
@@ -336,6 +348,7 @@ class Seeker:
         ``verdicts.py`` says ``STOP``, as for this site's ring with other settings."""
         if peer not in self.refusing:
             return []
+        # A ring's ``n`` wins over the setting, so it must not count as a difference.
         me = as_newcomer(state)._replace(n=it.n) if it.ring else as_newcomer(state)
         verdict = meet(me, it)
         if verdict is FOLLOW and it.n != self._n:
@@ -361,15 +374,17 @@ class Seeker:
     def on_topology(self, state: NodeState, topology: RingRecord, peer: bytes) -> list[Effect]:
         """There is a ring without this process: ask its voters for a place, too."""
         # ``meet`` (``verdicts.py``) compares two processes. It ignores one of another cluster name.
-        ring = newcomer(topology.cluster, topology.partitions, topology.n, b"", "", -1)
+        ring = newcomer(
+            topology.cluster, topology.partitions, topology.n, member=b"", address="", run=-1
+        )
         if meet(as_newcomer(state), ring._replace(ring=topology.cluster_id)) is IGNORE:
             return []
         if self.search is SearchState.REFETCHING:
             return [e.JoinFailed(m.JoinReason.REFUSED, NOT_ITS_RING)]
         self._heard(peer, "a ring exists")
         self._told_of_ring(state, peer)
-        voters = [it.address for it in topology.members if it.node_id in topology.voters]
-        return self.also_ask(state, [at for at in voters if not is_withheld(at)])
+        # A withheld address is a placeholder, which cannot be called.
+        return self.also_ask(state, [at for at in topology.voter_addresses if not is_withheld(at)])
 
     def on_identified(self, state: NodeState, peer: bytes, message: m.Identified) -> list[Effect]:
         """A seed turns out to be this process under another address, such as a host name. If that
@@ -387,16 +402,16 @@ class Seeker:
         """Answer another process that looks for the ring: it may not found one if this process
         knows of one."""
         if self.knows_ring:
-            return no(origin, m.JoinReason.WAITING, "is waiting to join the ring too")
+            return refuse_join(origin, m.JoinReason.WAITING, "is waiting to join the ring too")
         if self.search is SearchState.FOUNDING:
-            return no(origin, m.JoinReason.WAITING, "is founding the ring")
+            return refuse_join(origin, m.JoinReason.WAITING, "is founding the ring")
         # The winner may have restarted since the election, and would wait for the lowest seed
         # forever.
         if self.election.winner and not self.is_founder:
-            return no(origin, m.JoinReason.ELECTED, self.election.winner)
+            return refuse_join(origin, m.JoinReason.ELECTED, self.election.winner)
         # Only a founder sends this request. So if this process founds as well, the other must learn
         # of its rival before it counts the answer.
-        no_ring = no(origin, m.JoinReason.NO_RING, "no ring here yet")
+        no_ring = refuse_join(origin, m.JoinReason.NO_RING, "no ring here yet")
         if not self.is_founder:
             return no_ring
         return [answer(origin, join_request(state, with_region=self._with_region)), *no_ring]
@@ -427,7 +442,7 @@ class Seeker:
             self.lowest_level = min(self.lowest_level, level_named_by(request.id))
         # The reason is not ``BUSY``, which would say that the ring exists. The founder may still
         # lose its data before the record is durable.
-        return no(origin, m.JoinReason.NO_RING, "the ring is being founded")
+        return refuse_join(origin, m.JoinReason.NO_RING, "the ring is being founded")
 
     def _remember(self, state: NodeState, asker: RingMember) -> None:
         """Keep one candidate for each id and each address: a process that restarted without its
@@ -435,16 +450,16 @@ class Seeker:
         others = {
             node_id: entry
             for node_id, entry in self.candidates.items()
-            if node_id != asker.node_id and entry[0].address != asker.address
+            if node_id != asker.node_id and entry.member.address != asker.address
         }
         if len(others) < self.expected - 1:
-            self.candidates = {**others, asker.node_id: (asker, state.clock.monotonic())}
+            self.candidates = {**others, asker.node_id: _Candidate(asker, state.clock.monotonic())}
 
-    def _still_asking(self, now: float) -> list[RingMember]:
-        """The candidates that have asked lately. The others are forgotten."""
+    def _prune_candidates(self, now: float) -> list[RingMember]:
+        """Forget the candidates that have not asked lately, and return the others."""
         horizon = now - limits.FOUND_GRACE_SECONDS
         self.candidates = {
-            node_id: entry for node_id, entry in self.candidates.items() if entry[1] > horizon
+            node_id: entry for node_id, entry in self.candidates.items() if entry.asked_at > horizon
         }
         return [member for member, _ in self.candidates.values()]
 

@@ -21,6 +21,16 @@ with the ``Introduction`` of their own process, ``me``, and that of the other, `
     rejoins              its settings let it *give way*: set its store aside, and join as new
     used_ms, started_ms  when the run before last used the directory; when this run began
 
+Between rivals that are different members, the first of these that differs decides who stays:
+
+1. The higher ``stake``. At equal stakes, a ring with only a ``MINORITY`` makes no other stop.
+2. The earlier founding time. It does not help an only member that does not serve yet, probably a
+   forgotten disk, unless the other ring ``is_provisional``.
+3. The higher ``reach``, the larger ``size``, the earlier founding, and then the higher ring id.
+
+Between two copies of one member, ``_is_original`` decides. The loser stops serving, and
+``_may_follow`` says whether it also joins the winner without an operator.
+
 Rules:
     - The cluster name says which site a process belongs to. Nothing else makes it a stranger.
     - Within one ring the higher epoch wins, also if its record no longer names the other member.
@@ -134,8 +144,15 @@ def _outranks(it: Introduction, me: Introduction) -> bool:
     if it.reach == Reach.MINORITY or _is_senior(me, it):
         return False
     # Otherwise the incumbent stays, so that a host which starts never stops one that serves.
-    its, mine = ((p.reach, p.size, -founded_ms(p.ring), p.ring, p.lineage) for p in (it, me))
-    return _is_senior(it, me) or its > mine
+    return _is_senior(it, me) or _ring_rank(it) > _ring_rank(me)
+
+
+def _ring_rank(it: Introduction) -> tuple[object, ...]:
+    return it.reach, it.size, -founded_ms(it.ring), it.ring, it.lineage
+
+
+def _copy_rank(it: Introduction) -> tuple[object, ...]:
+    return it.reach, it.is_home, it.epoch, -it.started_ms, it.run
 
 
 def _is_senior(it: Introduction, me: Introduction) -> bool:
@@ -151,32 +168,42 @@ def _is_mistake(me: Introduction, it: Introduction) -> bool:
 
 
 def _is_original(it: Introduction, me: Introduction) -> bool:
-    """Which of two processes with one node id is that member."""
-    # The first case: one is alone in its record, and the other has a later record with more
-    # members.
-    if any(p.size == 1 < q.size and p.epoch < q.epoch for p, q in ((it, me), (me, it))):
-        # One is from before the ring grew. It may serve, but no other member counts on it.
+    """Whether the first of two processes with one node id is that member.
+
+    If the ring has other members, the order is ``reach``, ``is_home``, the epoch, and the earlier
+    start. Of two copies of an only member, the one that started first stays. But the other does if
+    its directory was used later, and it is at home or was last used before the first started. At
+    equal times of use, the one at home stays, unless the first already serves.
+    """
+    if _is_outgrown(it, by=me) or _is_outgrown(me, by=it):
+        # The one from before the ring grew may serve, but no other member counts on it.
         return it.size > 1
     if it.size > 1 or me.size > 1:
         # Other members hold the writes, so it only matters which process they count on.
-        its, mine = ((p.reach, p.is_home, p.epoch, -p.started_ms, p.run) for p in (it, me))
-        return its > mine
-    # Both are only members. The one that started first stays, unless the other has a later state of
-    # the directory.
+        return _copy_rank(it) > _copy_rank(me)
+    # Both are only members.
     first, second = sorted((it, me), key=lambda p: (p.started_ms, p.run))
-    is_home = second.is_home > first.is_home
+    only_second_is_home = second.is_home and not first.is_home
     # After a crash, the time of use is some seconds early, so a snapshot may have the same. Then
     # only the address tells the original, unless the first may have taken writes since.
-    is_later = (first.used_ms, first.reach == Reach.SERVING) < (second.used_ms, is_home)
+    wins_tie = only_second_is_home and first.reach != Reach.SERVING
+    is_later = second.used_ms > first.used_ms or (second.used_ms == first.used_ms and wins_tie)
     # A later state of the directory is a snapshot of the first, unless that state is from before
     # the first began, or the first is the one that came from elsewhere.
-    return it is (second if is_later and (is_home or second.used_ms < first.started_ms) else first)
+    is_no_snapshot = only_second_is_home or second.used_ms < first.started_ms
+    return it is (second if is_later and is_no_snapshot else first)
+
+
+def _is_outgrown(it: Introduction, by: Introduction) -> bool:
+    """Whether the first is alone in its record, and the second has a later one with others."""
+    return it.size == 1 < by.size and it.epoch < by.epoch
 
 
 def _may_follow(me: Introduction, it: Introduction) -> bool:
     """Whether a process that is outranked gives way without an operator."""
     # The rival's ``n`` does not matter, because a newcomer takes that of its ring.
-    suits = me.partitions == it.partitions and it.is_durable >= me.is_durable
+    # A ring with data directories never joins one that is only in memory.
+    suits = me.partitions == it.partitions and (it.is_durable or not me.is_durable)
     serves = it.reach == Reach.SERVING
     if me.ring != it.ring and me.stake == Stake.NOTHING:
         return suits and (serves or it.stake > me.stake)

@@ -27,6 +27,7 @@ from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.ring.replanning import Presence
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.stops import StopNotice
 
 NOTICE_SECONDS: Final = 3.0
@@ -39,6 +40,13 @@ REJOIN_SECONDS: Final = 2 * RESTART_SECONDS
 """After a wrong guess, a host is in the ring again within this time."""
 
 
+class _Notice(NamedTuple):
+    """A member's last notice, and when it ends unless it is repeated."""
+
+    message: StopNotice
+    expires_at: float
+
+
 class Attendance:
     """The attendance as one member sees it. Times are monotonic seconds."""
 
@@ -46,14 +54,14 @@ class Attendance:
         self._ring = ring
         self._peers = peers
         self._clock = clock
-        self._notices: dict[NodeId, tuple[StopNotice, float]] = {}  # each with its expiry
+        self._notices: dict[NodeId, _Notice] = {}
         self._awaited_until: dict[NodeId, float] = {}
         self._crashed_at: dict[NodeId, float] = {}
         self._guessed_at: dict[NodeId, float] = {}
 
     def on_notice(self, member: NodeId, notice: StopNotice) -> None:
         now = self._clock.monotonic()
-        self._notices[member] = notice, now + NOTICE_SECONDS
+        self._notices[member] = _Notice(notice, now + NOTICE_SECONDS)
         self._guessed_at.pop(member, None)
         if notice.is_guess and member != self._ring.node_id:
             self._guessed_at[member] = now
@@ -95,13 +103,14 @@ class Attendance:
         self._guessed_at = {m: self._guessed_at[m] for m in self.may_come_back()}
 
     def presence(self) -> Presence:
-        """Who is up, who is awaited, and who stops: ``exiting`` for good, or ``pausing``."""
+        """Who is up, who is awaited, and who stops: ``exiting`` for good, or ``pausing``. This
+        also drops the notices that have expired."""
         peers = self._peers
         now = self._clock.monotonic()
         self._notices = {
-            m: it for m, it in self._notices.items() if now < it[1] or m not in peers.up
+            m: it for m, it in self._notices.items() if now < it.expires_at or m not in peers.up
         }
-        notices = {member: notice for member, (notice, _) in self._notices.items()}
+        notices = {member: it.message for member, it in self._notices.items()}
         awaited = {member for member, until in self._awaited_until.items() if now < until}
         return Presence(
             up=frozenset(peers.up.intersection(self._ring.member_ids)),

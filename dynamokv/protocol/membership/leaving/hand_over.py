@@ -18,13 +18,12 @@ The setting ``grace_period`` is the time until the platform kills the process. `
 member is spare, or waits in vain. The notices go on for a grace period after that, so that the
 leader gives the member nothing back.
 
-The data needs an *heir*: a member of the same region (``home_of``) that is up, stays, and is fit to
-keep the only copy. Each member's ``attendance`` collects the notices, and its ``presence()`` names
-the ``heirs``, and the members that are down but ``awaited`` back in a moment.
+The data needs an *heir*: a member of the same region that is up, stays, and is fit to
+keep the only copy. A member that is down, but expected back in a moment, is *awaited*.
 
 A worker may mistake its own recycling for the end of its host, and so stop *on a guess*. If that
 host is the only possible heir, it is missing just when the others need it. So they wait up to 12
-seconds for it (``attendance.may_come_back``).
+seconds for it.
 
 Rules:
     - It asks to leave only while another member stays. If all stop, each keeps its data.
@@ -58,7 +57,7 @@ from dynamokv.protocol.membership.leaving.removals import too_few_without
 from dynamokv.protocol.membership.replies import done, refused
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
-from dynamokv.ring.record import MemberState, RingRecord
+from dynamokv.ring.record import MemberState, RingRecord, ids_in_state
 from dynamokv.ring.record_plan import depends_on, home_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import LEAVING_IF_SPARE, ChangeRequest
@@ -134,12 +133,12 @@ class HandOver:
     def begin(self, origin: Origin, *, for_good: bool, is_guess: bool) -> list[Effect]:
         """Hand over, or wait with those that have asked before."""
         state = self._state
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         if self.stop is None or not self.stop.callers:
             # ``depends_on``: the ring has no majority of its voters, or of some owners, without it.
             if not (for_good or depends_on(state.ring.record, state.node_id, or_soon=True)):
                 return [done(origin, {})]
-            self.stop = OwnStop(for_good, is_guess, now, now, [])
+            self.stop = OwnStop(for_good, is_guess, began=now, active_at=now, callers=[])
         self.stop.for_good |= for_good
         self.stop.is_guess &= is_guess
         self.stop.callers.append(origin)
@@ -160,14 +159,15 @@ class HandOver:
     def on_progress(self, peer: bytes, message: CopyProgress) -> list[Effect]:
         stop = self.stop
         if stop is not None and stop.callers and stop.progress.get(peer) != message.steps:
-            stop.progress[peer], stop.active_at = message.steps, self._state.clock.monotonic()
+            stop.progress[peer] = message.steps
+            stop.active_at = self._state.clock.monotonic()
         return []
 
     def tick(self, now: float) -> list[Effect]:
         """Repeat the notice, and end the call once this member is spare, or never will be."""
         state = self._state
         stop = self.stop
-        record = self._state.ring.topology
+        record = state.ring.topology
         if stop is None or now < self.due:
             return []
         # A member that runs on for a whole grace period does not stop after all.
@@ -185,7 +185,7 @@ class HandOver:
         """Tell the others that this member stops. Ask the leader for its leave, once that is
         due."""
         state = self._state
-        me = self._state.node_id
+        me = state.node_id
         is_urgent = now - stop.began >= URGENT_SHARE * state.settings.grace_period
         notice = StopNotice(stop.for_good, is_urgent, stop.is_guess)
         peers = sorted(state.member_ids_up() - {me})
@@ -217,7 +217,7 @@ class HandOver:
     def _review(self, stop: OwnStop, record: RingRecord, now: float) -> list[Effect]:
         """End the call if the member is spare, waits in vain, or has made no progress for long."""
         state = self._state
-        me = self._state.node_id
+        me = state.node_id
         # It only steps aside, and the others have their majorities without it now.
         if not (stop.for_good or depends_on(record, me)):
             return self._end(stop, "") if now - stop.began >= REPEAT_SECONDS else []
@@ -270,11 +270,13 @@ class HandOver:
 
     def _end(self, stop: OwnStop, refusal: str) -> list[Effect]:
         """Answer the callers: with this refusal, or with success if it is empty."""
-        callers, stop.callers, stop.active_at = stop.callers, [], self._state.clock.monotonic()
+        callers = stop.callers
+        stop.callers = []
+        stop.active_at = self._state.clock.monotonic()
         if refusal:
             return [effect for origin in callers for effect in refused(origin, refusal)]
         return [done(origin, {}) for origin in callers]
 
 
 def _is_leaving(record: RingRecord, node_id: NodeId) -> bool:
-    return any(m.node_id == node_id and m.state is MemberState.LEAVING for m in record.members)
+    return node_id in ids_in_state(record.members, MemberState.LEAVING)

@@ -93,15 +93,15 @@ class HintReports(Mechanism):
     def tick(self, now: float) -> list[Effect]:
         """Report at once when the last hint is gone."""
         state = self._state
-        me = self._state.node_id
+        me = state.node_id
         is_done = me in state.ring.departing and not state.hints.total
         return self.upkeep(now) if is_done and self.is_awaited(me) else []
 
     def upkeep(self, now: float) -> list[Effect]:
         """Tell all members how many hints are left here, because any of them may come to lead."""
         state = self._state
-        ring = self._state.ring
-        me = self._state.node_id
+        ring = state.ring
+        me = state.node_id
         # ``stored_epoch`` is the epoch on the disk. ``counted``: the scan that adds up the hints
         # has ended, so that ``total`` is right.
         if me not in ring.departing or ring.stored_epoch < ring.epoch or not state.hints.counted:

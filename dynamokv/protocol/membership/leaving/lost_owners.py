@@ -13,7 +13,7 @@ from dataclasses import replace
 from shlex import quote
 
 from dynamokv.errors import ANY_ADDRESS, recover_advice
-from dynamokv.ring.record import MemberState, MovePhase, RingRecord, next_era
+from dynamokv.ring.record import MemberState, MovePhase, RingRecord, ids_in_state, next_era
 from dynamokv.ring.regions import have_all_writes
 from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
@@ -21,13 +21,13 @@ from dynamokv.types import NodeId
 
 def lost_members(record: RingRecord) -> set[NodeId]:
     """The members that are lost, and still owners."""
-    return {member.node_id for member in record.members if member.state is MemberState.LOST}
+    return ids_in_state(record.members, MemberState.LOST)
 
 
-def without_quorum(record: RingRecord, lost: Collection[NodeId]) -> list[int]:
-    """Partitions whose other owners may lack an acknowledged write: fewer than N - W + 1 are
-    left in some region."""
-    return GroupService(record, record.region_of.keys() - lost).incomplete()
+def partitions_at_risk(record: RingRecord, without: Collection[NodeId]) -> list[int]:
+    """The partitions that may lack an acknowledged write without these members: fewer than
+    N - W + 1 of their owners are left in some region."""
+    return GroupService(record, record.region_of.keys() - without).incomplete()
 
 
 def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
@@ -65,7 +65,7 @@ def removed(record: RingRecord, node_id: NodeId, contact: str = ANY_ADDRESS) -> 
     Raises:
         ValueError: partitions would have too few owners left.
     """
-    if incomplete := without_quorum(record, lost_members(record) | {node_id}):
+    if incomplete := partitions_at_risk(record, without=lost_members(record) | {node_id}):
         raise ValueError(
             f"cannot remove the member: {len(incomplete)} partitions would have too few owners "
             f"left to copy from; start another lost member first; {recover_advice(contact)}"
@@ -98,11 +98,16 @@ def with_what_is_left(record: RingRecord, partitions: list[int]) -> RingRecord:
 
 
 def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord:
-    """These partitions belong to what is left of their owners, or else of their next owners, or
-    else to any member. In a joint move, the next owners have acknowledged writes too, and stay
-    beside the owners. They all compare their copies (``repair/recovery/survivors.py``), and moves
-    then add the missing ones, or drop those above ``n``: any of them may have the last copy of a
-    write. Any stored index may lack entries then, so each fence begins a new era."""
+    """The record in which these partitions go on without their lost owners.
+
+    Each gets the first of these that is not empty: its remaining owners, its remaining next owners,
+    or any members. In a joint move, the next owners have acknowledged writes too, so they stay
+    beside the owners, even if that makes more than ``n``: any of them may have the last copy of a
+    write. They all compare their copies, and later moves bring their number to ``n``.
+
+    Stored indexes may lack entries after such a loss. ``next_era`` raises each bucket's fencing
+    token, which marks them as outdated.
+    """
     left = [m.node_id for m in record.members if m.state != MemberState.LOST and record.may_own(m)]
     owners = list(record.owners)
     moves = list(record.moves)
@@ -112,7 +117,8 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
         counted = next_owners if move is not None and move.phase is MovePhase.JOINT else ()
         # In the order of preference. The first group that has a member left gets the partition.
         groups = ([*dict.fromkeys(owners[partition] + counted)], next_owners)
-        holders = next(filter(None, ([o for o in group if o in left] for group in groups)), None)
+        remaining = ([owner for owner in group if owner in left] for group in groups)
+        holders = next(filter(None, remaining), None)
         # Extra copies are left to the planner, which knows where they do no harm.
         most = record.owners_max if holders else record.safe_n
         parts = record.by_region(holders or left).values()

@@ -5,12 +5,9 @@ A region is a datacenter with ``n`` copies of each key. ``Manager`` passes the o
 the region's members marked as leaving. With ``accept_loss``, the caller agrees to lose the writes
 that only this region has.
 
-``_waiting`` keeps one ``open`` request for each caller (``Origin``). It is addressed to
-``ANY_LEADER``, so that an answer of any member matches, and only ``tick`` really sends it. The
-leader's ``Changes`` keeps the wish as a ``Wanted``: the steps that make the next record, the test
-for a record that has the change, and whom to answer. An answer matters only as a refusal, because
-success shows in the record. A call ends as ``done``, as ``refused``, as ``not_here``, which sends a
-client to another member, or as ``undecided``, which has the caller repeat it.
+The leader answers only to refuse, because success shows in the record. A call ends as ``done``, as
+``refused``, as ``not_here``, which sends a client to another member, or as ``undecided``, which has
+the caller repeat it.
 
 Rules:
     - The owners that stay compare their copies with those of the region before a move settles. So
@@ -66,6 +63,7 @@ class RegionDrops:
         self._state = state
         self._changes = changes
         self._recover = recover
+        # One ``open`` request for each caller, with which the leader's answers are matched.
         self._waiting = RpcCaller(state.calls, self._on_answer)
         # The waiting calls that accept a loss, and when each looks at its region again.
         self._rechecks: dict[Origin, float] = {}
@@ -73,8 +71,8 @@ class RegionDrops:
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         """Begin to drop the region that is named in ``request.members``, or refuse."""
         state = self._state
-        record = self._state.ring.record
-        (name, *_) = [*request.members, ""]
+        record = state.ring.record
+        name = request.members[0] if request.members else ""
         members = [it for it in record.members if it.region == name]
         if not (members and record.regions):
             names = ", ".join(map(repr, dict.fromkeys(record.region_of.values())))
@@ -93,6 +91,7 @@ class RegionDrops:
         if is_cut_off(record, name, up):  # at most half of its members are up
             return refused(origin, _mostly_down(state.contact, name, down))
         self.forget(origin)
+        # This only registers the request. ``tick`` sends it to whichever member leads.
         self._waiting.send(origin, ANY_LEADER, DropRegion(state.new_id(), name))
         self.due = now = state.clock.monotonic()
         if request.accept_loss:
@@ -102,7 +101,7 @@ class RegionDrops:
     def tick(self, now: float) -> list[Effect]:
         """End the calls that are done, and repeat the requests of the others."""
         state = self._state
-        record = self._state.ring.topology
+        record = state.ring.topology
         if now < self.due or record is None:
             return []
         effects: list[Effect] = []
@@ -134,7 +133,9 @@ class RegionDrops:
         name = request.region
         if state.ring.is_member(peer) and state.leader() == state.node_id:
             steps = (lambda record: record.without_region(name),)
-            wanted = Wanted(steps, lambda it: _is_leaving(it, name), Origin(peer, request.id))
+            wanted = Wanted(
+                steps, done=lambda it: _is_leaving(it, name), origin=Origin(peer, request.id)
+            )
             self._changes.want(b"region " + name.encode(), wanted)
         return []
 

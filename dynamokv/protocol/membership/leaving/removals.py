@@ -6,13 +6,19 @@ Every member counts the time, so that another leader can go on; the leader's set
 
 The danger is to give up the last copy of a write. With N=3, a write may be on A and B alone. If
 both are away and A is removed, the write depends on B. So B must stay, even when A's partitions
-have new owners and the ring looks whole. ``_away_with`` remembers such company.
+have new owners and the ring looks whole. ``_away_with`` remembers who was away together.
+
+A *holder* is a member whose copy may have counted towards a write quorum: an owner, or a member
+that keeps hints. A holder is *missing* while its copy cannot be counted on. An absent member is
+*covered* if each of its writes must also be on a holder that is neither missing nor given up. With
+W=2, A is covered while it is the only one missing. With B missing too, neither is.
 
 ``Lifecycle`` calls ``tick`` about once a second, and ``on_greeted`` when a process has named its
 id. If that is not the expected member, the member is *displaced*, and counts as away although its
-link works. A member that has just restarted has no counts. The others send it theirs, as
-``Absence`` and ``GivenUp``, and it takes those of members that it has never ``seen_up``.
-``_obstacle`` has all conditions of a removal but the time.
+link works. A member that has just restarted knows nothing of earlier absences. So the others tell
+it how long each has lasted (``Absence``), how many holders were given up meanwhile (``GivenUp``),
+and the write quorum when it began (``QuorumThen``). ``_obstacle`` has all conditions of a removal
+but the time.
 
 Rules:
     - The time counts while this node runs and reaches most members. A node that was paused, or cut
@@ -25,23 +31,20 @@ Rules:
     - ``safe_n`` members (``n``, up to three) that can be reached stay in the ring. That does not
       protect a member that neither owns nor votes, and a ring that has copies to place does not
       count it while it is away.
-    - A write at ``QUORUM`` is on a write quorum of *holders*: at least one owner, and members whose
-      hints count as copies. So fewer holders than that may be missing, in the whole ring and in
-      each partition, unless none of them is an owner.
-    - That quorum is of the owners that partitions had when the member went away, because its writes
-      are from before. A later, larger one would count copies that those writes never had. A later,
-      smaller one would keep the last of several dead members for ever. A process that has started
-      since then takes the quorum of ``safe_n`` owners, until another member tells it better.
+    - A write at ``QUORUM`` is on W holders, of which at least one is an owner. So a member is
+      removed only while fewer than W holders are missing, in the whole ring and in each partition,
+      or none of the missing ones is an owner.
+    - W is the quorum at the time when the member went away, because its writes are from before. A
+      later, larger W would count copies that those writes never had. A later, smaller one would
+      keep the last of several dead members for ever. A process that has started since then assumes
+      the quorum of ``safe_n`` owners, until another member tells it better.
     - A holder is missing if it is away, in doubt, has a full disk, or is lost and not replaced yet.
       So is one that has just returned, because it may not have reported a doubt yet.
-    - One that was given up stays missing for the members that were away with it. No move has
-      restored what it held as a hint, so they may have the only copies.
-    - That ends whenever such a member is *covered*: the missing holders and the given-up ones are
-      together less than its quorum, so that it could be removed but for the time. Each of its
-      writes is then on a sound holder, and it counts as having gone away only now. If the write was
-      on a quorum of owners, each move leaves it on a quorum of the next ones. If hints counted,
-      handoff and anti-entropy spread it, as after any removal. Otherwise hosts that die one by one
-      would add up to a quorum, although they were never missing together.
+    - A holder that was given up still counts as missing for the members that were away with it. No
+      move has restored what it held as a hint, so they may have the only copies.
+    - Whenever an absent member is covered, the list of those that were away with it starts anew.
+      Its writes are on a sound holder then, from which moves, handoff and anti-entropy spread them.
+      Otherwise hosts that die one by one would add up to W, though never missing together.
     - Releases before 0.9 count given-up members for ever. So their count holds only until this
       member, or a later release that tells it, knows better.
     - With regions, the time counts only while most members of the absent one's region are reached,
@@ -61,13 +64,14 @@ from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.health.alerts import why_undecidable
 from dynamokv.protocol.membership.leaving.hint_reports import HintReports
-from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
+from dynamokv.protocol.membership.leaving.lost_owners import partitions_at_risk
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.extra_copies import placed_by_region
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.ring.regions import is_cut_off
 from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.probes import ProbedState
 from dynamokv.wire.messages.stops import Absence, GivenUp, QuorumThen
@@ -81,6 +85,17 @@ RETURN_SECONDS: Final = 3.0
 """A member that has returned reports a doubt within this time."""
 
 
+class _GivenUpEarlier(NamedTuple):
+    """How many holders that were away with a member had been given up before this process started.
+
+    Of two such counts the greater wins: an exact one, and then the higher. A count from a release
+    before 0.9 is not exact.
+    """
+
+    is_exact: bool
+    holders: int
+
+
 class Removals:
     """The members that are away, as one node sees them. Times are monotonic seconds."""
 
@@ -92,10 +107,10 @@ class Removals:
         self._away_since: dict[NodeId, float] = {}
         self._addresses: dict[NodeId, str] = {}  # of those away: a removal takes them off the ring
         self._returned_at: dict[NodeId, float] = {}
-        # For each member that is away: the holders that went away too, and have not returned, and
-        # how many more had been given up before this process started. Both since it was covered.
+        # For each member that is away, since it was last covered: the holders that went away too,
+        # and have not returned.
         self._away_with: dict[NodeId, set[NodeId]] = {}
-        self._given_up_earlier: dict[NodeId, tuple[bool, int]] = {}  # whether exact, and how many
+        self._given_up_earlier: dict[NodeId, _GivenUpEarlier] = {}
         self._quorum_then: dict[NodeId, int] = {}  # the write quorum when each went away
         self._logged: dict[NodeId, str] = {}  # why each overdue member stays, as last logged
         self._displaced = state.peers.displaced
@@ -124,7 +139,7 @@ class Removals:
     def tick(self, now: float) -> list[Effect]:
         """Note who is away, and log why a member stays although its time is over."""
         state = self.state
-        record = self.state.ring.topology
+        record = state.ring.topology
         self._returned_at = {
             peer: at for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS
         }
@@ -136,7 +151,7 @@ class Removals:
             f"member {self._addresses[peer]} was away, and has been removed from the ring"
             for peer in gone
         ]
-        is_cut_off = self._count(record, now)
+        is_cut_off = self._advance_times(record, now)
         self._note_away_with(record, now)
         before = self._logged
         self._logged = {}
@@ -149,7 +164,7 @@ class Removals:
                     texts.append(f"member {address} is unreachable, but is not removed: {why}")
         return [Report("ring", "WARNING", text) for text in texts] + self._tell_returned(now)
 
-    def _count(self, record: RingRecord, now: float) -> bool:
+    def _advance_times(self, record: RingRecord, now: float) -> bool:
         """Advance the times. Returns whether this node has been cut off for ``remove_after``."""
         counts = self._reaches_most(record)
         was_paused = self._was_paused(now)
@@ -171,42 +186,50 @@ class Removals:
         away = self._away(record, also=self._displaced)
         region_of = record.region_of
         absent = self._holders(record) - (self.state.peers.up - self._displaced) if away else set()
-        owners = absent and _owners(record)
+        owners = absent and _owners(record)  # ``and`` saves the work if nobody is absent
 
-        def company(peer: NodeId) -> set[NodeId]:
+        def away_together(peer: NodeId) -> set[NodeId]:
             near = {it for it in absent - {peer} if region_of[it] == region_of[peer]}
             # A quorum has at least one owner, so a member that owns nothing needs one as company.
             return near if peer in owners else near & owners
 
-        self._away_with = {it: self._away_with.get(it, set()) | company(it) for it in away}
+        self._away_with = {it: self._away_with.get(it, set()) | away_together(it) for it in away}
         self._quorum_then = {it: self._quorum_of(record, it) for it in away}
         earlier = self._given_up_earlier
         self._given_up_earlier = {peer: earlier[peer] for peer in away if peer in earlier}
-        missing = absent and absent | self._missing(record, now)
+        missing = absent and (absent | self._missing(record, now))
         for peer in away:
             if self._is_covered(record, peer, missing | {peer}):
                 self._away_with[peer] = set()
-                self._given_up_earlier[peer] = (True, 0)
+                self._given_up_earlier[peer] = _GivenUpEarlier(is_exact=True, holders=0)
                 present = replicas_needed(Consistency.QUORUM, min(record.replicas, record.n))
                 self._quorum_then[peer] = max(self._quorum_then[peer], present)
 
     def _is_covered(self, record: RingRecord, peer: NodeId, missing: set[NodeId]) -> bool:
         """Whether each write that this member has acknowledged is on a holder that is not missing,
         and was not given up."""
-        spare = self._quorum_of(record, peer) - 1 - self._given_up(peer, besides=missing)
-        most = max(map(len, record.by_region(missing).values()), default=0)
-        return most <= spare and not without_quorum(record, missing)
+        # One of the W holders of each write has to be left.
+        may_be_missing = (
+            self._quorum_of(record, peer) - 1 - self._count_given_up(peer, besides=missing)
+        )
+        most_in_a_region = max(map(len, record.by_region(missing).values()), default=0)
+        return most_in_a_region <= may_be_missing and not partitions_at_risk(
+            record, without=missing
+        )
 
     def _quorum_of(self, record: RingRecord, peer: NodeId) -> int:
         """The fewest holders of a write that this absent member has acknowledged."""
-        is_witness = peer in self.state.peers.seen_up or record.level < Feature.CHANGE_OF_N
-        owners = min(max(record.safe_n, record.replicas if is_witness else 0), record.n)
+        # The present number of owners applies if this process has seen the member go, or if ``n``
+        # can never have changed.
+        knows_owners = peer in self.state.peers.seen_up or record.level < Feature.CHANGE_OF_N
+        owners = min(max(record.safe_n, record.replicas if knows_owners else 0), record.n)
         return self._quorum_then.get(peer) or replicas_needed(Consistency.QUORUM, owners)
 
-    def _given_up(self, peer: NodeId, besides: Collection[NodeId] = ()) -> int:
+    def _count_given_up(self, peer: NodeId, besides: Collection[NodeId] = ()) -> int:
         """How many holders that were away with this member have been given up."""
         gone = self._away_with.get(peer, set()).difference(self.state.ring.member_ids, besides)
-        return len(gone) + self._given_up_earlier.get(peer, (False, 0))[1]
+        earlier = self._given_up_earlier.get(peer)
+        return len(gone) + (earlier.holders if earlier else 0)
 
     def _tell_returned(self, now: float) -> list[Effect]:
         """Tell the members that have just returned for how long each absent one has been away, how
@@ -221,7 +244,7 @@ class Removals:
         losses = [
             GivenUp(it, count)
             for it in self._away_with
-            if (count := self._given_up(it)) or it in self._given_up_earlier
+            if (count := self._count_given_up(it)) or it in self._given_up_earlier
         ]
         quorums = [QuorumThen(*it) for it in self._quorum_then.items()]
         news: dict[Feature, Sequence[Absence | GivenUp | QuorumThen]] = {
@@ -249,7 +272,8 @@ class Removals:
         """Take over how many holders were given up while that member was away."""
         member = NodeId(message.member)
         if member in self._away_with and member not in self.state.peers.seen_up:
-            told = self.state.features.supports(sender, Feature.MORE_VOTERS), message.others
+            is_exact = self.state.features.supports(sender, Feature.MORE_VOTERS)  # 0.9 or later
+            told = _GivenUpEarlier(is_exact, message.others)
             self._given_up_earlier[member] = max(self._given_up_earlier.get(member, told), told)
         return []
 
@@ -287,7 +311,7 @@ class Removals:
     def _obstacle(self, record: RingRecord, peer: NodeId, now: float) -> str:
         """What forbids the removal, apart from the time; empty if this node may propose it."""
         state = self.state
-        leader = self.state.leader()
+        leader = state.leader()
         if not self._reaches_most(record):
             return "this member does not reach most of the ring, and may be cut off itself"
         # Too few voters are up, or have disk space, to choose the next record.
@@ -307,7 +331,7 @@ class Removals:
     def _risk(self, record: RingRecord, peer: NodeId, now: float) -> str:
         """Why the removal could lose a write that a quorum has acknowledged; empty if it cannot."""
         missing = self._missing(record, now)
-        given_up = self._given_up(peer, besides=missing)
+        given_up = self._count_given_up(peer, besides=missing)
         # Every write quorum has an owner. So a write is at risk only if an owner is missing, or may
         # be among those that were away with this member.
         has_owner = given_up or self._away_with.get(peer) or missing & _owners(record)
@@ -344,7 +368,8 @@ class Removals:
         """Whether this node reaches most of the members that may own data."""
         ids = addresses_of(record)
         members = {it.node_id for it in record.members if record.may_own(it) and it.node_id in ids}
-        # While copies are yet to be placed, those that own nothing are newcomers.
+        # While partitions have fewer owners than they are to get, members that own nothing are
+        # newcomers. They count only if they are up.
         if record.replicas < record.n and record.replicas < max(placed_by_region(record).values()):
             members &= self.state.peers.up | _needed(record)
         return 2 * len(members & self.state.peers.up) > len(members)
@@ -360,7 +385,7 @@ class Removals:
     def _missing(self, record: RingRecord, now: float) -> set[NodeId]:
         """The holders whose copies cannot be counted on."""
         state = self.state
-        peers = self.state.peers
+        peers = state.peers
         sound = (addresses_of(record).keys() & peers.up) - peers.full - peers.in_doubt
         sound -= {peer for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS}
         if state.health.doubt.partitions:

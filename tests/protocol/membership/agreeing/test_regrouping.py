@@ -208,5 +208,5 @@ def test_the_rest_of_a_round_is_dropped_when_n_changes():
     leader = Member().is_asked()
     assert leader.proposal()
     record = leader.state.ring.record
-    assert leader.regrouping._rest(record)
-    assert leader.regrouping._rest(record.with_n(3)) == {}
+    assert leader.regrouping._rest_of_round(record)
+    assert leader.regrouping._rest_of_round(record.with_n(3)) == {}

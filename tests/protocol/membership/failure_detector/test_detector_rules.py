@@ -233,7 +233,7 @@ def test_each_further_accuser_is_told_of_and_counts_here() -> None:
     member_table.accuse(A, 1.0)
     assert member_table.next_deadline() < first
     assert member_table.attached(B)[5][1] == ME
-    member_table.expire(member_table.next_deadline())
+    member_table.expire_suspicions(member_table.next_deadline())
     assert member_table.peers[A].update == accusation(A, ME, 0, ProbedState.DOWN)
     member_table.accuse(A, 99.0)
     assert member_table.peers[A].update.state == ProbedState.DOWN
@@ -248,11 +248,11 @@ def test_a_sign_of_life_starts_the_time_to_object_again(sign: str) -> None:
     member_table.learn(accusation(A, B), 0.0)
     deadline = member_table.next_deadline()
     setattr(member_table.peers[A], sign, True if sign == "linked" else 1.0)
-    member_table.expire(deadline)
+    member_table.expire_suspicions(deadline)
     assert member_table.peers[A].update.state == ProbedState.SUSPECT
     assert member_table.next_deadline() == 2 * deadline
     member_table.peers[A].linked = False
-    member_table.expire(2 * deadline)
+    member_table.expire_suspicions(2 * deadline)
     assert member_table.peers[A].update.state == ProbedState.DOWN
 
 
@@ -294,15 +294,18 @@ def test_health_has_two_ends() -> None:
 def test_the_longer_a_member_is_silent_the_less_often_it_is_looked_at() -> None:
     peer = Peer(A, 0.0)
     peer.update, peer.linked, peer.heard_at, peer.probed_at = word(A), True, 1.0, 1000.0
-    assert not peer.due(2000.0, DEFAULT)
+    assert not peer.needs_extra_probe(2000.0, DEFAULT)
     peer.silent_since = 999.0
-    assert [peer.due(1000.0 + late, DEFAULT) for late in (0.99, 1.0)] == [False, True]
+    assert [peer.needs_extra_probe(1000.0 + late, DEFAULT) for late in (0.99, 1.0)] == [False, True]
     peer.silent_since = 0.0
-    assert [peer.due(1000.0 + late, DEFAULT) for late in (110.0, 112.0)] == [False, True]
+    assert [peer.needs_extra_probe(1000.0 + late, DEFAULT) for late in (110.0, 112.0)] == [
+        False,
+        True,
+    ]
     peer.linked = False
-    assert not peer.due(2000.0, DEFAULT)
+    assert not peer.needs_extra_probe(2000.0, DEFAULT)
     peer.update = accusation(A, B)
-    assert peer.due(2000.0, DEFAULT)
+    assert peer.needs_extra_probe(2000.0, DEFAULT)
 
 
 # --- One member and what it makes of answers: in time, late, of others, of another time.
@@ -465,7 +468,7 @@ def test_a_helper_that_knows_better_is_believed(answer: str) -> None:
 def test_helpers_that_answer_are_asked_before_others() -> None:
     life = quiet_ring(A, B, C)
     life.settings = DetectorSettings(period=1000.0, helpers=1)
-    life.member_table.missed(B, 0, 1.0)
+    life.member_table.on_probe_overdue(B, 0, 1.0)
     for _ in range(20):
         assert asked_for(life.on_link(A, False, 1.0), A)[0][0] == C
         life.on_link(A, True, 1.0)
@@ -588,8 +591,8 @@ def test_of_many_that_are_silent_only_some_are_looked_at_in_a_period() -> None:
     now = 5.0
     for id in others:
         life.on_link(id, True, now)
-        life.member_table.missed(id, 0, now)
-        life.member_table.peers[id].asked = False
+        life.member_table.on_probe_overdue(id, 0, now)
+        life.member_table.peers[id].has_open_probe = False
         life.member_table.peers[id].probed_at = 0.0
     life.members([*others, ME], now)
     out = life.tick(now)
