@@ -109,7 +109,8 @@ class RealFiles:
         return path.read_bytes()
 
     def open_read(self, path: Path) -> RealReadFile:
-        """Open for reading at any offset."""
+        """Open for reading at any offset. A thread that may not wait for the disk gets
+        ``WouldBlock``, unless the kernel can open the file from its caches."""
         directory = str(path).rpartition(os.sep)[0]
         if this_thread.may_wait:
             file = RealReadFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
@@ -360,7 +361,8 @@ class DirectoryLock:
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             held = self._holder()
-            if held[:1] == [str(os.getpid())] and os.path.realpath(directory) in [*_held.values()]:
+            has_own_pid = held[:1] == [str(os.getpid())]
+            if has_own_pid and os.path.realpath(directory) in [*_held.values()]:
                 raise DataDirLocked(
                     f"data directory {directory} is already open in this process: use the member "
                     "that has it, or close() that first (in a notebook, also by restarting the "
@@ -424,7 +426,7 @@ def open_private(path: Path, flags: int) -> int:
         with suppress(FileExistsError):
             descriptor = os.open(path, flags | os.O_EXCL, PRIVATE)
             with suppress(OSError):  # root of a container may lack the right
-                os.fchown(descriptor, *_heir(path))
+                os.fchown(descriptor, *_new_owner(path))
             return descriptor
     return os.open(path, flags, PRIVATE)
 
@@ -433,10 +435,10 @@ def pass_on(socket: Path) -> None:
     """If root has just bound this socket, give it to the owner of its directory."""
     if os.geteuid() == 0:
         with suppress(OSError):
-            os.lchown(socket, *_heir(socket))
+            os.lchown(socket, *_new_owner(socket))
 
 
-def _heir(path: Path) -> tuple[int, int]:
+def _new_owner(path: Path) -> tuple[int, int]:
     """User and group for a new file of root; -1 changes nothing."""
     directory = path.parent.stat()
     return (directory.st_uid, directory.st_gid) if directory.st_uid else (-1, -1)

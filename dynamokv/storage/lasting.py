@@ -1,7 +1,7 @@
-"""Sampling of the data that *lasts*: the part of a store that is no cache entry.
+"""Estimates by sampling how much of a store is *lasting* data: all but the evictable cache entries.
 
-The ring gives a member a partition only if it has room for it, and cache entries make room by
-eviction. Bounded engines use these functions for ``ports.HasRoom``.
+The ring gives a member a partition only if it has room for it. Cache entries make room by eviction,
+so only lasting data counts against that room.
 
 Only a change of the store's size leads to another sample, so an idle store reads nothing.
 """
@@ -18,8 +18,8 @@ SAMPLE_ROWS: Final = 256
 
 SIZE_SHARE: Final = 1 / 8
 LIMIT_SHARE: Final = 1 / 64
-"""A store is sampled again once it has changed by one of these shares. The second is less than a
-round of eviction, so a full cache notices when other data takes its place."""
+"""A store is sampled again once it has changed by this share of its size, or of its limit. The
+second is less than one eviction frees, so a full cache notices when other data takes its place."""
 
 
 def has_changed(sampled_bytes: float, size_bytes: float, limit_bytes: float) -> bool:
@@ -32,6 +32,10 @@ def lasting_share(
 ) -> float:
     """The share of these rows' bytes that is in no cache entry. Each takes ``row_bytes`` beside its
     key and value."""
-    sizes = [(len(row[0]) + len(row[1] or b"") + row_bytes, is_evictable(row)) for row in rows]
-    evictable_bytes = sum(size for size, may_go in sizes if may_go)
-    return 1 - evictable_bytes / (sum(size for size, _ in sizes) or 1)
+    total_bytes = evictable_bytes = 0
+    for key, value in rows:
+        size_bytes = len(key) + len(value or b"") + row_bytes
+        total_bytes += size_bytes
+        if is_evictable((key, value)):
+            evictable_bytes += size_bytes
+    return 1 - evictable_bytes / (total_bytes or 1)

@@ -69,7 +69,7 @@ class MemoryEngine:
         return iter([(key, row) for key in keys if (row := self.rows.get(key)) is not None])
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """As for ``ports.Walks``."""
+        """The same rows, lazily and from either end. Later writes may show."""
         keys = chain.from_iterable(self._keys.slices(start, end, reverse=reverse))
         return ((key, self.rows.get(key)) for key in keys)
 
@@ -133,7 +133,8 @@ class BoundedMemoryEngine(MemoryEngine):
         self._shrinks_again = shrinks_again
         self._is_full = False
         self._is_evictable = is_evictable
-        self._sampled_bytes, self._lasting_share = 0, 1.0  # as of the last sample
+        self._sampled_bytes = 0  # the size at the last sample
+        self._lasting_share = 1.0  # of the rows in that sample that are no cache entries
 
     @property
     def memory_bytes(self) -> int:
@@ -142,12 +143,12 @@ class BoundedMemoryEngine(MemoryEngine):
 
     @property
     def used_share(self) -> float:
-        """As for ``ports.Bounded``."""
+        """The share of the bound that is used: at 1 the store is full."""
         return self.memory_bytes / self.limit_bytes
 
     @property
     def lasting_bytes(self) -> float:
-        """As for ``ports.HasRoom``."""
+        """About the memory of the rows that are no cache entries, from a sample."""
         size_bytes = self.memory_bytes
         if has_changed(self._sampled_bytes, size_bytes, self.limit_bytes):
             self._sampled_bytes = size_bytes
@@ -158,7 +159,7 @@ class BoundedMemoryEngine(MemoryEngine):
         """No effect: ``used_share`` is exact."""
 
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
-        """As for ``ports.Bounded``."""
+        """Call the listener now and after each change: with ``bound`` if full, else ``None``."""
         self._on_full = listener
         listener(self.bound if self._is_full else None)
 
@@ -176,8 +177,10 @@ class BoundedMemoryEngine(MemoryEngine):
             self._on_full(self.bound if self._is_full else None)
 
     def _admit(self, batch: Sequence[Row]) -> None:
-        """A batch that begins within the reserve is taken whole: its rows are in memory already. So
-        is one that frees as much as it adds, such as deletes of keys that this member partly lacks.
+        """Raise ``DiskFull`` if the reserve has no room for a batch.
+
+        A batch that begins within the reserve is taken whole: its rows are in memory already. So is
+        one that frees as much as it adds, such as deletes of keys that this member partly lacks.
         """
         reserve_used = (self.used_share - 1) / RESERVE
         if reserve_used < 1 / 2 or self._growth_bytes(batch) <= 0:

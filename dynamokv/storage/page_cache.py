@@ -51,12 +51,16 @@ def read_cached(descriptor: int, offset: int, size_bytes: int) -> bytes:
     """``os.pread`` of bytes that are all in the page cache. Anything else raises ``WouldBlock``,
     also an error or the end of the file: the ordinary read that follows tells which it was."""
     buffer = bytearray(size_bytes)
-    if _fills(descriptor, buffer, offset) or busy_poll.succeeds(_fills, descriptor, buffer, offset):
+    # After a miss, a fast disk may deliver within the microseconds for which this thread may poll.
+    if _try_read(descriptor, buffer, offset) or busy_poll.succeeds(
+        _try_read, descriptor, buffer, offset
+    ):
         return bytes(buffer)
     raise PageMiss(offset, size_bytes)
 
 
-def _fills(descriptor: int, buffer: bytearray, offset: int) -> bool:
+def _try_read(descriptor: int, buffer: bytearray, offset: int) -> bool:
+    """Read into the buffer. Returns whether the page cache had all its bytes."""
     try:
         return libc.read_nowait(descriptor, buffer, offset) == len(buffer)
     except BlockingIOError:

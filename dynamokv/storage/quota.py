@@ -6,11 +6,12 @@ nor the compactions that free their space.
 Rules:
 
 - A growing store *probes*: it allocates the space that it may need next in an unnamed file, writes
-  nothing to it, and closes it. If the allocation fails, the quota is what it got, and its files.
+  nothing to it, and closes it. If the allocation fails, the quota is the size of the store's files
+  plus what was allocated.
 - An idle store does not probe, because a probe takes space from the application. The exception is
   a store that its quota has made full: it cannot grow until it finds that the quota was raised.
-- Probes are small where Linux reports that quotas are off. Elsewhere a probe covers the headroom,
-  because a quota that is found later leaves no room for a compaction.
+- Probes are small where Linux reports that quotas are off. Elsewhere a probe covers the store's
+  *headroom*, the space that its compactions need. A quota that is found later leaves them no room.
 - A probe takes at most half of the reported free space, so it cannot fill a volume.
 - Where a probe does not find the quota, as on NFS or macOS, the first refused write does.
 - A quota may be raised, so each finding is checked again after a while.
@@ -39,13 +40,15 @@ SMALL_PROBE_BYTES: Final = 32 * MiB
 """The largest probe where quotas are reported to be off. A sandbox may hide those of its host."""
 
 STEPS: Final = 16
-"""A probe allocates in this many steps. The next one is due when the files have grown by two."""
+"""A probe allocates in this many steps. The next probe is due when the files have grown by the
+size of two steps."""
 
 PROBE_SECONDS: Final = 60.0
 """After this time, a little growth makes a probe due: other programs may share the quota."""
 
 REFUSAL_SECONDS: Final = 3600.0
-"""How long a quota counts that only a refused write has shown. To check it, writes must fail."""
+"""How long a quota is believed that only a refused write has shown. It is long, because the only
+way to check that quota is to let writes fail again."""
 
 PROC = Path("/proc")
 
@@ -108,8 +111,8 @@ class Quota:
         self._directory = directory
         self._files_bytes = files_bytes
         self._free_bytes = free_bytes
-        self._due_at = -inf
-        self._due_bytes = inf
+        self._due_at = -inf  # from this time on, a little growth makes a probe due
+        self._due_bytes = inf  # the size of the store at which the next probe is due
         self._refusals = 0
         if not are_quotas_off(directory):
             self._due_bytes = FIRST_PROBE_BYTES  # the store may be full when it opens

@@ -6,7 +6,7 @@ Invariants:
 - With ``sync``, a batch is visible only once it is on the disk. RocksDB promises that only for a
   synchronous write, and rocksdict holds the GIL during one. So the engine writes the batch without
   a sync, then syncs the write-ahead log with the GIL free. Meanwhile reads use a snapshot from
-  before the batch (``Held``).
+  before the batch (``BeforeBatch``).
 - After a failed write or sync, every later write is refused, and reads do not show that batch.
 - No RocksDB object outlives ``close``: each would keep the directory locked.
 - A scan that damage cuts short raises an error. It never passes for a complete result.
@@ -47,6 +47,7 @@ from dynamokv.limits import KiB, MiB
 from dynamokv.ports import Row
 from dynamokv.storage.files import FULL, RealFiles
 from dynamokv.storage.walks import newest_rows
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
 from dynamokv.util.resources import table_descriptors
@@ -130,8 +131,8 @@ class RocksDBEngine:
     ) -> None:
         self._directory = directory
         self._failure: str | None = None
-        self._held: Held | None = None
-        self._scans: weakref.WeakSet[Pieces] = weakref.WeakSet()
+        self._held: BeforeBatch | None = None
+        self._scans: weakref.WeakSet[RangeReader] = weakref.WeakSet()
         self._scans_lock = threading.Lock()
         self._syncs = 0
         self._stalls = 0
@@ -179,7 +180,7 @@ class RocksDBEngine:
         try:
             while True:
                 held = self._held
-                pieces = Pieces(
+                reader = RangeReader(
                     self._db, start, end, self._directory, reverse=reverse, is_short=is_short
                 )
                 before = held.rows(start, end) if held is not None else []
@@ -188,13 +189,15 @@ class RocksDBEngine:
             with self._scans_lock:
                 if self._failure == CLOSED:
                     # A concurrent ``close`` has closed the open scans already.
-                    pieces.close()
-                self._scans.add(pieces)
+                    reader.close()
+                self._scans.add(reader)
         except Exception as error:
             raise _read_error(self._directory, error) from error
         if not before:
-            return present(pieces)
-        rows = newest_rows([before[::-1] if reverse else before, present(pieces)], reverse=reverse)
+            return _all_rows(reader)
+        rows = newest_rows(
+            [before[::-1] if reverse else before, _all_rows(reader)], reverse=reverse
+        )
         return ((key, value) for key, value in rows if value is not None)
 
     def stats(self) -> Mapping[str, int | float]:
@@ -231,7 +234,7 @@ class RocksDBEngine:
             if not sync:
                 self._write(batch)
                 return
-            self._held = Held(self._db.snapshot(), batch)
+            self._held = BeforeBatch(self._db.snapshot(), batch)
             self._write(batch)
             self._sync()
             self._held = None
@@ -273,8 +276,8 @@ class RocksDBEngine:
         with self._scans_lock:
             failure = self._failure
             self._failure = CLOSED
-            for pieces in self._scans:
-                pieces.close()
+            for reader in self._scans:
+                reader.close()
         if failure == CLOSED:
             return
         self._held = None
@@ -293,7 +296,7 @@ class RocksDBEngine:
         """Write a batch, and retry while RocksDB stalls writes. RocksDB would wait with the GIL
         held, so ``no_slowdown`` makes it fail instead, and the wait happens here."""
         waited = 0.0
-        pause = PAUSE_SECONDS_MIN
+        backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
         while True:
             try:
                 write(self._db, batch)
@@ -302,9 +305,9 @@ class RocksDBEngine:
                 if not stalled(error) or waited > STALL_SECONDS_MAX:
                     raise
             self._stalls += 1
+            pause = backoff.take()
             time.sleep(pause)
-            waited = waited + pause
-            pause = min(2 * pause, PAUSE_SECONDS_MAX)
+            waited += pause
 
     def _sync(self) -> None:
         self._db.flush_wal(True)
@@ -538,7 +541,7 @@ PIECE_BYTES: Final = 64 * KiB
 _ABSENT = "key not found"
 
 
-class Held:
+class BeforeBatch:
     """The state before a batch, for reads while the write-ahead log is being synced."""
 
     def __init__(self, before: rocksdict.Snapshot, batch: Sequence[Row]) -> None:
@@ -561,7 +564,7 @@ class Held:
         return [(key, self.get(key)) for key in keys]
 
 
-class Pieces:
+class RangeReader:
     """Reads the rows with start <= key < end in pieces, as of its creation. The iterator is
     released at its end, or by ``close``: an open one would keep the directory locked.
 
@@ -585,8 +588,10 @@ class Pieces:
         if not reverse:
             rows.seek(start)
         else:
+            # Find the range's first row, at which the walk is to stop.
             bounds.set_max_skippable_internal_keys(PROBE_MARKERS)
-            (probe := store.iter(bounds)).seek(start)
+            probe = store.iter(bounds)
+            probe.seek(start)
             with contextlib.suppress(Exception):  # it gave up, or met damage that the walk reports
                 probe.status()
                 start = probe.key() if probe.valid() else end
@@ -594,7 +599,8 @@ class Pieces:
                 rows.seek_to_last()
         self._last: bytes | None = None  # the iterator stays on this key until more is needed
         self._rows: rocksdict.RdictIter | None = rows
-        self._start, self._end = start, end  # the iterator points into the object ``end``
+        self._start = start
+        self._end = end  # the iterator points into this object
         self._reverse = reverse
         self._piece_bytes = 1 if is_short else PIECE_BYTES
         self._directory = directory
@@ -613,8 +619,10 @@ class Pieces:
             if (key := rows.key()) is None or key < self._start:
                 self._last = final
                 break
-            taken.append((key, value := rows.value()))
-            self._last, size_bytes = key, size_bytes + len(key) + len(value)
+            value = rows.value()
+            taken.append((key, value))
+            self._last = key
+            size_bytes += len(key) + len(value)
         if not taken:
             try:
                 rows.status()
@@ -628,7 +636,7 @@ class Pieces:
         self._rows = None
 
 
-def present(pieces: Pieces) -> Iterator[tuple[bytes, bytes]]:
+def _all_rows(reader: RangeReader) -> Iterator[tuple[bytes, bytes]]:
     """All rows of the scan, as they are now."""
-    while piece := pieces.take():
+    while piece := reader.take():
         yield from piece

@@ -1,17 +1,20 @@
-"""The default bound of a cache: how much of a volume a store takes before it evicts.
+"""How much of a disk volume a store may fill before it evicts cache entries, if no setting says so.
 
-The *capacity* is what other programs leave of the volume: its free space and the store's files.
+The *capacity* is what other programs leave of the volume: its free space and the store's files. The
+*bound* is the capacity without a part that is spared for the application. For example, on a volume
+of 60 GB of which others use 20, the capacity is 40, a sixth of 60 is spared, and the bound is 30.
 
 Rules:
 
-- A cache leaves a part of the volume to the application. The bound follows from the free space and
-  not from a fixed size, so nothing is evicted from a volume that has room, also after an upgrade.
-- The bound refuses nothing. It rises above data that cannot be evicted, up to the store's limit.
+- The bound follows from the free space and not from a fixed size, so nothing is evicted from a
+  volume that has room, also after an upgrade.
+- The bound refuses no write. It rises above data that cannot be evicted, up to the store's limit.
   Otherwise such data would leave no room for any cache entry.
 - A volume is *crowded* if others use most of it, or have taken room that the data was using. The
-  second test has a memory, because a log that grows slowly would push the cache out step by step.
-- A volume keeps the largest size that it has had. On ZFS, other datasets that fill the pool make it
-  shrink, and would otherwise not count as other programs.
+  second test compares with the data's peak. Otherwise another program's log that grows slowly would
+  push the cache out step by step, unnoticed.
+- A volume counts with the largest size that it has had. On ZFS, other datasets that fill the pool
+  make it shrink, and would otherwise not count as other programs.
 """
 
 from __future__ import annotations
@@ -21,14 +24,16 @@ from typing import Final
 from dynamokv.ports import CacheBound
 
 SPARED_SHARE: Final = 1 / 6
-"""Of the volume, but at most half of the capacity. Eviction begins at nine tenths of the rest."""
+"""The share of the volume that is spared, but at most half of the capacity. Eviction begins at nine
+tenths of the bound."""
 
 UNEVICTABLE_SHARE_MAX: Final = 0.8
-"""Of the bound."""
+"""The bound rises so that data which cannot be evicted takes at most this share of it."""
 
 CROWDED_SHARE: Final = 1 / 4
 OWN_SHARE: Final = 9 / 10
-"""A volume is always crowded if the capacity is below the first share, never above the second."""
+"""A volume is always crowded if the capacity is below the first share of it, and never if it is
+above the second."""
 
 YIELDED_SHARE_MAX: Final = 1 / 10
 """In between, it is crowded once the bound has fallen this far below the peak of the data."""
@@ -43,7 +48,7 @@ class Capacity:
     free space nor as a file, and such a dip would make a cache full for a moment."""
 
     def __init__(self) -> None:
-        self._recent: list[tuple[float, int]] = []
+        self._recent: list[tuple[float, int]] = []  # times and readings, the highest first
 
     def smoothed(self, reading: int, now: float) -> int:
         """The highest recent reading, unless this one is far below it."""
@@ -51,8 +56,10 @@ class Capacity:
             (at, earlier)
             for at, earlier in self._recent
             if now - at < DIP_SECONDS and earlier * (1 - DIP_SHARE_MAX) <= reading < earlier
-        ] + [(now, reading)]
-        return self._recent[0][1]
+        ]
+        self._recent.append((now, reading))
+        _, highest = self._recent[0]
+        return highest
 
 
 def default_bound(total_bytes: float, capacity_bytes: float, unevictable_bytes: float) -> float:
@@ -68,7 +75,10 @@ class Crowding:
         self._peak_bytes: float | None = None
 
     def judge(self, data_bytes: float, bound_bytes: float, capacity_share: float) -> CacheBound:
-        """``capacity_share``: of the volume; 1 if a setting bounds the store sooner."""
+        """Note a measurement, and return the bound with whether the volume is crowded.
+
+        ``capacity_share``: the capacity as a share of the volume; 1 if a setting allows less.
+        """
         if self._peak_bytes is None or data_bytes < bound_bytes / 2:
             self._peak_bytes = data_bytes
         # The store's own growth beyond the bound says nothing about other programs.

@@ -10,6 +10,18 @@ Invariants:
   crash could take back what a reader has seen.
 - A refused write has had no effect.
 
+The engine's parts:
+
+=================== =====================================================================
+``wal``, ``log``    the write-ahead log, and the writer of its current file
+``manifest``        the durable list of the SSTables
+``store``           memtables, SSTables and caches; readers use its snapshot ``view``
+``background_jobs`` flushes and compactions
+``write_stall``     switches memtables, and slows writers down when those jobs are behind
+``streams``         sends and receives whole key ranges, past the log, when partitions move
+``space``           says when the store is full, and when to purge overwritten rows
+=================== =====================================================================
+
 Threads: as ``ports.StorageEngine`` allows, plus three of the engine's own for background jobs.
 """
 
@@ -54,8 +66,9 @@ CHILD_BYTES_MIN: Final = 1 * MiB
 milliseconds in a thread of this process."""
 
 NICENESS: Final = (0, 0, 10)
-"""Of the processes for flushes, compactions and streams. Writers wait for the first two, so those
-keep the application's priority: a busy application would starve them until its writes fail."""
+"""Of the worker processes for flushes, compactions and streams, in this order. Writers wait for the
+first two, so those keep the application's priority. Otherwise a busy application would starve them
+until its writes fail."""
 
 DROP_BATCH_ROWS: Final = 1000
 """Deletion markers in one log record, when a range is dropped."""
@@ -127,8 +140,8 @@ class LSMEngine:
         self.store = TableStore(self._files, directory, options, self.manifest, self.log.stop)
         self._get_cached = self.store.rows.get
         self._closed = self._fenced = False
-        self._start_key = room.start_key
-        self._fitted_bytes = 0
+        self._start_key = room.start_key  # of the member's first write, until that is applied
+        self._fitted_bytes = 0  # the space for which the options are scaled down; 0 if they are not
         # Calls of ``get``, and those that read a block from a file. Exact while one thread reads.
         self.reads = self.disk_reads = 0
         # A simulated disk exists in this process only, so a child process could not read it.
@@ -197,6 +210,7 @@ class LSMEngine:
             self.write_stall.work_off()
 
     def _sync(self) -> bool:
+        """The periodic step of the sync thread. Returns False: there is no more work at once."""
         self.log.sync_ahead(SYNC_AHEAD_BYTES)
         if not self._fenced:
             self.wal.mark_synced()
@@ -273,13 +287,14 @@ class LSMEngine:
         try:
             value = view.find(key, key_hash(key), head)
         except TableDamaged as error:
-            self._damaged(error)
+            self._on_damage(error)
             raise
         except OSError as error:
             raise storage_error(
                 f"cannot read from the data directory {self.directory}", error
             ) from error
-        self.disk_reads += blocks.misses != misses
+        if blocks.misses != misses:
+            self.disk_reads += 1
         if value is MISSING or value is None:
             return None
         if head:
@@ -297,21 +312,21 @@ class LSMEngine:
             CorruptionError: part of the range is, or may be, in a damaged part of a file. The
                 iterator may also raise it.
         """
-        return scan_view(self._view_for(start, end), start, end, self._damaged)
+        return scan_view(self._view_for(start, end), start, end, self._on_damage)
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """As for ``ports.Walks``; each deletion marker comes too. Raises as ``scan`` does."""
+        """Iterate lazily from either end, with deletion markers. Raises as ``scan`` does."""
         view = self._view_for(start, end)
-        return walk_view(view, start, end, self._damaged, LargeValues.DEFERRED, reverse=reverse)
+        return walk_view(view, start, end, self._on_damage, LargeValues.DEFERRED, reverse=reverse)
 
     def scan_heads(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Like ``scan``, but may cut values as ``head`` does."""
-        return scan_view(self._view_for(start, end), start, end, self._damaged, LargeValues.HEADS)
+        return scan_view(self._view_for(start, end), start, end, self._on_damage, LargeValues.HEADS)
 
     def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
         """Like ``walk``, but may cut values as ``head`` does."""
         view = self._view_for(start, end)
-        return walk_view(view, start, end, self._damaged, LargeValues.HEADS, reverse=reverse)
+        return walk_view(view, start, end, self._on_damage, LargeValues.HEADS, reverse=reverse)
 
     def _view_for(self, start: bytes, end: bytes) -> View:
         view = self.store.view
@@ -348,44 +363,45 @@ class LSMEngine:
 
     @property
     def used_share(self) -> float:
-        """As for ``ports.Bounded``."""
+        """The share of ``limit_bytes`` that is used: at 1 the store is full."""
         return self.space.used_bytes / self.space.limit_bytes
 
     @property
     def limit_bytes(self) -> float:
-        """As for ``ports.Bounded``."""
+        """The room for data."""
         return self.space.limit_bytes
 
     @property
     def bound(self) -> Bound:
-        """As for ``ports.Bounded``."""
+        """What limits the room, in the words of an error."""
         return self.space.bound
 
     @property
     def cache_bound(self) -> CacheBound:
-        """As for ``ports.SharesVolume``."""
+        """The size near which cache entries are evicted; at most ``limit_bytes``."""
         return self.space.cache_bound
 
     @property
     def data_bytes(self) -> float:
-        """As for ``ports.SharesVolume``."""
+        """The size of the data. Near ``cache_bound``, it is without any garbage."""
         return self.space.data_bytes
 
     @property
     def lasting_bytes(self) -> float:
-        """As for ``ports.HasRoom``."""
+        """About the size of the data without garbage and cache entries."""
         return self.space.lasting_bytes
 
     def measure(self) -> None:
-        """As for ``ports.Bounded``."""
+        """Bring ``used_share`` up to date with all deletions. It may take milliseconds."""
         self.space.measure(always_estimates=True)
 
     def _measure_space(self) -> None:
-        """Count what has come without the log, so that a copy stops before the store is full."""
+        """Count a streamed table, which bypasses the log, so that the stream stops before the store
+        is full."""
         self.space.measure()
 
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
-        """As for ``ports.Bounded``."""
+        """Call the listener now and after each change: with ``bound`` if full, else ``None``."""
         self.space.watch(listener)
 
     def stats(self) -> Mapping[str, Stat]:
@@ -405,7 +421,7 @@ class LSMEngine:
         self.log.stop(reason)
         self.store.failure = reason
 
-    def _damaged(self, error: TableDamaged) -> None:
+    def _on_damage(self, error: TableDamaged) -> None:
         self._report_damage(error.number, error.reason)
 
     def _report_damage(self, number: int, reason: str) -> None:
@@ -493,25 +509,23 @@ class LSMEngine:
         """
         self.log.check()
         view = self.store.view
-        back = within(view.lost, ranges)
-        for lost in back:
-            if not lost.mixed:
+        healed = within(view.lost, ranges)
+        for lost in healed:
+            if not lost.mixed:  # a mixed range has readable keys too, which must stay
                 # What the tables still hold in this range is older than the lost rows.
-                a = lost.start
-                b = lost.end
-                written = {key for key, _ in view.memory_rows(a, b)}
-                rows = scan_view(view, a, b, self._damaged, LargeValues.HEADS)
+                written = {key for key, _ in view.memory_rows(lost.start, lost.end)}
+                rows = scan_view(view, lost.start, lost.end, self._on_damage, LargeValues.HEADS)
                 self._delete([key for key, _ in rows if key not in written])
         # The new rows must be durable before the manifest forgets that the old ones were lost.
         self.log.sync()
-        self.store.heal(back)
+        self.store.heal(healed)
 
     def taken_in(self) -> None:
         """Acknowledge the data loss that ``forgot`` reports, so that the next start does not report
         the loss again. Call this only after the reaction to the loss is durable. Raises as
         ``apply`` does."""
         self.log.check()
-        self.store.remind(False)
+        self.store.record_loss(is_unhandled=False)
         try:
             self.wal.mark.set_damaged(False)
         except OSError as error:
@@ -656,8 +670,9 @@ def _rows(engine: LSMEngine) -> int:
         # Counted exactly: in a small store all rows are here, and an estimate would look wrong.
         values = list(memtable.rows.values())
         deletions = values.count(None)
-        older = bool(view.frozen) or bool(view.tree.tables())
-        rows += len(values) - deletions * (2 if older else 1)
+        # A deletion marker is no row itself, and it hides one if there are older rows.
+        has_older = view.frozen or view.tree.tables()
+        rows += len(values) - deletions * (2 if has_older else 1)
     return max(rows, 0)
 
 

@@ -1,7 +1,8 @@
 """Garbage: the rows of SSTables that no read can see, and an estimate of their bytes by sampling.
 
-A row is garbage if its range was dropped, or if a newer row of its key hides it. A deletion marker
-is also garbage if no older table holds its key.
+A row is garbage if its key range was dropped, or if a newer row of its key hides it. A deletion
+marker is also garbage if no older table holds its key. A *purge* is the background job that
+rewrites one table without its garbage. The estimates tell whether that is worth the work.
 
 Rules:
 
@@ -9,8 +10,11 @@ Rules:
   that it hid is then the valid one.
 - Samples are drawn by bytes, so a few large values weigh as much as they cost. They depend on the
   tables alone, so an estimate changes only if the store does.
-- A table is always sampled at the same places, so an estimate reads little but the new tables.
-- To find garbage takes only the heads of large values.
+- A table is always sampled at the same places, and remembers their keys. So an estimate reads
+  little but the new tables.
+- Of a large value, only the first bytes are read (``head=True``).
+
+A *run* is a sequence of tables in key order that do not overlap: a level, or one table of level 0.
 """
 
 from __future__ import annotations
@@ -30,6 +34,7 @@ from dynamokv.storage.lsm.sstable.heads import STORED_BYTES_MIN
 from dynamokv.storage.lsm.sstable.table import MISSING, Table
 from dynamokv.storage.lsm.tree import LevelTree, TableMeta, overlapping
 from dynamokv.storage.lsm.view import View
+from dynamokv.util.classes import NamedTuple
 
 STORE_SAMPLES: Final = 128
 """Rows that stand for a store. They take milliseconds, and a share of 1/8 is found within 0.03."""
@@ -44,14 +49,23 @@ _GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
 _last_key: Final = attrgetter("last_key")
 
 
+class _Position(NamedTuple):
+    """The level of a table, and the runs that are newer and older than it."""
+
+    level: int
+    newer: Runs
+    older: Runs
+
+
 def purge_of(tree: LevelTree, table: TableMeta) -> Purge:
     """The job that rewrites a table without its garbage."""
-    level, *sides = _around(tree, table)
-    newer, older = (
-        tuple(filter(None, (overlapping(run, table.first_key, table.last_key) for run in runs)))
-        for runs in sides
-    )
-    return Purge(table, level, newer, older)
+
+    def overlaps(runs: Runs) -> Runs:
+        found = (overlapping(run, table.first_key, table.last_key) for run in runs)
+        return tuple(filter(None, found))
+
+    level, newer, older = _position(tree, table)
+    return Purge(table, level, overlaps(newer), overlaps(older))
 
 
 def is_garbage(row: Row, newer: Runs, older: Runs, opened: Callable[[TableMeta], Table]) -> bool:
@@ -62,7 +76,7 @@ def is_garbage(row: Row, newer: Runs, older: Runs, opened: Callable[[TableMeta],
 
 def share_of_table(view: View, table: TableMeta) -> float:
     """The share of a table that a purge would remove. Raises as ``Table.get`` does."""
-    return _share(view, [table], TABLE_SAMPLES, ())
+    return _share(view, [table], TABLE_SAMPLES, memtables=())
 
 
 def share_of_store(view: View) -> float:
@@ -74,8 +88,8 @@ def share_of_store(view: View) -> float:
 def shares_worth_purging(view: View) -> tuple[float, float]:
     """Two parts of ``share_of_store``: large rows, and small rows that were deleted.
 
-    A row also counts as deleted if a value of at most half its size hides it, because that is how
-    a ring deletes. Raises as ``Table.get`` does.
+    A row also counts as deleted if a value of at most half its size hides it, because a ring
+    deletes by writing a short tombstone. Raises as ``Table.get`` does.
     """
     large = small = 0
     memtables = list(view.memtables())
@@ -85,8 +99,8 @@ def shares_worth_purging(view: View) -> tuple[float, float]:
             continue
         if size_bytes is not None and size_bytes >= STORED_BYTES_MIN:
             large += 1
-        else:
-            small += 2 * _newest_bytes(view, key) <= (size_bytes or 0)
+        elif 2 * _newest_bytes(view, key) <= (size_bytes or 0):
+            small += 1
     return large / TRAFFIC_SAMPLES, small / TRAFFIC_SAMPLES
 
 
@@ -103,21 +117,26 @@ def _share(
     memtables: Sequence[Memtable],
     also: Callable[[Row], bool] | None = None,
 ) -> float:
-    found, verdicts = 0, dict[tuple[int, bytes], bool]()  # a large row is drawn many times
+    """The share of samples that are garbage once these memtables are flushed, or that ``also``
+    accepts."""
+    found = 0
+    verdicts: dict[tuple[int, bytes], bool] = {}  # a large row is drawn many times
     for table, place in _samples(view, tables, samples):
         key, size_bytes = table.key_at(place)
         if (row := (table.meta.number, key)) not in verdicts:
             is_unseen = _is_unseen(view, memtables, table, key, is_marker=size_bytes is None)
             verdicts[row] = is_unseen or (also is not None and also(table.row_at(place)))
-        found += verdicts[row]
+        if verdicts[row]:
+            found += 1
     return found / samples
 
 
 def _samples(view: View, tables: Sequence[TableMeta], total: int) -> Iterator[tuple[Table, float]]:
-    """Tables, each with a place for ``Table.key_at``."""
+    """The samples: each is a table, and a place in its bytes from 0 to 1."""
     for at, count in _spread(tables, total).items():
         number = tables[at].number
-        # Any number of such steps is spread evenly. Equal ones could fall on every second row only.
+        # Multiples of the golden ratio spread evenly, however many are taken. Equal distances could
+        # fall on every second row only.
         for step in range(number, number + count):
             yield view.tables[number], step * _GOLDEN_RATIO % 1
 
@@ -134,7 +153,7 @@ def _is_unseen(
         any(start <= key < end for start, end in table.meta.dropped)
         or any(key in memtable.rows for memtable in memtables)
         or view.hides(key, key_hash(key), table)
-        or (is_marker and not _holds(_around(view.tree, table.meta)[2], key, opened))
+        or (is_marker and not _holds(_position(view.tree, table.meta).older, key, opened))
     )
 
 
@@ -154,12 +173,12 @@ def _spread(tables: Sequence[TableMeta], count: int) -> Counter[int]:
     return Counter(bisect_right(ends, (part + 1 / 2) / count * ends[-1]) for part in parts)
 
 
-def _around(tree: LevelTree, table: TableMeta) -> tuple[int, Runs, Runs]:
-    """The level of a table, and the sorted runs that are newer and older than it."""
+def _position(tree: LevelTree, table: TableMeta) -> _Position:
     runs = (*((meta,) for meta in tree.levels[0]), *tree.levels[1:])
     for at, run in enumerate(runs):
         if _covering(run, table.first_key) == table:
-            return max(0, at - len(tree.levels[0]) + 1), runs[:at], runs[at + 1 :]
+            level = max(0, at - len(tree.levels[0]) + 1)
+            return _Position(level, newer=runs[:at], older=runs[at + 1 :])
     raise AssertionError(f"table {table.number} is not in the tree")
 
 

@@ -186,17 +186,7 @@ def _table(path: Path, data: bytes, rows: bool) -> Iterator[str]:
         return
     finally:
         file.close()
-    meta = TableMeta(
-        number=0,
-        size_bytes=len(data),
-        digest=b"",
-        rows=props.rows,
-        deletions=props.deletions,
-        first_key=props.first_key,
-        last_key=props.last_key,
-        first_sequence=0,
-        last_sequence=0,
-    )
+    meta = props.table_meta(number=0, size_bytes=len(data), digest=b"")
     file = TableFile(RealFiles(), path, meta)
     try:
         yield from _blocks(file, rows)

@@ -63,11 +63,10 @@ class Memtable:
         )
         self.deletions = list(self.rows.values()).count(None)
         self.logs: list[LogPart] = []
-        # By prefix: the keys as they came, and the first of these in order.
-        self._groups = defaultdict[bytes, list[bytes]](list)
-        self._sorted: dict[bytes, list[bytes]] = {}
-        self._prefixes: list[bytes] = []
-        self._overflow = SortedKeys(self.rows)
+        self._groups = defaultdict[bytes, list[bytes]](list)  # by prefix: the keys as they came
+        self._sorted: dict[bytes, list[bytes]] = {}  # each group as a reader has last sorted it
+        self._prefixes: list[bytes] = []  # sorted, as of the last reader
+        self._overflow = SortedKeys(self.rows)  # the keys that are in no group
 
     def apply(self, batch: Sequence[Row]) -> None:
         """Make the rows of a batch visible, one after the other."""
@@ -107,7 +106,7 @@ class Memtable:
         return ((key, rows[key]) for key in keys if key in rows)
 
     def _slices(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[list[bytes]]:
-        """As ``SortedKeys.slices``, for the keys of the groups."""
+        """The grouped keys with start <= key < end, in order or in reverse, a group at a time."""
         prefixes = self._prefixes
         if len(prefixes) != len(self._groups):
             # Without the GIL, the writer may add a group while this iterates. A copy is atomic.

@@ -1,6 +1,12 @@
 """Crash recovery: opens a data directory, repairs what a crash or damage left, and starts the
 store.
 
+The manifest lists the SSTables by level (the ``tree``), and ``CURRENT`` names the manifest. The
+write-ahead logs hold the rows that are in no table yet. The keys of a damaged or missing table are
+*lost*: they are put in quarantine, until the member has copied them from other owners.
+
+Rules:
+
 - All reading comes first. So an opening that fails has changed nothing.
 - The rows of the logs are flushed to a new table, and a new manifest lists it. Only then are old
   files deleted and damaged ones set aside. So a crash in between restarts from the same files.
@@ -87,8 +93,6 @@ class Opening:
         self._salt = salt
         self._names: list[str] = []
         self.forgot = False
-        self._quarantined_before = 0
-        self._unhandled_loss = False
         self.bytes_cut = 0
         self.files_damaged = 0
         self.set_aside: tuple[str, ...] = ()
@@ -130,13 +134,11 @@ class Opening:
         tables, damaged = self._open_tables(tree, {meta.number for meta in missing})
         self.bytes_cut = logs.cut_bytes
         self.files_damaged = len({fault.file for fault in faults}) + len(missing) + len(damaged)
-        self._quarantined_before = len(tree.lost)
-        self._unhandled_loss = tree.forgot
-        self.forgot = bool(self.files_damaged or logs.cut_bytes or tree.lost or tree.forgot)
-        self.forgot |= mark.damaged
+        has_earlier_loss = tree.lost or tree.forgot or mark.damaged
+        self.forgot = bool(self.files_damaged or logs.cut_bytes or has_earlier_loss)
         if not (tables or damaged or logs.rows) and any(fault.unreadable for fault in faults):
             raise self._unreadable_store(faults)
-        self._report(faults, missing, damaged, logs)
+        self._report(tree, faults, missing, damaged, logs)
         if faults:
             self._with_reserve(lambda: mark.set_damaged(True))
         # Record losses first: rows of the logs are newer, and lift the quarantine of their keys.
@@ -235,6 +237,7 @@ class Opening:
 
     def _report(
         self,
+        tree: LevelTree,
         faults: list[FileFault],
         missing: list[TableMeta],
         damaged: list[TableDamaged],
@@ -252,12 +255,12 @@ class Opening:
                 f"{logs.cut_bytes} bytes at the end of the write-ahead log are not a complete "
                 "record and are ignored: a crash interrupted a write"
             )
-        if self._quarantined_before:
+        if tree.lost:
             lines.append(
-                f"{self._quarantined_before} damaged key ranges are still in quarantine from an "
+                f"{len(tree.lost)} damaged key ranges are still in quarantine from an "
                 "earlier start, and cannot be read on this member until they are repaired"
             )
-        if self._unhandled_loss:
+        if tree.forgot:
             lines.append("data loss found at an earlier start has not been handled yet")
         for line in lines[:FAULTS_LOGGED_MAX]:
             _logger.warning("%s: %s", self._directory, line)
@@ -280,7 +283,7 @@ class Opening:
         """Flush the rows of the logs to a new table, and return the tree with it."""
         if not logs.rows:
             return tree
-        task = self._task(Flush(()))
+        task = self._task(Flush(logs=()))
         tree = tree.apply(heal_written(tree, Memtable(logs.rows)))
         outcome = write_memtable(
             task,
@@ -299,7 +302,11 @@ class Opening:
         # any table.
         sequences = [meta.last_sequence + 1 for meta in tree.tables()]
         self._log.sequence = max([logs.sequence, self._wal.mark.sequence, *sequences])
-        self._begin_log(tree.sequence)
+        # The new log's header claims only the batches in tables. The old logs may be in the page
+        # cache only, after a failed sync. If the header claimed their rows, a power cut before the
+        # new manifest would look like damage.
+        log_number = self._folder.take_number()
+        self._with_reserve(lambda: self._wal.begin(log_number, proven=tree.sequence))
         edit = TreeEdit(
             log_number=self._log.number, sequence=self._log.sequence, forgot=self.forgot
         )
@@ -323,15 +330,8 @@ class Opening:
         self._wal.resume(last, logs.last_salt, torn=logs.cut_bytes > 0)
         self._store.begin(tree.apply(TreeEdit(forgot=self.forgot)), tables, active)
 
-    def _begin_log(self, proven: int) -> None:
-        """Start a new log, whose header claims only the batches below ``proven``. The old logs may
-        be in the page cache only, after a failed sync. If the header claimed their rows, a power
-        cut before the new manifest would look like damage."""
-        number = self._folder.take_number()
-        self._with_reserve(lambda: self._wal.begin(number, proven))
-
     def _with_reserve(self, write: Callable[[], None]) -> None:
-        """Write a small file. On a full disk, free the reserve and retry."""
+        """Write a small file. On a full disk, delete the preallocated ``RESERVE``, and retry."""
         try:
             write()
         except OSError as error:
@@ -352,7 +352,9 @@ class Opening:
         return self._install_tables(tree, tables, level, outcome, task.tag)
 
     def _task(self, job: Flush | Salvage) -> CompactionTask:
-        return CompactionTask(job, self._salt().hex(), format_for(job, self._store.options), 0)
+        return CompactionTask(
+            job, self._salt().hex(), format_for(job, self._store.options), bytes_per_second=0
+        )
 
     def _install_tables(
         self, tree: LevelTree, tables: dict[int, Table], level: int, outcome: Outcome, tag: str

@@ -123,7 +123,8 @@ class LSMOptions:
 
 
 class LazyOptions(LSMOptions):
-    """The options of a store whose tables of large rows stay in level 0, in the order of their age.
+    """The options of a store with little space. Its tables of large rows stay in level 0, in the
+    order of their age, and a *purge* rewrites single tables without their deleted rows.
 
     A cache evicts mostly old rows. So its garbage gathers in the oldest tables, and a purge frees
     them almost without writing. Compactions would spread it over all tables.

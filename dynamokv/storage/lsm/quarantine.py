@@ -1,8 +1,8 @@
-"""Quarantine of lost keys: finds which keys of a damaged SSTable are really lost.
+"""Finds which keys of a damaged SSTable are really lost. Those are put in *quarantine*: reads of
+them fail, until the member has copied them from other owners.
 
 A key that a newer table holds is not lost, whatever the damaged part held. For the other keys, what
-older tables hold is out of date. It must not reappear when the quarantine ends
-(``LSMEngine.heal``).
+older tables hold is out of date. It must not reappear, so it is deleted when the quarantine ends.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ def without_known(
     lost: Iterable[LostRange], tree: LevelTree, number: int, tables: Mapping[int, Table]
 ) -> list[LostRange]:
     """Subtract the keys that newer tables hold from the lost ranges of table ``number``. If the
-    newer tables are unreadable or hold too many keys, the range stays whole and is ``mixed``."""
+    newer tables are unreadable or hold too many keys, the range stays whole, and is marked as
+    ``mixed``: it has both lost and readable keys."""
     newer = [tables[meta.number] for meta in newer_than(tree, number) if meta.number in tables]
     left: list[LostRange] = []
     for whole in lost:
@@ -34,7 +35,8 @@ def without_known(
         if known is None:
             left.append(replace(whole, mixed=True))
         else:
-            left += around(whole, known, KNOWN_MAX - len(tree.lost) - len(left))
+            # The ranges between the known keys, as many as the bound has room for.
+            left += around(whole, known, room=KNOWN_MAX - len(tree.lost) - len(left))
     return left
 
 

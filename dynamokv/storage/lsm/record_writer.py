@@ -59,7 +59,7 @@ class RecordWriter:
     def __init__(self, directory: Path, type: RecordType) -> None:
         self._directory = directory
         self._file: AppendFile | None = None
-        self._through: WritesThrough | None = None
+        self._through: WritesThrough | None = None  # the file, if one call can append and sync
         self.seed = 0
         self.type = type
         self.sequence = 1
@@ -69,8 +69,8 @@ class RecordWriter:
         self.syncs = self.quota_refusals = 0
         self._synced_bytes = 0
         self._synced_sequence = 1
-        self._begun_at = 0
-        self._written_before = 0
+        self._begun_at = 0  # the size of the current file when this writer took it over
+        self._written_before = 0  # to earlier files
         self._sync_lock = threading.Lock()
         self.syncing = self._sync_lock.locked
 
@@ -135,7 +135,8 @@ class RecordWriter:
             # before, so only this one can be lost.
             self._cut_back(file, error)
             if error.errno in FULL:
-                self.quota_refusals += error.errno == errno.EDQUOT
+                if error.errno == errno.EDQUOT:
+                    self.quota_refusals += 1
                 raise storage_error(
                     f"cannot write to the data directory {self._directory}", error
                 ) from error

@@ -1,9 +1,14 @@
-"""Space accounting: how much of its room a store uses, and when its garbage is worth a purge.
+"""Space accounting of an LSM store: says when it is full, and when to reclaim its garbage.
 
-The room is the bound on the files, or what the volume or a quota gives them, whichever is least::
+*Garbage* is the overwritten and deleted rows that the files still hold, and *data* is the rest. A
+*purge* is the background job that rewrites SSTables without their garbage. The *room* is what a
+setting, the volume or a disk quota allows the files, whichever is least::
 
     0                                  limit            limit + headroom
     | data                             | garbage, repair and compactions |
+
+The *capacity* of a volume is its free space plus the store's files. The *cache bound* is the size
+near which the member evicts cache entries. It may be below the limit, to leave space to others.
 
 Rules:
 
@@ -12,15 +17,18 @@ Rules:
 - Garbage does not count as data, so a deletion makes room before its space has returned.
 - The headroom on a volume is no larger than the store. A large disk may be mostly used by other
   programs, and still have all the space that a small store needs.
-- Garbage is purged when it takes a part of the headroom, or when writes have paused after
-  deletions.
-- Beside traffic, it is purged when deleted rows and old large values take a fifth of the files.
-  Overwritten small rows are left to the compactions that their writes cause, and so is garbage
-  that is small beside the traffic. To purge those would add much work, and free little for long.
-  Nor is it purged while partitions come and go, or each step of a move would rewrite the tables.
-- A cache may have a lower bound than the limit (``storage/volume.py``). Garbage is purged near that
-  too, or it would take the space that the bound leaves to the application.
-- Only a change of the store leads to another estimate, so an idle store reads nothing.
+- The garbage is estimated by reading samples, but only after a change: an idle store reads nothing.
+
+A purge is due in three cases:
+
+1. Garbage takes a quarter of the headroom (``measure``). The same holds near the cache bound, or
+   garbage would take the space that this bound leaves to the application.
+2. Writes have paused after deletions (``_check_garbage``).
+3. Writes go on, and deleted rows and old large values take a fifth of the files (the same method).
+   Overwritten small rows are left to the compactions that their writes cause, and so is garbage
+   that is small compared with the write rate. To purge those would add much work, and free little
+   for long. Nor is a purge due while partitions move in or out, or each step of the move would
+   rewrite the tables.
 
 Threads: the store's sync thread calls ``tick``, so no request waits for the volume's figures. Any
 thread may call ``measure``.
@@ -52,6 +60,7 @@ from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.view import View
 from dynamokv.storage.quota import Quota
 from dynamokv.storage.volume import UNEVICTABLE_SHARE_MAX, Capacity, Crowding, default_bound
+from dynamokv.util.classes import NamedTuple
 
 HEADROOM_BYTES: Final = 512 * MiB
 """Enough for a compaction of level 0 and the flushes beside it."""
@@ -63,12 +72,12 @@ SMALL_DISK_BYTES: Final = 2048 * MiB
 """Logs and compactions of the usual sizes could fill this much space."""
 
 NEAR: Final = 7 / 8
-"""Below this share of the cache's bound, garbage counts as data: an estimate would cost reads."""
+"""Below this share of the cache bound, garbage counts as data: an estimate would cost reads."""
 
 MEASURES: Final = 64
 CALM_MEASURES: Final = 4
-"""The data is measured this many times while as much is written as the headroom holds. The second
-number holds while those writes can neither have filled the store nor call for a purge."""
+"""Measurements per headroom's worth of written bytes. The lower number applies while those writes
+can neither have filled the store nor have made a purge due."""
 
 QUIET_SECONDS: Final = 1.0
 QUIET_BYTES: Final = 32 * KiB
@@ -80,21 +89,23 @@ QUIET_GARBAGE_BYTES: Final = 1 * MiB
 """In a pause, garbage is purged if it is this share of the files, and this large."""
 
 TRAFFIC_SHARE: Final = 1 / 5
-"""The share at any other time. A purge then writes at most four bytes for each one that it frees.
-Small rows count half if the writes since the last purge have replaced them, as in a queue."""
+"""While writes go on, garbage is purged if it is this share of the files. A purge then writes at
+most four bytes for each one that it frees. Small rows count half if the writes since the last purge
+have replaced them, as in a queue."""
 
 TRAFFIC_SECONDS: Final = 20.0
 """That garbage must also exceed what is written in this time."""
 
 MOVE_SECONDS: Final = 30.0
-"""A move counts as over after this time without a dropped range or the table of a stream."""
+"""A move of partitions counts as over if no range was dropped or received for this long."""
 
 TRAFFIC_ESTIMATE_SECONDS: Final = 5.0
-"""Shortest time between two estimates beside traffic."""
+"""Shortest time between two estimates while writes go on."""
 
 ROOMY_SHARE: Final = 1 / 8
 ROOMY_SAMPLE_SECONDS: Final = 60.0
-"""Beside traffic, a store below this share of its limit samples what lasts only this often."""
+"""While writes go on, a store below this share of its limit updates ``lasting_bytes`` only this
+often."""
 
 SAMPLED_BYTES_MIN: Final = 256 * KiB
 """A smaller store fits anywhere, and needs no sample."""
@@ -108,7 +119,7 @@ TABLE_SHARE: Final = 1 / 16
 """A purge rewrites the tables with this share of garbage; with less if the store has little."""
 
 QUICK_SHARE: Final = 1 / 4
-"""The same in a small space, where purges are frequent, while no write waits for room."""
+"""Replaces ``TABLE_SHARE`` in a small space, where purges are frequent, while no write waits."""
 
 _OURS: Final = ("wal-", "table-", "manifest-", "build-")
 
@@ -126,8 +137,10 @@ class Room:
     """The space that a store may use.
 
     Attributes:
-        bytes_max: the bound on its files; ``bound`` describes it, and ``volume`` the file system.
+        bytes_max: the bound on its files.
         headroom_bytes: the part that is not for data.
+        bound: what an error says if the store has reached ``bytes_max``.
+        volume: what an error says if the store has filled its file system.
         is_enforced: writers wait for a purge when garbage takes half of the headroom. Otherwise
             garbage beyond that counts as data.
         is_evictable: whether a row is a cache entry.
@@ -142,6 +155,14 @@ class Room:
     is_enforced: bool = False
     is_evictable: Callable[[Row], bool] = field(default=lambda _: False)
     start_key: bytes | None = None
+
+
+class _Limit(NamedTuple):
+    """What a setting or the volume allows. Of several, the smallest applies."""
+
+    limit_bytes: float
+    headroom_bytes: float
+    bound: Bound
 
 
 def volume_of(directory: Path) -> tuple[int, int]:
@@ -166,10 +187,11 @@ class Space:
         storage_bytes: returns the size of the store's files.
 
     Attributes:
-        limit_bytes, headroom_bytes, bound: of the bound or of the volume, whichever allows less.
+        limit_bytes, headroom_bytes: as in the picture above.
+        bound: describes for errors what sets the limit: a setting, the volume or a quota.
         free_bytes: of the volume.
-        cache_bound: as for ``ports.SharesVolume``.
-        full: ``bound`` while the data has reached the limit.
+        cache_bound: its size, and whether other programs have made it small.
+        full: ``bound`` while the data has reached the limit; otherwise ``None``.
         purge_share: if a purge is due, the share of garbage of the tables to rewrite; else 0.
         on_garbage: called by ``tick`` while a purge is due. It has to make the writing thread call
             ``LSMEngine.reclaim``.
@@ -201,7 +223,7 @@ class Space:
         self._crowding = Crowding()
         # The total and the capacity of the volume, unless a bound allows less.
         self._volume: tuple[float, float] | None = None
-        self._total_bytes = 0.0
+        self._total_bytes = 0.0  # the largest size that the volume has had
         self._quota = Quota(
             store.directory,
             lambda: _bytes_in(store.directory),
@@ -209,14 +231,19 @@ class Space:
         )
         jobs.free_bytes = self._free_bytes_now
         jobs.is_cramped = lambda: bool(self.is_near or self.scarce_bytes or room.is_enforced)
-        self._unevictable: tuple[object, float] = (None, 0.0)
+        # The data that is no cache entry, and the tree of tables in which that was estimated.
+        self._unevictable_bytes = 0.0
+        self._unevictable_tree: object = None
         self.purge_share = 0.0
         self.on_garbage: Callable[[], object] = lambda: None
         self._on_full: Callable[[Bound | None], None] = lambda _: None
         self._lock = threading.Lock()
-        # As of the last measurement. The other figures count from the log's written bytes.
-        self._measured: tuple[object, float] | None = None
-        self._written_bytes = self._replaced_bytes = 0
+        # The state of the store when ``measure`` last estimated its data, and the result.
+        self._measured_state: object = None
+        self._measured_bytes = 0.0
+        self._written_bytes = 0  # to the log, as of the last measurement
+        self._replaced_bytes = 0  # since then
+        # Each measured size minus ``_written_bytes``, so that it follows the log from then on.
         self._files_offset = self._used_offset = self._data_offset = 0.0
         # As of the last check for a pause.
         self._checked_at = -inf
@@ -224,19 +251,20 @@ class Space:
         # The active memtable of the last tick, and the largest size that a tick has seen it have.
         self._memtable: Memtable | None = None
         self._peak_bytes = 0
-        # As of the last estimate of the garbage, and of the last purge that one has led to.
-        self._deletions = (0, 0)
-        self._estimated: object = None
+        # As of the last estimate of the garbage.
+        self._deletions = (0, 0)  # in memtables, and in tables
+        self._estimated_state: object = None
         self._estimated_at = -inf
         self._estimated_bytes = 0
-        self._purged_bytes = inf
+        self._purged_bytes = inf  # written to the log when an estimate last led to a purge
+        # The store's count of dropped and received ranges, and when that last changed.
         self._moves = 0
         self._moved_at = -inf
-        # As of the last sample of what lasts: the shares of data in the files, and of lasting data
-        # in the data.
+        # As of the last sample for ``lasting_bytes``.
         self._sampled_at = -inf
         self._sampled_bytes = SAMPLED_BYTES_MIN
-        self._data_share = self._lasting_share = 1.0
+        self._data_share = 1.0  # of the files
+        self._lasting_share = 1.0  # of the data
 
     @property
     def files_bytes(self) -> float:
@@ -245,34 +273,37 @@ class Space:
 
     @property
     def used_bytes(self) -> float:
-        """About the size of the data. All writes since the last measurement count as new data."""
+        """What counts against the limit: the data, and the garbage that ``Room.is_enforced``
+        describes. All writes since the last measurement count as new data."""
         return self._used_offset + self._log.written_bytes
 
     @property
     def data_bytes(self) -> float:
-        """``used_bytes`` without the garbage that counts as data. Evictions would add to that."""
+        """``used_bytes`` without any garbage. Eviction goes by this, because it adds garbage."""
         return self._data_offset + self._log.written_bytes
 
     @property
     def lasting_bytes(self) -> float:
-        """As for ``ports.HasRoom``. Near the limit, ``used_bytes`` has no garbage anyway."""
+        """About the size of the data without garbage and cache entries."""
+        # Near the limit, ``used_bytes`` has no garbage anyway.
         data_bytes = inf if self.is_near else self.files_bytes * self._data_share
         return min(self.used_bytes, data_bytes) * self._lasting_share
 
     @property
     def scarce_bytes(self) -> int:
-        """The capacity, as a power of two, if the store is not sized for so little; else 0."""
+        """The capacity, rounded to a power of two, if it is too small for the store's sizes of logs
+        and tables; otherwise 0."""
         total, capacity = self._volume or (inf, inf)
         is_sized = self._room.is_enforced and capacity > total / 2
         return 0 if is_sized or capacity > SMALL_DISK_BYTES else 1 << round(log2(capacity))
 
     @property
     def is_near(self) -> bool:
-        """Whether a measurement would read from the tables."""
+        """Whether the files are near the limit, so that a measurement reads from the tables."""
         return self.files_bytes >= self.limit_bytes * NEAR
 
     def watch(self, listener: Callable[[Bound | None], None]) -> None:
-        """As for ``ports.Bounded``."""
+        """Call the listener with ``full``: now, and after each change."""
         with self._lock:
             self._on_full = listener
             listener(self.full)
@@ -290,7 +321,8 @@ class Space:
     def close(self) -> None:
         """Forget the listeners and the memtable."""
         self._memtable = None
-        self._on_full, self.on_garbage = lambda _: None, lambda: None
+        self._on_full = lambda _: None
+        self.on_garbage = lambda: None
 
     def note_write(self, replaced_bytes: int = 0) -> None:
         """Measure if enough has changed. ``replaced_bytes``: of the rows that the write hid."""
@@ -302,6 +334,7 @@ class Space:
             self.measure()
 
     def _is_calm(self) -> bool:
+        """Whether a measurement would cost reads, and find neither a full store nor a due purge."""
         limit = self.limit_bytes
         may_purge = (
             self.files_bytes >= limit + self.headroom_bytes / 4 and not self._jobs.is_purging
@@ -324,7 +357,7 @@ class Space:
             self._checked_at = now
             self._checked_bytes = written_bytes
             self.measure()
-            self._follow_garbage(now, is_quiet=is_quiet)
+            self._check_garbage(now, is_quiet=is_quiet)
             self._sample_lasting(now, is_quiet=is_quiet)
         if self.purge_share and self._log.failure is None:
             self.on_garbage()
@@ -342,14 +375,16 @@ class Space:
             cache_bytes = self._cache_bytes(files)
             if files + needed_bytes < cache_bytes * NEAR and not always_estimates:
                 data = float(files)
-                self._measured = None
-            elif self._measured is not None and self._measured[0] == state and not needed_bytes:
-                data = self._measured[1]
+                self._measured_state = None
+            elif self._measured_state == state and not needed_bytes:
+                data = self._measured_bytes
             else:
-                data = min(files, self._data_bytes())
-                self._measured = (state, data)
-                purge_at = cache_bytes if files - data >= files * TABLE_SHARE else limit
-                if min(files - data, files + needed_bytes - purge_at) >= headroom / 4:
+                data = self._measured_bytes = min(files, self._estimate_data_bytes())
+                self._measured_state = state
+                garbage_bytes = files - data
+                purge_at = cache_bytes if garbage_bytes >= files * TABLE_SHARE else limit
+                excess_bytes = files + needed_bytes - purge_at
+                if min(garbage_bytes, excess_bytes) >= headroom / 4:
                     self._want_purge(
                         data, files, is_quick=self._room.is_enforced and not needed_bytes
                     )
@@ -361,19 +396,20 @@ class Space:
             self._data_offset = data - written
             total, capacity = self._volume or (1, 1)
             self.cache_bound = self._crowding.judge(data, cache_bytes, capacity / total)
-            if self.full != (full := self.bound if used >= limit else None):
+            full = self.bound if used >= limit else None
+            if self.full != full:
                 self.full = full
                 self._on_full(full)
 
     def check_cache_entries(self, batch: Sequence[Row]) -> None:
-        """Raise ``DiskFull`` if these rows would bring cache entries far beyond the limit. Repair
-        would otherwise fill the volume of a member that is passed over to its last byte."""
+        """Raise ``DiskFull`` if these rows would bring cache entries far beyond the limit. A full
+        member gets no new writes, but repair would still fill its volume to the last byte."""
         is_beyond = self.data_bytes >= self.limit_bytes + self.headroom_bytes / 4
         if is_beyond and self.cache_bound.is_crowded and any(map(self._room.is_evictable, batch)):
             raise self.bound.refusal()
 
     def _cache_bytes(self, files_bytes: int) -> float:
-        """The bound near which data is evicted."""
+        """Compute the cache bound. It rises above the data that cannot be evicted."""
         volume = self._volume
         view = self._store.view
         limit = self.limit_bytes
@@ -382,14 +418,16 @@ class Space:
         least_bytes = default_bound(*volume, 0)
         if least_bytes >= limit or files_bytes < least_bytes * UNEVICTABLE_SHARE_MAX:
             return min(limit, least_bytes)
-        if self._unevictable[0] is not view.tree:
+        if self._unevictable_tree is not view.tree:
             with suppress(StorageError, OSError):  # reads and scrubs report the damage
                 share = garbage.share_that_stays(view, self._room.is_evictable)
-                self._unevictable = view.tree, share * _table_bytes(view)
-        return min(limit, default_bound(*volume, self._unevictable[1]))
+                self._unevictable_bytes = share * _table_bytes(view)
+                self._unevictable_tree = view.tree
+        return min(limit, default_bound(*volume, self._unevictable_bytes))
 
-    def _follow_garbage(self, now: float, *, is_quiet: bool) -> None:
-        """Estimate the garbage if that is due, and if the store has changed."""
+    def _check_garbage(self, now: float, *, is_quiet: bool) -> None:
+        """Estimate the garbage if that is due and the store has changed, and ask for a purge if
+        there is enough. ``is_quiet``: writes have paused."""
         files = self._storage_bytes()
         seconds = now - self._estimated_at
         interval = min(files // ESTIMATED_BYTES_PER_SECOND, ESTIMATE_SECONDS_MAX)
@@ -408,20 +446,24 @@ class Space:
             sum(table.deletions + len(table.dropped) for table in view.tree.tables()),
         )
         state: object = (view.tree, len(view.rows), view.active.size_bytes // QUIET_BYTES)
-        least = min(QUIET_GARBAGE_BYTES, self._room.headroom_bytes / 8)
+        least = min(QUIET_GARBAGE_BYTES, self._room.headroom_bytes / 8)  # that is worth a purge
         if is_quiet and any(deletions) and deletions != self._deletions:
-            self._deletions, least = deletions, max(least, files * QUIET_SHARE)
-            found = files - self._data_bytes() if files >= least else 0
-        elif state != self._estimated:
+            # A pause after deletions: all garbage counts.
+            self._deletions = deletions
+            least = max(least, files * QUIET_SHARE)
+            found = files - self._estimate_data_bytes() if files >= least else 0
+        elif state != self._estimated_state:
+            # Any other change: only the garbage counts that compactions will not soon remove.
             rate = 0 if is_quiet else (written - self._estimated_bytes) / seconds
             least = max(least, files * TRAFFIC_SHARE)
             traffic = rate * TRAFFIC_SECONDS
             found = self._bytes_worth_purging(view) if files >= max(least, traffic) else 0
             if traffic > least:
-                least, state = traffic, None  # to be judged again when the traffic falls
+                least = traffic
+                state = None  # so that it is judged again when the write rate falls
         else:
             return
-        self._estimated = state
+        self._estimated_state = state
         self._estimated_at = now
         self._estimated_bytes = written
         if not any(deletions):
@@ -451,11 +493,13 @@ class Space:
             lasting += size_bytes * lasting_share(sample, is_evictable)
         with suppress(StorageError, OSError):  # reads and scrubs report the damage
             lasting += _table_bytes(view) * garbage.share_that_stays(view, is_evictable)
-            data = max(self._data_bytes(), 1)
-            self._data_share, self._lasting_share = min(1, data / files), min(1, lasting / data)
+            data = max(self._estimate_data_bytes(), 1)
+            self._data_share = min(1, data / files)
+            self._lasting_share = min(1, lasting / data)
 
     def _bytes_worth_purging(self, view: View) -> float:
-        """The garbage that counts beside traffic. That of the log is what its memtable has lost."""
+        """The garbage that counts while writes go on: old large values, deleted small rows, and in
+        the log the bytes by which its memtable has shrunk."""
         large = small = 0.0
         with suppress(StorageError, OSError):  # reads and scrubs report the damage
             large, small = (it * _table_bytes(view) for it in garbage.shares_worth_purging(view))
@@ -468,7 +512,7 @@ class Space:
             share = 1 - data_bytes / files_bytes
             self.purge_share = min(QUICK_SHARE, share) if is_quick else min(TABLE_SHARE, share / 2)
 
-    def _data_bytes(self) -> float:
+    def _estimate_data_bytes(self) -> float:
         """About the size of the files after a flush and a purge."""
         view = self._store.view
         share = 0.0
@@ -487,10 +531,11 @@ class Space:
         return min(free if total else inf, max(self._quota.bytes - self._storage_bytes(), 0))
 
     def _read_volume(self) -> None:
+        """Set the limit and the headroom from the volume's present figures and the quota."""
         room = self._room
         directory = self._store.directory
         total, free = self._volume_now()
-        limits = [(room.bytes_max - room.headroom_bytes, room.headroom_bytes, room.bound)]
+        limit = _Limit(room.bytes_max - room.headroom_bytes, room.headroom_bytes, room.bound)
         volume = None
         if total:
             headroom = min(room.headroom_bytes, VOLUME_HEADROOM_BYTES_MAX)
@@ -506,12 +551,15 @@ class Space:
             capacity = self._capacity.smoothed(capacity, self._clock())
             headroom = min(headroom, capacity / 2)
             bound = QUOTA if capacity == self._quota.bytes else room.volume
-            limits.append((capacity - headroom, headroom, bound))
+            of_volume = _Limit(capacity - headroom, headroom, bound)
             self._total_bytes = max(self._total_bytes, total)
-            volume = (self._total_bytes, capacity) if limits[1] < limits[0] else None
+            if of_volume < limit:
+                limit = of_volume
+                volume = (self._total_bytes, capacity)
         with self._lock:
-            self.limit_bytes, self.headroom_bytes, self.bound = min(limits)
-            self._volume, self.free_bytes = volume, free if total else inf
+            self.limit_bytes, self.headroom_bytes, self.bound = limit
+            self._volume = volume
+            self.free_bytes = free if total else inf
 
 
 def _table_bytes(view: View) -> int:

@@ -13,7 +13,12 @@ Invariants:
 - After a failure of the manifest, nothing changes until the store is reopened, because it is
   unknown which edits are on the disk.
 
-One lock orders all changes. Readers never take it.
+One lock orders all changes. Readers never take it, and use the immutable snapshot ``view``.
+
+A background job leaves its new tables (``built``) under temporary names, which contain its ``tag``.
+An ``install_...`` method then makes them part of the store. A *dropped* key range is hidden in the
+tables that hold it, until a job rewrites them. A *lost* range was in a damaged file, and is in
+quarantine until it is *healed*.
 
 ``Folder`` numbers, names and deletes the store's files, and renames damaged ones.
 """
@@ -70,7 +75,8 @@ class TableStore:
     Attributes:
         folder: the files of the directory.
         view: the current state. It may be replaced at any time, so read it once and use that.
-        moves: how often ranges were dropped, or the table of a stream was added.
+        rows, blocks, parts: the caches of rows, of blocks, and of parts of indexes and filters.
+        moves: how often ranges were dropped, or a table was ingested: signs that partitions move.
         failure: why no more changes are possible, or ``None``.
     """
 
@@ -161,15 +167,16 @@ class TableStore:
                 sequence=last.end_sequence,
             )
             assert self.view.frozen[-1] is memtable
-            self._install(edit, self.view.frozen[:-1])
+            self._install(edit, flushed=memtable)
         self.folder.remove([self.folder.path(FileType.WAL, part.number) for part in memtable.logs])
 
     def install_ingested(self, tag: str, built: Sequence[TableMeta]) -> None:
-        """Add the table of a stream to level 0. Raises as ``install_flush`` does."""
+        """Add a table with rows from another member to level 0. Raises as ``install_flush``
+        does."""
         with self.lock:
             self.moves += 1
             if added := self.folder.adopt(tag, built):
-                self._install(TreeEdit(added=tuple((0, meta) for meta in added)), self.view.frozen)
+                self._install(TreeEdit(added=tuple((0, meta) for meta in added)))
 
     def begin_merge(self) -> View:
         """The view from which to pick a compaction or a purge. Ranges that are dropped from now on
@@ -193,7 +200,7 @@ class TableStore:
                 removed=tuple(sorted(inputs & known)),
                 added=tuple((merge.level, meta) for meta in added),
             )
-            self._install(edit, self.view.frozen)
+            self._install(edit)
         self.folder.retire(inputs & known)
 
     def install_salvage(
@@ -217,7 +224,7 @@ class TableStore:
                 ),
                 lost=tuple(without(lost, dropped_since)),
             )
-            self._install(edit, self.view.frozen)
+            self._install(edit)
         self.folder.set_aside([file_name(FileType.TABLE, table.number)])
 
     def install_move(self, move: TreeEdit) -> None:
@@ -231,7 +238,7 @@ class TableStore:
                 added=tuple((level, now[number]) for level, number in there),
             )
             if there:
-                self._install(edit, self.view.frozen)
+                self._install(edit)
 
     def heal(self, back: Sequence[LostRange]) -> None:
         """Lift the quarantine of these ranges, which come from an earlier view. Ranges that were
@@ -239,14 +246,14 @@ class TableStore:
         with self.lock:
             edit = heal(self.view.tree, back)
             if edit.healed:
-                self._install(edit, self.view.frozen)
+                self._install(edit)
 
-    def remind(self, forgot: bool) -> None:
+    def record_loss(self, *, is_unhandled: bool) -> None:
         """Record whether the next opening must report this data loss again. No effect without a
         loss. Raises as ``install_flush`` does."""
         with self.lock:
             if self.view.tree.forgot:
-                self._install(TreeEdit(forgot=forgot), self.view.frozen)
+                self._install(TreeEdit(forgot=is_unhandled))
 
     def drop(self, ranges: Sequence[Range]) -> None:
         """Hide the keys of these ranges in all tables. Raises as ``install_flush`` does."""
@@ -256,8 +263,14 @@ class TableStore:
             deleted: list[int] = []
             for level, tables in enumerate(self.view.tree.levels):
                 for meta in tables:
-                    near = [(a, b) for a, b in ranges if meta.first_key < b and a <= meta.last_key]
-                    if not (new := [it for it in near if not _is_within(it, meta.dropped)]):
+                    new = [
+                        (start, end)
+                        for start, end in ranges
+                        if meta.first_key < end
+                        and start <= meta.last_key
+                        and not _is_within((start, end), meta.dropped)
+                    ]
+                    if not new:
                         continue
                     removed.append(meta.number)
                     if _is_within((meta.first_key, meta.last_key + b"\0"), new):
@@ -271,8 +284,7 @@ class TableStore:
             self.moves += 1
             if removed or healed:
                 self._install(
-                    TreeEdit(removed=tuple(removed), added=tuple(added), healed=tuple(healed)),
-                    self.view.frozen,
+                    TreeEdit(removed=tuple(removed), added=tuple(added), healed=tuple(healed))
                 )
             self.rows.clear()
         self.folder.retire(deleted)
@@ -309,8 +321,9 @@ class TableStore:
                 self._fail(error)
                 raise
 
-    def _install(self, edit: TreeEdit, frozen: tuple[Memtable, ...]) -> None:
-        """Make an edit durable, then visible. The caller holds the lock."""
+    def _install(self, edit: TreeEdit, flushed: Memtable | None = None) -> None:
+        """Make an edit durable, then visible. The new view is without the memtable that the edit
+        has ``flushed``. The caller holds the lock."""
         view = self.view
         edit = replace(edit, next_number=self.folder.next_number)
         tree = view.tree.apply(edit)
@@ -331,6 +344,7 @@ class TableStore:
         except StorageError as error:
             self._fail(error)
             raise
+        frozen = view.frozen if flushed is None else view.frozen[:-1]
         self.view = View(view.active, frozen, tree, tables)
         for number in edit.removed:
             if tables.get(number) is not view.tables[number]:
@@ -363,8 +377,8 @@ class TableStore:
     def _divide_memory(self, tree: LevelTree, tables: dict[int, Table]) -> None:
         """Divide ``cache_bytes``. Indexes and filters get up to half, at the block cache's expense.
 
-        They are all pinned while they fit. Otherwise half of their share pins the filters that a
-        read checks first, and the rest caches parts.
+        They are all kept in memory (pinned) while they fit. Otherwise half of their share pins the
+        filters that a read checks first, and the rest caches parts of the others.
         """
         total = self.options.cache_bytes
         half = total // 2
@@ -374,7 +388,8 @@ class TableStore:
         for meta in tree.tables():
             table = tables[meta.number]
             filter_fits = all_fit or pinned + table.file.filter_bytes <= half // 2
-            pinned += filter_fits * table.file.filter_bytes
+            if filter_fits:
+                pinned += table.file.filter_bytes
             table.pin(index=all_fit, filter=filter_fits)
         metadata = min(needed, half)
         self.parts.resize(0 if all_fit else half - pinned)

@@ -1,11 +1,14 @@
-"""Streams: key ranges leave one store as blocks, and enter another as SSTables, without the log.
+"""Streams: bulk transfer of key ranges between stores, for partitions that move to another member.
+
+The sender reads a range in *blocks* of rows (``export``). The receiver writes them as an SSTable
+(``build``), and *ingests* that (``install``), so the rows pass neither its log nor its memtable.
 
 Invariants:
 
 - An ingested table neither hides a row nor is hidden by one. Its ranges hold no live row when it is
   installed, and their deletion markers are removed first. Those of a memtable are in its log too,
   where a restart would find them, so that memtable is flushed.
-- Its sequence is 0, so it is the oldest table of level 0, and every later write is newer.
+- Its sequence number is 0, so it is the oldest table of level 0, and every later write is newer.
 - The log is synced before the table is installed, so a power cut keeps the order of the two.
 - A table is installed by one manifest edit. After a crash, all its rows are there or none.
 
@@ -58,7 +61,7 @@ class Streams:
 
     Args:
         perform: runs a job; a large one in a worker process.
-        scan: ``LSMEngine.scan_heads``.
+        scan: returns the live rows of a range; it may cut large values.
         damaged: gets the number of a damaged table, and the reason.
         installed: called when a table has become part of the store.
     """
@@ -120,7 +123,7 @@ class Streams:
         if any(store.view.active.between(*keys) for keys in ranges):
             self._write_stall.flush_early()
         view = store.view
-        # Well before level 0 would slow down the writes of requests.
+        # Wait for a due compaction, well before level 0 would slow down the writes of requests.
         if view.level0_tables >= store.options.slow_tables // 2 and pick(view.tree, store.options):
             return False
         if any(view.memory_rows(*keys) for keys in ranges):
@@ -138,7 +141,7 @@ class Streams:
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last key with start <= key < end; ``None`` if there is none. The search begins at
-        the last boundary between blocks, so it reads few rows."""
+        the last boundary between the blocks of a table, so it reads few rows."""
         boundaries = {start}
         for run in self._store.view.runs(start, end):
             for table in run:
@@ -147,7 +150,7 @@ class Streams:
                 boundary = last_key if last_key < end else table.block_keys(end)[0][:-1]
                 boundaries.add(max(start, boundary))
         for boundary in sorted(boundaries, reverse=True):
-            for key, _ in deque(self._scan(boundary, end), maxlen=1):
+            for key, _ in deque(self._scan(boundary, end), maxlen=1):  # the last row, if any
                 return key
         return None
 
@@ -157,7 +160,9 @@ class Streams:
             self._closed = True
 
     def _run(self, job: Job) -> tuple[str, Outcome]:
-        task = CompactionTask(job, self._salt().hex(), format_for(job, self._store.options), 0)
+        task = CompactionTask(
+            job, self._salt().hex(), format_for(job, self._store.options), bytes_per_second=0
+        )
         with self._working:
             if self._closed:
                 return task.tag, JobFailed("the store was closed", full=False)

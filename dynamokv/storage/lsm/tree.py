@@ -1,5 +1,9 @@
 """LSM tree structure: which SSTables make up the store, level by level. Pure.
 
+The tree also lists the *lost* key ranges, whose rows were in a damaged file. Reads of them fail
+(they are in *quarantine*) until they are *healed*: written again, or copied from other members.
+A *sequence* is the number of a batch of writes.
+
 Invariants of a ``LevelTree``, which let a read stop at the first table that holds its key:
 
 - Level 0 is ordered from new to old. Every row of a table is newer than any row of the same key in
@@ -89,9 +93,13 @@ class TreeEdit:
     """Logs with smaller numbers are obsolete."""
     sequence: int | None = None
     next_number: int | None = None
+    """The next unused file number."""
     lost: tuple[LostRange, ...] = ()
+    """Ranges whose quarantine begins."""
     healed: tuple[Range, ...] = ()
+    """Ranges whose quarantine ends."""
     forgot: bool | None = None
+    """Whether an opening has found a data loss that the member has yet to handle."""
 
 
 @dataclass(frozen=True, slots=True)

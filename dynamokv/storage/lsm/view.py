@@ -48,6 +48,8 @@ class View:
         frozen: immutable memtables that wait for their flush, newest first.
         tree: the SSTables of each level, as metadata.
         tables: the same tables, open.
+        rows: those of ``active``.
+        lost: the key ranges that are in quarantine, because their files were damaged.
         level0_tables: number of tables in level 0.
     """
 
@@ -82,11 +84,13 @@ class View:
 
     def find(self, key: bytes, hash: int, head: bool = False) -> Found:
         """The value in the SSTables; ``None`` if deleted, ``MISSING`` if no table holds the key.
-        With ``head``, that of a large value will do.
+        With ``head``, a large value may be cut to its first bytes.
 
         Raises:
             TableDamaged: a block that may hold the key is damaged.
         """
+        # Each Bloom filter is checked here, which saves most calls. Its words are inverted: a bit
+        # of the mask that is set means "absent". ``OPEN`` stands in for a filter not in memory.
         mask = _MASKS[hash >> MASK_SHIFT]
         for table in self._level0:
             words = table.words or OPEN
@@ -186,11 +190,12 @@ def scan_view(
     memory = view.memory_rows(start, end)
     if memory:
         runs.insert(0, (memory[at : at + MEMORY_ROWS] for at in range(0, len(memory), MEMORY_ROWS)))
-    slices = runs[0] if len(runs) == 1 else merge(runs, SLICE_BYTES) if runs else ()
+    slices = runs[0] if len(runs) == 1 else merge(runs, SLICE_BYTES)
     return _rows(map(loaded, slices) if _defers(tables, large) else slices, damaged)
 
 
 def _defers(runs: list[list[Table]], large: LargeValues) -> bool:
+    """Whether rows may come with a reference in place of a large value, which ``loaded`` reads."""
     return large is LargeValues.DEFERRED and any(map(_heads_of, chain(*runs)))
 
 
@@ -227,7 +232,8 @@ def walk_view(
 ) -> Iterator[Row]:
     """The newest rows of a range, with deletion markers. Raises as ``scan_view`` does."""
     runs = [memtable.walk(start, end, reverse=reverse) for memtable in view.memtables()]
-    for run in (near := view.runs(start, end)):
+    near = view.runs(start, end)
+    for run in near:
         tables = reversed(run) if reverse else run
         walks = (table.walk(start, end, large, reverse=reverse) for table in tables)
         runs.append(chain.from_iterable(walks))

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 from dynamokv.errors import DiskFull, StorageError
@@ -84,13 +83,13 @@ class WriteStall:
         self._background = background
         self.follow_options()
         self._check_at_bytes = self._next_check_bytes(0)
-        self._rotate_at = 0.0
-        self._delayed_at: int | None = None
-        self._overslept = 0.0
+        self._rotate_at = 0.0  # after a failure, no new log is tried before this time
+        self._delayed_at: int | None = None  # the log's written bytes at the last delay
+        self._overslept = 0.0  # seconds by which that delay was too long
         # By how many compactions level 0 exceeds a single one, as of this tree.
         self._excess_steps = 0.0
         self._tree: LevelTree | None = None
-        self._tables_max = store.options.stop_tables
+        self._tables_max = store.options.stop_tables  # before any lack of space has lowered it
         self.stalls = 0
         self.stall_seconds = 0.0
 
@@ -122,7 +121,7 @@ class WriteStall:
         """
         if self._wal.torn:
             # In this order, the tail or the manifest records the loss at every moment.
-            self._store.remind(True)
+            self._store.record_loss(is_unhandled=True)
             self._wal.cut()
         if self._writer.size_bytes >= self._check_at_bytes:
             self._sync_ahead()
@@ -131,19 +130,25 @@ class WriteStall:
             self._rotate()
             self.work_off()
         if self._background is not None and (tree := self._store.view.tree) is not self._tree:
-            self._tree, self._excess_steps = tree, backlog_steps(tree, self._store.options) - 1
+            self._tree = tree
+            self._excess_steps = backlog_steps(tree, self._store.options) - 1
         over = max(self._level0() - self._slow_tables + 1, self._excess_steps)
         if over <= 0:
             self._delayed_at = None
         elif self._level0() >= self._stop_tables:
             # A limit that was lowered for lack of space only delays writes.
-            with suppress(*(DiskFull,) if self._level0() < self._tables_max else ()):
+            may_refuse = self._level0() >= self._tables_max
+            try:
                 self.wait("merge", lambda: self._level0() < self._stop_tables)
+            except DiskFull:
+                if may_refuse:
+                    raise
         elif self._background is not None:
             self._delay_write(over)
 
     def _delay_write(self, over: float) -> None:
-        """Delay the writer for the bytes that were written since the last delay."""
+        """Delay the writer for the bytes that were written since the last delay. ``over``: by how
+        many tables or compactions level 0 is too large."""
         written_bytes = self._writer.written_bytes
         if self._delayed_at is None:
             self._delayed_at = written_bytes
@@ -165,6 +170,9 @@ class WriteStall:
     def _sync_ahead(self) -> None:
         """Sync the log in the background, so that its final sync is short."""
         self._check_at_bytes = self._next_check_bytes(self._writer.size_bytes)
+        self._wake_threads()
+
+    def _wake_threads(self) -> None:
         if self._background is not None:
             self._background.wake()
 
@@ -182,8 +190,7 @@ class WriteStall:
 
     def wake(self) -> None:
         """Have the jobs run that a change of the tables has made due."""
-        if self._background is not None:
-            self._background.wake()
+        self._wake_threads()
         self.work_off()
 
     def flush_early(self) -> None:
@@ -225,11 +232,10 @@ class WriteStall:
             return
         self._check_at_bytes = self._next_check_bytes(0)
         self._store.freeze(part)
-        if self._background is not None:
-            self._background.wake()
+        self._wake_threads()
 
     def wait(self, kind: str, done: Callable[[], bool]) -> None:
-        """Block until ``done()``, which a flush or a compaction brings about."""
+        """Block until ``done()``, which a job of this kind brings about: "flush" or "merge"."""
         if done():
             return
         self.stalls += 1
@@ -243,12 +249,9 @@ class WriteStall:
                 self._background.wake()
                 raise self._no_room(kind)
             else:
-                self._pause(self._background, CHECK_SECONDS)
-
-    def _pause(self, background: JobThreads, seconds: float) -> None:
-        before = monotonic()
-        background.wait(seconds)
-        self.stall_seconds += monotonic() - before
+                before = monotonic()
+                self._background.wait(CHECK_SECONDS)
+                self.stall_seconds += monotonic() - before
 
     def _is_out_of_space(self, kind: str) -> bool:
         trouble = self._background_jobs.trouble.get(kind)

@@ -1,4 +1,15 @@
-"""Background jobs of one store: memtable flushes, compactions, purges, salvage and scrubbing.
+"""Scheduler of an LSM store's background jobs: decides which job is due, and has their threads.
+
+=========== ========================================================================
+flush       writes a full memtable as an SSTable
+compaction  merges SSTables (a ``Merge``), or moves one to the next level unchanged
+purge       rewrites one SSTable without its overwritten and deleted rows
+salvage     replaces a damaged SSTable by its readable rows
+scrub       verifies an SSTable
+upgrade     rewrites an SSTable of an earlier release, whose index is slow to read
+=========== ========================================================================
+
+Flushes have one thread. All other jobs share another, and count as the kind ``"merge"``.
 
 Rules:
 
@@ -8,9 +19,9 @@ Rules:
   stops the store: after either, the state of the disk is unknown.
 - A compaction that has filled the disk is not retried until it may fit, because writes fail during
   each attempt. It does get a first attempt: its output may be far smaller than its inputs.
-- A job that follows from a move, because it reads a stream's table or a dropped range, keeps to the
-  member's background rate. But it lasts only seconds, because the next job may be one that writers
-  wait for.
+- When partitions move between members, their rows arrive as SSTables, or are dropped. The jobs that
+  follow from this are throttled to the member's background rate. But each lasts only seconds,
+  because the next job may be one that writers wait for.
 - If a write-ahead log cannot be read back, the flush uses the memtable itself. So a damaged log
   loses nothing while its memtable is in memory.
 
@@ -68,7 +79,7 @@ SPACE_CHECK_SECONDS: Final = 1.0
 """Interval at which a compaction that waits for disk space is considered again."""
 
 MOVE_JOB_SECONDS: Final = 10.0
-"""The background rate lets no job take much longer."""
+"""A job that is throttled to the background rate is still fast enough to end in this time."""
 
 PASSES: Final = 3
 """A job reads its rows, writes them, and reads them back."""
@@ -93,7 +104,12 @@ _logger = get_logger("dynamokv.storage")
 
 
 class _PurgePass:
-    """One pass over all tables, which are known by their numbers."""
+    """One pass over all tables, which purges those that have at least this ``share`` of garbage.
+
+    Attributes:
+        clean: the numbers of the tables that have less.
+        tries: how often each table's purge was begun, by its number.
+    """
 
     def __init__(self, share: float) -> None:
         self.share = share
@@ -110,11 +126,11 @@ class _Shortage(NamedTuple):
     failure: JobFailed
 
     def rules_out(self, merge: Merge, free_bytes: float) -> bool:
-        """Whether a compaction exceeds the free space, with less than twice this one's share."""
+        """Whether another compaction would fail too: its inputs exceed the free space, and it has
+        at most twice as much free space for each byte of input as the failed one had."""
         input_bytes = job_bytes(merge)
-        return free_bytes < input_bytes and (
-            free_bytes * self.input_bytes <= 2 * self.free_bytes * input_bytes
-        )
+        is_as_tight = free_bytes * self.input_bytes <= 2 * self.free_bytes * input_bytes
+        return free_bytes < input_bytes and is_as_tight
 
 
 class BackgroundJobs:
@@ -149,13 +165,13 @@ class BackgroundJobs:
         self._perform_merge = perform_merge
         self._stop = stop
         # Readers report damage as well. No lock: each access is one atomic dict operation.
-        self._damaged: dict[int, str] = {}
+        self._damaged: dict[int, str] = {}  # the reasons, by table number
         self._upgrades_tried: set[int] = set()
-        self._verified: dict[int, float] = {}
+        self._verified: dict[int, float] = {}  # the times of the last scrubs, by table number
         self._failures = {"flush": 0, "merge": 0}
         self.retry_at = {"flush": 0.0, "merge": 0.0}
         self.trouble: dict[str, JobFailed] = {}
-        self._purge = _PurgePass(0.0)
+        self._purge = _PurgePass(share=0.0)
         self._shortage: _Shortage | None = None
         self.free_bytes: Callable[[], float] = lambda: inf
         self.is_cramped: Callable[[], bool] = lambda: False
@@ -219,7 +235,8 @@ class BackgroundJobs:
             return False
         try:
             self._store.tidy_manifest()
-            # Before the view, which then has the memtable that was frozen for this pass.
+            # A pass begins after a memtable was frozen for it. So the pass is read first, and the
+            # view then has that memtable.
             purge = self._purge
             was_purging = not purge.is_done
             job = self._next_merge(self._store.begin_merge(), purge)
@@ -251,10 +268,10 @@ class BackgroundJobs:
         )
 
     def _purges_first(self, view: View) -> bool:
-        """A purge frees the space for compactions, which then copy no garbage. But those come first
-        while level 0 holds writers up, and after failures the two take turns."""
+        """Whether a purge goes before a compaction, which then has more space and copies no
+        garbage. Not while level 0 holds writers up. After failures, the two take turns."""
         options = self._store.options
-        if isinstance(options, LazyOptions):
+        if isinstance(options, LazyOptions):  # a small space, which relies on purges
             return True
         if failures := self._failures["merge"]:
             return failures % 2 == 0
@@ -299,8 +316,8 @@ class BackgroundJobs:
         return None
 
     def _next_upgrade(self, view: View) -> Merge | None:
-        """Rewrite a table that is slow to read, because its index has no parts and is not pinned.
-        No compaction may ever reach it. It is tried once, because the disk may lack the room."""
+        """Rewrite a table whose large index is not partitioned, and does not fit into memory.
+        Perhaps no compaction ever reaches it. It is tried once, because the disk may lack room."""
         tried = self._upgrades_tried
         for level, tables in enumerate(view.tree.levels):
             for meta in tables:
@@ -416,7 +433,8 @@ class BackgroundJobs:
         pause = RETRY_SECONDS[min(failures, len(RETRY_SECONDS) - 1)]
         self.retry_at[kind] = self._clock() + pause
         self.trouble[kind] = outcome
-        self.quota_refusals += os.strerror(errno.EDQUOT) in outcome.reason
+        if os.strerror(errno.EDQUOT) in outcome.reason:
+            self.quota_refusals += 1
         if outcome.sync:
             self._stop(f"fsync failed during a background {kind}: {outcome.reason}")
         elif failures == 0:

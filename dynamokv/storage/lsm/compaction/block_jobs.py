@@ -1,4 +1,7 @@
-"""The two jobs of a stream: read a key range as a block, and check blocks for a new SSTable.
+"""The two background jobs of a *stream*, which moves a partition between members in bulk.
+
+The sender reads a key range as a *block* of rows (``export``). The receiver validates each block
+(``check``), before it writes the rows as an SSTable.
 
 These are the only jobs that know that rows are records. They look at each row anyway, so they also
 do what the event loop would otherwise have to: validate the records, and hash their Merkle trees.
@@ -30,12 +33,12 @@ def export(job: Export, open_table: Callable[[TableMeta], Table]) -> Block:
 
     def rows_of(run: Sequence[TableMeta]) -> Iterator[list[Row]]:
         for meta in run:
-            # A deferred value may be read after the merge has passed its table.
+            # Large values are read only by ``loaded``, after the merge. So the table stays open.
             table = opened.enter_context(closing(open_table(meta)))
             yield from table.rows(job.start, job.end, LargeValues.DEFERRED)
 
-    deleted = dict.fromkeys(job.deleted)
-    newest: list[Row] = sorted({**dict(zip(job.keys, job.values, strict=True)), **deleted}.items())
+    in_memtables = dict(zip(job.keys, job.values, strict=True)) | dict.fromkeys(job.deleted)
+    newest: list[Row] = sorted(in_memtables.items())
     with ExitStack() as opened:
         runs = [iter([newest] if newest else []), *map(rows_of, job.runs)]
         rows = loaded(chain.from_iterable(merge(runs, SLICE_BYTES)))
@@ -56,7 +59,12 @@ def check(job: Ingest, block: Block) -> tuple[list[Row], BlockSummary]:
         context = records.check(record)
         latest = max(latest, *context.values(), 0)
         has_own |= job.actor in context
-        tree.replace(key, 0, records.digest(record))
-    passing = sum(map(records.is_passing, found))
-    summary = BlockSummary(tree.encode(), len(keys), passing, latest, has_own)
+        tree.replace(key, 0, records.digest(record))  # 0: the key had no digest before
+    summary = BlockSummary(
+        tree=tree.encode(),
+        rows=len(keys),
+        passing=sum(map(records.is_passing, found)),  # tombstones, and values that expire
+        latest=latest,
+        has_own=has_own,
+    )
     return list(zip(keys, found, strict=True)), summary

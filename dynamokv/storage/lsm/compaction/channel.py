@@ -128,6 +128,7 @@ def receive_task(channel: socket.socket) -> jobs.CompactionTask:
 
 
 def _with_data(task: jobs.CompactionTask, data: Callable[[], bytes]) -> jobs.CompactionTask:
+    """The task, with the bytes of each block of an ingestion replaced by a call of ``data``."""
     if not isinstance(task.job, jobs.Ingest):
         return task
     blocks = tuple(replace(block, data=data()) for block in task.job.blocks)

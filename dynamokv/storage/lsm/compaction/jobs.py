@@ -1,7 +1,9 @@
 """Background jobs as plain data: flush, compaction (``Merge``), purge, scrub, salvage, streams.
 
-As plain data, a job can be sent to a worker process. ``picker`` chooses compactions,
-``background_jobs``, ``opening`` and ``streams`` make the other jobs, ``run_job`` runs them all.
+As plain data, a job can be sent to a worker process, which answers with an ``Outcome``.
+
+A *stream* moves a partition between members in *blocks* of rows: ``Export`` reads a block, and
+``Ingest`` writes received blocks as an SSTable. A *sequence* is the number of a batch of writes.
 """
 
 from __future__ import annotations
@@ -12,6 +14,9 @@ from typing import Final, TypeAlias
 from dynamokv.storage.lsm.options import Compression, LazyOptions, LSMOptions
 from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from dynamokv.wire.messages.blocks import Block, BlockSummary
+
+Runs: TypeAlias = tuple[tuple[TableMeta, ...], ...]
+"""Sorted runs, newest first. The tables of a run are ordered and do not overlap."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,8 +51,7 @@ class Flush:
 class Merge:
     """Compaction: merge sorted runs into new SSTables for one level."""
 
-    runs: tuple[tuple[TableMeta, ...], ...]
-    """Newest first; the tables of a run are ordered and do not overlap."""
+    runs: Runs
     level: int
     """The level of the new tables."""
     keep_deletions: bool
@@ -76,8 +80,7 @@ class Salvage:
 class Export:
     """Encode the first rows with start <= key < end as a block of a stream. Writes nothing."""
 
-    runs: tuple[tuple[TableMeta, ...], ...]
-    """As in ``Merge``."""
+    runs: Runs
     keys: tuple[bytes, ...]
     values: tuple[bytes, ...]
     deleted: tuple[bytes, ...]
@@ -93,22 +96,21 @@ class Ingest:
 
     blocks: tuple[Block, ...]
     tree_seed: int
+    """For the Merkle tree of each block."""
     actor: bytes
-
-
-Runs: TypeAlias = tuple[tuple[TableMeta, ...], ...]
+    """The receiver's id in vector clocks. A block's summary says whether a record names it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Purge:
-    """Rewrite one SSTable without its garbage (``garbage.py``). A compaction would need room for
-    all tables that it reads; a purge needs room for one."""
+    """Rewrite one SSTable without its overwritten and deleted rows. A compaction would need room
+    for all tables that it reads; a purge needs room for one."""
 
     table: TableMeta
     level: int
     newer: Runs
     older: Runs
-    """With ``newer``, the tables that overlap it, as in ``Merge``."""
+    """With ``newer``, the tables that overlap it."""
 
 
 Job: TypeAlias = Flush | Merge | Scrub | Salvage | Export | Ingest | Purge
@@ -126,7 +128,8 @@ def format_for(job: Job, options: LSMOptions) -> Format:
 
 
 def follows_move(job: Job) -> bool:
-    """Whether this job purges a dropped range, or compacts the table of a stream."""
+    """Whether a move of partitions has caused this job: it purges a dropped range, or compacts the
+    table of a stream."""
     if isinstance(job, Merge):
         return any(table.last_sequence == INGESTED for run in job.runs for table in run)
     return isinstance(job, Purge) and bool(job.table.dropped)

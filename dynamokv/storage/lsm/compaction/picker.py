@@ -8,6 +8,13 @@ A level has a fixed limit, and a target that follows the data (RocksDB's dynamic
 deepest level in use is meant to be the largest, and each one above it a fifth of the next. With
 limits alone, overwrites could fill two levels with the same keys.
 
+A *step* is one leveled compaction of the largest size (``step_bytes``). Two cases are special:
+
+- A store with little space has ``LazyOptions``. Its large rows stay in level 0, where *purges*
+  rewrite single tables without their old rows.
+- An ``INGESTED`` table comes from no memtable. Another member has *streamed* its rows, because a
+  partition is moving here. Such tables may be many, and small.
+
 Invariants:
 
 - Where tables share keys, a table that stays in a level is newer than one that leaves it. Otherwise
@@ -124,16 +131,16 @@ def _limit_bytes(level: int, options: LSMOptions) -> int:
 
 def _full_levels(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> list[int]:
     """The levels whose compaction is due, highest score first."""
-    scores = [_level_0_score(_oldest(tree, options, busy), options)]
+    scores = [_level_0_score(_may_leave_level_0(tree, options, busy), options)]
     scores += level_scores([_size(tables, busy) for tables in tree.levels[1:]], options)
     full = [level for level, score in enumerate(scores) if score >= 1]
     return sorted(full, key=lambda level: -scores[level])
 
 
 def _level_0_score(tables: Tables, options: LSMOptions) -> float:
-    score = len(tables) / options.merge_tables
     if not isinstance(options, LazyOptions):
         return _flushes_worth(tables, options) / options.merge_tables
+    score = len(tables) / options.merge_tables
     has_small_rows = _size(tables) < LAZY_ROW_BYTES * sum(table.rows for table in tables)
     # Other levels come first: there is no space to rewrite a level 1 that has outgrown its size.
     return min(score, 1) if has_small_rows or len(tables) >= LAZY_TABLES else 0
@@ -150,7 +157,7 @@ def _flushes_worth(tables: Tables, options: LSMOptions) -> float:
     )
 
 
-def _oldest(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> Tables:
+def _may_leave_level_0(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> Tables:
     """The tables that may leave level 0: from the oldest up to the first busy one."""
     free = takewhile(lambda table: table.number not in busy, reversed(tree.levels[0]))
     return tuple(free)[: options.stop_tables]
@@ -159,7 +166,9 @@ def _oldest(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> Table
 def _leave_level_0(
     tree: LevelTree, options: LSMOptions, busy: frozenset[int], room_bytes: float
 ) -> Merge | TreeEdit | None:
-    leaving = _oldest(tree, options, busy)
+    """Move the tables that overlap nothing to level 1, or else merge as many of the oldest ones
+    into it as fit ``room_bytes``. If too few fit, level 1 makes room first."""
+    leaving = _may_leave_level_0(tree, options, busy)
     alone = [
         table
         for table in leaving
@@ -171,12 +180,12 @@ def _leave_level_0(
     if alone:
         return _move(1, alone)
     if isinstance(options, LazyOptions):
-        leaving = _first(leaving, options.level_bytes)
+        leaving = _first_that_fit(leaving, options.level_bytes)
 
     def under(tables: Tables) -> Tables:
         return _overlapping_sorted(tree.levels[1], *key_range(tables))
 
-    least = _first(leaving, room_bytes * BACKLOG_SHARE)
+    least = _first_that_fit(leaving, room_bytes * BACKLOG_SHARE)
     if under(least) and _size(least + under(least)) > room_bytes:
         deeper = range(2, LEVELS - 1)
         if any(_size(tree.levels[it], busy) >= _limit_bytes(it, options) for it in deeper):
@@ -199,6 +208,8 @@ def _leave_level(
     busy: frozenset[int],
     room_bytes: float,
 ) -> Merge | TreeEdit | None:
+    """Move or merge the candidate that overlaps the least of the next level, for its size. If that
+    merge would exceed ``room_bytes``, split the table instead."""
     best: tuple[float, TableMeta, Tables] | None = None
     for table in candidates:
         below = _overlapping_sorted(tree.levels[level + 1], table.first_key, table.last_key)
@@ -222,11 +233,11 @@ def _leave_level(
 
 def _cuts(tables: Tables, size_bytes: float) -> Iterator[bytes]:
     """The keys that divide a sorted run into parts of at most this size, or of one table."""
-    while tables := tables[len(_first(tables, size_bytes)) :]:
+    while tables := tables[len(_first_that_fit(tables, size_bytes)) :]:
         yield tables[0].first_key
 
 
-def _first(tables: Tables, size_bytes: float) -> Tables:
+def _first_that_fit(tables: Tables, size_bytes: float) -> Tables:
     """As many of the first tables as fit into this size, but at least one."""
     totals = list(accumulate(table.size_bytes for table in tables))
     return tables[: max(1, bisect_right(totals, size_bytes))]
@@ -264,6 +275,7 @@ class _Run(NamedTuple):
     tables: Tables
     size_bytes: int
     free: bool
+    """None of its tables is busy."""
 
 
 def _pick_tiered(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> Merge | None:
@@ -287,7 +299,7 @@ def _runs(tree: LevelTree, busy: frozenset[int]) -> list[_Run]:
     ages = [(0, (table,)) for table in tree.levels[0]]
     lower = [(level, tables) for level, tables in enumerate(tree.levels) if level and tables]
     return [
-        _Run(level, tables, _size(tables), all(t.number not in busy for t in tables))
+        _Run(level, tables, _size(tables), free=all(t.number not in busy for t in tables))
         for level, tables in chain(ages, lower)
     ]
 

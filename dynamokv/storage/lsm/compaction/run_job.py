@@ -1,4 +1,9 @@
-"""Runs background jobs: flush, compaction, purge, scrub, salvage of a damaged SSTable, streams.
+"""Runs one background job of an LSM store, in this process or in a worker process.
+
+A ``Flush`` writes a memtable's logs as an SSTable, and a ``Merge`` is a compaction. A ``Purge``
+rewrites one table without its overwritten and deleted rows. A ``Scrub`` verifies a table, and a
+``Salvage`` copies the readable rows of a damaged one. ``Export`` and ``Ingest`` read and write the
+blocks of rows in which a partition is streamed to another member.
 
 Invariants:
 
@@ -157,8 +162,14 @@ class _JobRun:
         try:
             do()
             tables = self._output.finish() if self._output is not None else ()
-            results = tuple(self._lost), tuple(self._blocks), tuple(self._summaries)
-            return Built(tables, files.read_bytes, files.written_bytes, *results)
+            return Built(
+                tables,
+                files.read_bytes,
+                files.written_bytes,
+                lost=tuple(self._lost),
+                blocks=tuple(self._blocks),
+                summaries=tuple(self._summaries),
+            )
         except TableDamaged as error:
             found: Outcome = Damaged(error.file, error.number, error.reason)
         except _LogDamaged as error:
@@ -200,7 +211,7 @@ class _JobRun:
             self._task = replace(
                 self._task, format=_with_blocks_for(rows.items(), self._task.format)
             )
-            new = self._begin((), (first_sequence, last_sequence))
+            new = self._begin(inputs=(), sequences=(first_sequence, last_sequence))
             # In slices: a list of pairs for all rows would add a fifth to the memory of a flush.
             for start in range(0, len(keys), ROWS_AT_ONCE):
                 part = keys[start : start + ROWS_AT_ONCE]
@@ -259,7 +270,7 @@ class _JobRun:
                 for passed in [it for it in others.values() if it.meta.last_key < meta.first_key]:
                     others.pop(passed.meta.number).close()
                 other = others[meta.number] = self._open(meta)
-                # Each row is looked up, so an index that has no parts must not be read each time.
+                # Each row is looked up. So the index stays in memory, unless it is partitioned.
                 other.pin(index=not other.parts.layout(), filter=True)
             return others[meta.number]
 
@@ -278,9 +289,10 @@ class _JobRun:
         stay open in ``opened``."""
         for meta in run:
             table = opened.enter_context(closing(self._open(meta)))
-            self._has_deferred |= table.heads is not None
+            has_large_values = table.heads is not None
+            self._has_deferred |= has_large_values
             yield from table.rows(b"", None, LargeValues.DEFERRED)
-            if table.heads is None:
+            if not has_large_values:
                 table.close()
 
     def _copy(self, rows: list[Row], new: OutputTables) -> None:
@@ -292,7 +304,8 @@ class _JobRun:
         size_bytes = 0
         for row in loaded(rows):
             part.append(row)
-            if (size_bytes := size_bytes + len(row[1] or b"")) >= COPY_BYTES:
+            size_bytes += len(row[1] or b"")
+            if size_bytes >= COPY_BYTES:
                 new.add(part)
                 part = []
                 size_bytes = 0
@@ -306,7 +319,7 @@ class _JobRun:
                 raise CorruptionError(str(error)) from error
             if rows and self._output is None:
                 self._task = replace(self._task, format=_with_blocks_for(rows, self._task.format))
-                self._begin((), (INGESTED, INGESTED))
+                self._begin(inputs=(), sequences=(INGESTED, INGESTED))
             if self._output is not None:
                 self._output.add(rows)
             self._summaries.append(summary)
@@ -370,18 +383,20 @@ class _JobRun:
 
 
 def _with_blocks_for(rows: Iterable[Row], format: Format) -> Format:
+    """The format, with larger blocks if these rows are large (``LARGE_ROWS``)."""
     sample = list(islice(rows, SAMPLED_ROWS))
     row_bytes = sum(len(key) + len(value or b"") for key, value in sample) // len(sample)
     size = min(max(format.block_bytes, LARGE_ROWS * row_bytes), 2 * format.block_bytes)
     return replace(format, block_bytes=size)
 
 
-ROWS_WATCHED: Final = 256
-BYTES_WATCHED_MIN: Final = 8 * KiB
+ROWS_PER_CHECK: Final = 256
+BYTES_PER_CHECK_MIN: Final = 8 * KiB
 """Rows between two checks of the table size, where the size is limited. They are fewer if they
-exceed both an eighth of a table and these bytes, because oversized tables fit into no step."""
+exceed both an eighth of a table and these bytes. Otherwise large rows would make tables so large
+that their compactions exceed the bound on a compaction's inputs."""
 
-ROWS_UNWATCHED: Final = 4096
+ROWS_PER_CALL: Final = 4096
 """Rows per call without a size limit. Large enough for cheap calls, small enough not to copy a
 whole memtable."""
 
@@ -421,10 +436,10 @@ class OutputTables:
 
     def add(self, rows: Sequence[Row]) -> None:
         """Append rows, in key order over all calls."""
-        size = ROWS_UNWATCHED
+        size = ROWS_PER_CALL
         if self._table_bytes and rows:
-            watched_bytes = max(self._table_bytes // 8, BYTES_WATCHED_MIN)
-            size = min(ROWS_WATCHED, 1 + len(rows) * watched_bytes // memory_bytes(rows))
+            bytes_per_check = max(self._table_bytes // 8, BYTES_PER_CHECK_MIN)
+            size = min(ROWS_PER_CHECK, 1 + len(rows) * bytes_per_check // memory_bytes(rows))
         for start in range(0, len(rows), size):
             builder = self._builder = self._builder or self._begin()
             builder.add(rows[start : start + size])

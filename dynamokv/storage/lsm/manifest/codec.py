@@ -17,7 +17,14 @@ from dynamokv.storage.lsm.tree import LostRange, Range, TableMeta, TreeEdit
 
 DIGEST_BYTES: Final = 16
 
-_REMOVED, _ADDED, _LOG, _SEQUENCE, _NEXT, _LOST, _HEALED, _FORGOT = range(1, 9)
+_REMOVED = 1
+_ADDED = 2
+_LOG = 3
+_SEQUENCE = 4
+_NEXT = 5
+_LOST = 6
+_HEALED = 7
+_FORGOT = 8
 _U64: Final = 1 << 64
 
 

@@ -124,7 +124,7 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
     found = FoundManifest(number=number, salt=header.salt, size_bytes=HEADER_BYTES)
     if header.fault is not None:
         found.faults.append(FileFault(name, 0, header.fault))
-    of_header = len(found.faults)
+    header_faults = len(found.faults)
     for item in scan(data, header.salt, 0):
         if isinstance(item, Damage):
             if item.end == len(data) and not item.gave_up:
@@ -155,7 +155,7 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
             if item.sequence == 0:
                 return None
             found.faults.append(FileFault(name, item.offset, str(error)))
-        if len(found.faults) == of_header:
+        if len(found.faults) == header_faults:  # no edit is lost so far
             found.known_below = found.tree.next_number
     return found if found.sequence else None
 
@@ -195,18 +195,7 @@ def describe(files: FileSystem, directory: Path, number: int) -> Orphan | None:
             properties = file.read_properties()
     except TableDamaged:
         return None
-    meta = TableMeta(
-        number=number,
-        size_bytes=len(data),
-        digest=meta.digest,
-        rows=properties.rows,
-        deletions=properties.deletions,
-        first_key=properties.first_key,
-        last_key=properties.last_key,
-        first_sequence=properties.first_sequence,
-        last_sequence=properties.last_sequence,
-    )
-    return Orphan(meta, properties.inputs)
+    return Orphan(properties.table_meta(number, meta.size_bytes, meta.digest), properties.inputs)
 
 
 def adopt(

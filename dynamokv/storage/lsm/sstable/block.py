@@ -66,12 +66,14 @@ def encode_block(keys: Sequence[bytes], values: Sequence[bytes | None], tags: by
     contents = [value or b"" for value in values] if deleted else values  # type: ignore[assignment]
     key_lengths = list(map(len, keys))
     value_lengths = list(map(len, contents))
-    columns = _narrow(2 * count + 2)
+    offset_count = 2 * count + 2
+    other_bytes = _HEAD_BYTES + count + 2 * len(deleted)  # the two counts, tags, deleted rows
     content_bytes = sum(key_lengths) + sum(value_lengths)
-    if _HEAD_BYTES + count + columns.size + 2 * len(deleted) + content_bytes > _NARROW_MAX:
-        columns = _wide(2 * count + 2)
-    offsets = [0] * (2 * count + 2)
-    start = _HEAD_BYTES + count + columns.size + 2 * len(deleted)
+    columns = _narrow(offset_count)
+    if other_bytes + columns.size + content_bytes > _NARROW_MAX:
+        columns = _wide(offset_count)
+    offsets = [0] * offset_count
+    start = other_bytes + columns.size
     offsets[::2] = accumulate(key_lengths, initial=start)
     offsets[1::2] = accumulate(value_lengths, initial=offsets[-2])
     return b"".join(

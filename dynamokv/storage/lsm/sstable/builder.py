@@ -1,5 +1,9 @@
 """SSTable builder: writes sorted rows to a new table file.
 
+Rows are buffered until they fill a block. After the blocks come the index, the Bloom filter, the
+properties and the footer. Each section is a *piece* with its own checksum. The properties also hold
+a copy of the first bytes of large values (``heads``), and a large index in partitions (``parts``).
+
 Invariants:
 
 - Keys ascend strictly over all calls, because readers search them by bisection.
@@ -45,8 +49,8 @@ from dynamokv.storage.lsm.sstable.format import (
 from dynamokv.storage.lsm.tree import TableMeta
 
 TRIES: Final = 16
-"""After this many blocks in a row that did not compress, only one in this many is tried. A vain
-attempt is two fifths of the time that such a block takes in a compaction."""
+"""After this many blocks in a row that did not compress, only one in this many is tried. A failed
+attempt takes two fifths of the time that such a block takes in a compaction."""
 
 WRITE_BYTES: Final = 1 * MiB
 """Bytes per write, and per read when the file is verified."""
@@ -79,13 +83,14 @@ class TableBuilder:
         self._salt = salt
         self._seed = salt_seed(salt)
         self._inputs = tuple(inputs)
-        self._uncompressed = 0
-        self._sequences = (first_sequence, last_sequence)
+        self._uncompressed = 0  # the latest blocks in a row that were stored without compression
+        self._first_sequence = first_sequence
+        self._last_sequence = last_sequence
         # Rows that are not in a block yet, and the total size of all rows up to each of them.
         self._keys: list[bytes] = []
         self._values: list[bytes | None] = []
         self._ends: list[int] = []
-        self._cut = 0
+        self._cut = 0  # that total at the end of the last block
         self._first_key = b""
         self._last_keys: list[bytes] = []
         self._offsets: list[int] = []
@@ -140,15 +145,15 @@ class TableBuilder:
             CorruptionError: the file, read back, differs from what was written.
         """
         if self._keys:
-            self._add_block(len(self._keys))
+            self._add_block(0, len(self._keys))
         assert self._rows, "a table has at least one row"
         properties = Properties(
             rows=self._rows,
             deletions=self._deletions,
             first_key=self._first_key,
             last_key=self._last_keys[-1],
-            first_sequence=self._sequences[0],
-            last_sequence=self._sequences[1],
+            first_sequence=self._first_sequence,
+            last_sequence=self._last_sequence,
             blocks=len(self._last_keys),
             raw_bytes=self._raw_bytes,
             bloom_bits=self._format.bloom_bits,
@@ -160,16 +165,8 @@ class TableBuilder:
         self._file.sync()
         self._close()
         self._read_back()
-        return TableMeta(
-            number=0,
-            size_bytes=self._offset,
-            digest=self._digest.digest(),
-            rows=self._rows,
-            deletions=self._deletions,
-            first_key=self._first_key,
-            last_key=self._last_keys[-1],
-            first_sequence=self._sequences[0],
-            last_sequence=self._sequences[1],
+        return properties.table_meta(
+            number=0, size_bytes=self._offset, digest=self._digest.digest()
         )
 
     def abandon(self) -> None:
@@ -198,16 +195,18 @@ class TableBuilder:
         size = self._format.block_bytes
         done = 0
         for stop in (*large, len(ends)):
+            # A block ends with the first row that makes it full.
             while (end := bisect_left(ends, self._cut + size, done, stop) + 1) <= stop:
-                self._add_block(end, done)
+                self._add_block(done, end)
                 done = end
             if stop < len(ends):
                 if done < stop:
-                    self._add_block(stop, done)
-                self._add_block(done := stop + 1, stop)
+                    self._add_block(done, stop)  # the rest before the large row
+                done = stop + 1
+                self._add_block(stop, done)
         del self._keys[:done], self._values[:done], ends[:done]
 
-    def _add_block(self, end: int, start: int = 0) -> None:
+    def _add_block(self, start: int, end: int) -> None:
         keys = self._keys[start:end]
         values = self._values[start:end]
         hashes = b"".join(map(xxh3_64_digest, keys))
@@ -222,9 +221,11 @@ class TableBuilder:
         self._last_keys.append(keys[-1])
         is_tried = self._uncompressed < TRIES or not self._uncompressed % TRIES
         compression = self._format.compression if is_tried else Compression.NONE
-        self._offsets.append(offset := self._append_piece(PieceKind.BLOCK, raw, compression))
-        self._uncompressed = self._uncompressed + 1 if self._offset - offset > len(raw) else 0
-        self._heads.add(offset, self._offset - offset, values[0] if len(values) == 1 else None)
+        offset = self._append_piece(PieceKind.BLOCK, raw, compression)
+        stored_bytes = self._offset - offset
+        self._offsets.append(offset)
+        self._uncompressed = self._uncompressed + 1 if stored_bytes > len(raw) else 0
+        self._heads.add(offset, stored_bytes, values[0] if len(values) == 1 else None)
         self._cut = self._ends[end - 1]
 
     def _append_metadata(self, properties: bytes) -> Footer:

@@ -1,5 +1,8 @@
 """SSTable file access: reads pieces of a table file and verifies their checksums.
 
+A *piece* is a section between the file's header and its footer: a block of rows, the index, the
+Bloom filter or the properties.
+
 Only pieces with a valid checksum are returned. Damage, and bytes that the disk has lost, raise
 ``TableDamaged`` with the affected key range. Other disk errors may be temporary, so they pass
 through unchanged.
@@ -167,8 +170,10 @@ class TableFile:
                 data = self.read_at(start, offsets[-1] - start)
                 for offset, end in pairwise(offsets):
                     piece = data[offset - start : end - start]
-                    blocks.append(block := decode_piece(piece, self._seed, offset, _BLOCK))
-                    if (room := room - len(block)) <= 0:
+                    block = decode_piece(piece, self._seed, offset, _BLOCK)
+                    blocks.append(block)
+                    room -= len(block)
+                    if room <= 0:
                         break
         return blocks or [self.read_block(index, first)]
 

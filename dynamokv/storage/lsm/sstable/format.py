@@ -1,5 +1,14 @@
 """SSTable format: sections ("pieces" in the code), compression, index, properties and footer.
 
+::
+
+    table = header block... index filter properties footer
+    piece = checksum u64 | length u32 | kind u8 | codec u8 | payload
+    index = count u32 | offsets u64... | key_offsets u32... | keys
+
+Each part between header and footer is a piece. The properties may hold two optional entries with
+further pieces: ``heads``, the first bytes of large values, and ``parts``, a partitioned index.
+
 ``block`` and ``bloom_filter`` encode the other pieces. ``docs/formats/table.md`` describes the
 format in prose, with worked bytes. ``tests/golden`` pins it.
 
@@ -35,6 +44,7 @@ from zstandard import ZstdCompressor, ZstdDecompressor, ZstdError, frame_content
 from dynamokv.errors import CorruptionError
 from dynamokv.storage.lsm.framing import SALT_BYTES, salt_seed
 from dynamokv.storage.lsm.options import Compression
+from dynamokv.storage.lsm.tree import TableMeta
 
 LEVEL: Final = 1
 """The fastest level. Blocks are small, so higher levels save a few hundredths for twice the
@@ -236,7 +246,7 @@ def search_index(payload: bytes, key: bytes) -> tuple[int, int, int, bytes]:
     """Position, start, end and key of the first entry of an encoded index whose key is not below
     ``key``; of the last entry if there is none."""
     (count,) = _U32.unpack_from(payload)
-    key_offsets = 12 + 8 * count
+    key_offsets = 12 + 8 * count  # behind the count, and the ``count + 1`` offsets
     low = 0
     high = count - 1
     while low < high:
@@ -280,6 +290,20 @@ class Properties:
     bloom_bits: int
     inputs: tuple[int, ...]
     """Numbers of the tables that this one was compacted from. They are older."""
+
+    def table_meta(self, number: int, size_bytes: int, digest: bytes) -> TableMeta:
+        """The manifest's entry for this table, in a file with this number, size and digest."""
+        return TableMeta(
+            number=number,
+            size_bytes=size_bytes,
+            digest=digest,
+            rows=self.rows,
+            deletions=self.deletions,
+            first_key=self.first_key,
+            last_key=self.last_key,
+            first_sequence=self.first_sequence,
+            last_sequence=self.last_sequence,
+        )
 
 
 _PROPERTIES: Final = tuple(Properties.__dataclass_fields__)

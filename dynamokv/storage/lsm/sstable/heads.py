@@ -1,8 +1,15 @@
-"""Key-value separation within a table: the first bytes of large values, stored apart from them.
+"""Heads: copies of the first bytes of an SSTable's large values, stored apart from the values.
 
-It has the purpose of Pebble's value blocks, but it is the heads that move. A large row has an
-ordinary block of its own, so the index has its key. Its head is repeated in one property, which
-earlier releases ignore (``docs/formats/table.md``).
+Those bytes hold a record's vector clock, which is all that a delete, an overwrite or a repair has
+to read. This is key-value separation with the purpose of Pebble's value blocks, but it is the heads
+that move. A large row has an ordinary block of its own, so the table's index has its key.
+
+The heads are the value of one property of the table, which earlier releases ignore
+(``docs/formats/table.md``). It consists of *pieces*, which each have a checksum::
+
+    heads = layout page... index
+    page  = up to 16 times: the offset of a block, and its head
+    index = for each page, the offset of its last block
 
 Rules:
 
@@ -86,11 +93,12 @@ class HeadWriter:
         pieces = []
         last_blocks = []
         offsets = [offset + _LAYOUT_BYTES]
-        for at in range(0, len(self.entries), page_bytes := PAGE_HEADS * _ENTRY.size):
+        page_bytes = PAGE_HEADS * _ENTRY.size
+        for at in range(0, len(self.entries), page_bytes):
             page = bytes(self.entries[at : at + page_bytes])
             pieces.append(encode_piece(seed, offsets[-1], PieceKind.HEAD_PAGE, page, compression))
             offsets.append(offsets[-1] + len(pieces[-1]))
-            last_blocks.append(page[-_ENTRY.size : -ROW_HEAD_BYTES])
+            last_blocks.append(page[-_ENTRY.size : -ROW_HEAD_BYTES])  # the last entry's offset
         start = offsets[-1]
         index = encode_index(BlockIndex(last_blocks, offsets))
         pieces.append(encode_piece(seed, start, PieceKind.HEAD_INDEX, index, Compression.NONE))
@@ -138,7 +146,8 @@ class HeadReader:
                 _, page_at, page_end, _ = search_index(self._index, _OFFSET.pack(offset))
                 if page_at != self._page_at:
                     page = self._piece(page_at, page_end, PieceKind.HEAD_PAGE)
-                    self._page_at, self._page = page_at, dict(_ENTRY.iter_unpack(page))
+                    self._page = dict(_ENTRY.iter_unpack(page))
+                    self._page_at = page_at
             except TableDamaged:
                 return None  # a scrub reports it
         return self._page.get(offset)

@@ -2,7 +2,13 @@
 
 After RocksDB's two-level index. A large table holds its index a second time, cut into parts, with a
 top-level index of these parts. It also holds a checksum for each page of its Bloom filter. All of
-this is the value of one property, which earlier releases ignore (``docs/formats/table.md``).
+this is the value of one property, which earlier releases ignore (``docs/formats/table.md``)::
+
+    parts = index_part... top_index page_checksums layout
+
+Each of these is a *piece*, with a checksum of its own. The layout is the last piece before the
+table's footer, and says where the two before it begin. ``search_index`` finds a key in an encoded
+index, and returns its entry: position, start, end and last key.
 
 Rules:
 
@@ -37,6 +43,7 @@ from dynamokv.storage.lsm.sstable.format import (
     index_slice,
     search_index,
 )
+from dynamokv.util.classes import NamedTuple
 
 WHOLE_BYTES_MAX: Final = 16 * KiB
 """A table gets parts if its index or its filter is larger than this."""
@@ -66,7 +73,16 @@ _ENDS_WITH_LAST_KEY: Final = (PieceKind.INDEX, PieceKind.TOP_INDEX)
 _TOP_INDEX = PieceKind.TOP_INDEX
 _INDEX_PART = PieceKind.INDEX_PART
 _Block: TypeAlias = tuple[int, int, bytes]
+"""Start, end and last key of a block."""
 _word_at = Struct(">Q").unpack_from
+
+
+class PartsLayout(NamedTuple):
+    """The offsets at which the last three pieces begin. Each ends where the next one begins."""
+
+    top_index: int
+    page_checksums: int
+    layout: int
 
 
 def encode_parts(
@@ -91,7 +107,7 @@ def encode_parts(
         top_keys.append(part.last_keys[-1])
     append(PieceKind.TOP_INDEX, encode_index(BlockIndex(top_keys, offsets)))
     append(PieceKind.PAGE_CHECKSUMS, _page_checksums(filter))
-    append(PieceKind.LAYOUT, _LAYOUT.pack(*offsets[-3:-1]))
+    append(PieceKind.LAYOUT, _LAYOUT.pack(*offsets[-3:-1]))  # where those two begin
     return b"".join(pieces)
 
 
@@ -107,7 +123,8 @@ def _slice_at(offset: float, count: int, read: Callable[[int], BlockIndex]) -> B
 
 class TableParts:
     """Reads the index and the filter of one table in parts. Any thread may call, without a lock.
-    The methods raise as those of a ``Table`` do.
+    The methods raise ``TableDamaged`` for damage, and ``OSError`` for an error that may pass.
+    ``heads_end``: where the property before the parts ends, so that no read-ahead includes it.
 
     Attributes:
         is_slow: a large index or filter had to be read whole, because the table has no parts.
@@ -128,15 +145,15 @@ class TableParts:
         self._heads_end = heads_end
         self._file = file
         self._cache = cache
-        self._id = block_id(file.number, 0)
+        self._id = block_id(file.number, 0)  # ``| offset`` makes it the cache key of a piece
         self._is_checked = self.is_slow = False
-        # Offsets of top-level index, page checksums and layout. Empty: no parts; ``None``: unknown.
-        self._layout: tuple[int, ...] | None = None
-        # The latest key, its index part, and perhaps its block. A look-up that has missed the page
-        # cache is soon repeated, and then searches neither level again.
+        self._layout: PartsLayout | tuple[()] | None = None  # empty: no parts; None: not read yet
+        # The latest key, start and end of its index part, and perhaps its block. A look-up that has
+        # missed the page cache is soon repeated, and then searches neither level again. It is one
+        # tuple, so that other threads see all of it change at once.
         self._latest: tuple[bytes | None, int, int, _Block | None] = None, 0, 0, None
 
-    def layout(self) -> tuple[int, ...]:
+    def layout(self) -> PartsLayout | tuple[()]:
         """Where the parts are; empty if the table has none."""
         if self._layout is None:
             self._layout = self._read_layout()
@@ -154,9 +171,10 @@ class TableParts:
             latest, offset, end, block = self._latest
             try:
                 if key != latest:
-                    top = self._piece(layout[0], layout[1], _TOP_INDEX)
+                    top = self._piece(layout.top_index, layout.page_checksums, _TOP_INDEX)
                     _, offset, end, _ = search_index(top, key)
-                    self._latest = key, offset, end, (block := None)
+                    block = None
+                    self._latest = key, offset, end, block
                 if block is None:
                     block = search_index(self._piece(offset, end, _INDEX_PART), key)[1:]
                     self._latest = key, offset, end, block
@@ -172,9 +190,10 @@ class TableParts:
             return
         if layout := self.layout():
             try:
-                top = self._piece(layout[0], layout[1], PieceKind.TOP_INDEX)
+                top = self._piece(layout.top_index, layout.page_checksums, PieceKind.TOP_INDEX)
                 for at in range(search_index(top, start)[0], index_count(top)):
-                    yield (index := self._part(top, at))
+                    index = self._part(top, at)
+                    yield index
                     start = index.last_keys[-1] + b"\0"
             except TableDamaged:
                 self._layout = ()
@@ -188,7 +207,7 @@ class TableParts:
         """A slice of the index with the block that lies at this offset of the file."""
         if layout := self.layout():
             try:
-                top = self._piece(layout[0], layout[1], PieceKind.TOP_INDEX)
+                top = self._piece(layout.top_index, layout.page_checksums, PieceKind.TOP_INDEX)
                 return _slice_at(offset, index_count(top), lambda at: self._part(top, at))
             except TableDamaged:
                 self._layout = ()
@@ -234,24 +253,25 @@ class TableParts:
             self._cache.offer(self._id | offset, payload)
         return payload
 
-    def _read_page(self, layout: tuple[int, ...], number: int, offset: int) -> bytes:
+    def _read_page(self, layout: PartsLayout, number: int, offset: int) -> bytes:
         file = self._file
-        checksums = self._piece(layout[1], layout[2], PieceKind.PAGE_CHECKSUMS)
+        checksums = self._piece(layout.page_checksums, layout.layout, PieceKind.PAGE_CHECKSUMS)
         page = file.read_at(offset, min(PAGE_BYTES, file.filter_bytes - number * PAGE_BYTES))
         if not checksums.startswith(xxh3_64_digest(page), number * _CHECKSUM_BYTES):
             raise file.damaged(f"checksum mismatch in the filter page at {offset}")
         self._cache.offer(self._id | offset, page)
         return page
 
-    def _read_layout(self) -> tuple[int, ...]:
+    def _read_layout(self) -> PartsLayout | tuple[()]:
         file = self._file
         end = file.size_bytes - FOOTER_BYTES
         start = max(file.footer().properties, self._heads_end, end - READ_AHEAD_BYTES)
         try:
             if self._cache.budget_bytes:
-                file.read_at(start, end - start)
+                file.read_at(start, end - start)  # only to fill the kernel's page cache
             payload = file.read_piece(end - _LAYOUT_BYTES, end, PieceKind.LAYOUT)
         except TableDamaged:
             # Without parts, these bytes are other properties, and fail the checksum.
             return ()
-        return (*_LAYOUT.unpack(payload), end - _LAYOUT_BYTES)
+        top_index, page_checksums = _LAYOUT.unpack(payload)
+        return PartsLayout(top_index, page_checksums, layout=end - _LAYOUT_BYTES)

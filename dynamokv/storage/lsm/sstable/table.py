@@ -8,8 +8,12 @@ Invariants:
 - Any thread may read at any time, without a lock. If two threads load the same piece at once, both
   results are valid.
 
-Index and filter are each either pinned or read in parts (``parts``). A pinned one is loaded whole,
-by ``warm`` or on first use, and stays in memory.
+A table has blocks of rows, an index with the last key of each block, and a Bloom filter. Index and
+filter are each either *pinned* or read in small parts. A pinned one is loaded whole, by ``warm`` or
+on first use, and stays in memory.
+
+A large value has a block of its own. Its first bytes, its *head*, are also stored apart, for
+readers that need no more.
 """
 
 from __future__ import annotations
@@ -60,7 +64,7 @@ _key_of = itemgetter(0)
 
 
 class LargeValues(Enum):
-    """What a range read yields for a value that has a head (``heads``)."""
+    """What a range read yields for a large value: all of it, its head, or a reference."""
 
     WHOLE = "whole"
     HEADS = "heads"
@@ -177,7 +181,7 @@ class Table:
             raise self.file.damaged(self.file.fault)
         self.heads = read_head_layout(self.file)
         self.parts = TableParts(self.file, parts, self.heads.end if self.heads else 0)
-        self._id = block_id(meta.number, 0)
+        self._id = block_id(meta.number, 0)  # ``| offset`` makes it the cache key of a block
         self._pins_index = self._pins_filter = True
         encoded_bytes = self.file.peek_index_bytes()
         entry_bytes = INDEX_ENTRY_BYTES + min(len(meta.first_key), len(meta.last_key))
@@ -210,13 +214,13 @@ class Table:
 
     def get(self, key: bytes, hash: int, head: bool = False) -> Found:
         """The value; ``None`` if the key is deleted, ``MISSING`` if the table does not hold it.
-        ``hash``: ``bloom_filter.key_hash(key)``. With ``head``, that of a large value will do."""
+        ``hash``: ``bloom_filter.key_hash(key)``. With ``head``, a large value may be cut to it."""
         meta = self.meta
         if key < meta.first_key or key > meta.last_key:
             return MISSING
         words = self.words or self._pinned_filter()
         word = words[hash % len(words)] if words else self.parts.filter_word(hash)
-        if word & self._masks[hash >> bloom_filter.MASK_SHIFT]:
+        if word & self._masks[hash >> bloom_filter.MASK_SHIFT]:  # the words are stored inverted
             self.filter_negatives += 1
             return MISSING
         self.filter_passes += 1
@@ -231,7 +235,8 @@ class Table:
             offset, end, last_key = self.parts.locate(key)
         if heads := self.heads:
             if key != last_key:
-                # To ask the heads about a smaller block would cost as much as to read it.
+                # A block above this size holds only its last key. To ask the heads about a smaller
+                # block would cost as much as to read it.
                 if end - offset > heads.plain_bytes_max:
                     self.filter_false += 1
                     return MISSING
@@ -260,13 +265,13 @@ class Table:
         """Rows with start <= key < end, with deletion markers, in non-empty lists of a few blocks.
         ``end=None`` reads to the last key."""
         heads = self._head_reader(large)
-        for low, high in self._kept(start, end):
+        for low, high in self._undropped(start, end):
             for index in self._slices(low):
                 yield from self._rows_of(index, low, high, heads, large)
                 if index.last_keys[-1] >= high:
                     break
 
-    def _kept(self, start: bytes, end: bytes | None) -> list[Range]:
+    def _undropped(self, start: bytes, end: bytes | None) -> list[Range]:
         """The parts of a range that may have rows, in order. What was dropped is never read."""
         first, following = self.file.keys
         start = max(start, first)
@@ -285,6 +290,7 @@ class Table:
         heads: HeadReader | None,
         large: LargeValues,
     ) -> Iterator[list[Row]]:
+        """The rows with start <= key < end, in the blocks of this index or slice of it."""
         first_keys = self._first_keys if index is self._index else {}
         last_keys = index.last_keys
         block = bisect_left(last_keys, start)
@@ -324,7 +330,8 @@ class Table:
         large: LargeValues,
         cache: BlockCache = _NO_CACHE,
     ) -> list[Row]:
-        """The rows of the first few of these blocks, as long as none has to be read."""
+        """Heads or references for the first few of these blocks, which are not read. The list ends
+        before the first block that holds no large value."""
         rows: list[Row] = []
         for block in blocks[:PAGE_HEADS]:
             offset, end = index.offsets[block : block + 2]
@@ -343,7 +350,7 @@ class Table:
     ) -> Iterator[Row]:
         """Rows with start <= key < end from either end, with deletion markers. Unlike ``rows``, it
         reads one block at a time, through the block cache."""
-        ranges = self._kept(start, end)
+        ranges = self._undropped(start, end)
         for low, high in reversed(ranges) if reverse else ranges:
             for rows in self._walk_blocks(low, high, large, reverse=reverse):
                 yield from reversed(rows) if reverse else rows

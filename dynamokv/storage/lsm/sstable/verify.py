@@ -115,7 +115,8 @@ def _check_block(
     heads: HeadReader | None,
     counts: _Counts,
 ) -> None:
-    counts.bad += 1
+    """Check a block against index, filter and heads, and add it to ``counts``."""
+    counts.bad += 1  # taken back if no check raises
     raw = file.read_block(index, block)
     rows, tags = check_block(raw)
     keys = list(map(_key_of, rows))
@@ -156,10 +157,8 @@ def _check_counts(file: TableFile, meta: TableMeta, counts: _Counts) -> Iterator
     counted = (counts.rows, counts.deletions, counts.first_key)
     if counted != (meta.rows, meta.deletions, meta.first_key):
         yield file.keys, "the row count in the manifest differs from the SSTable's blocks"
-    if not _agree(properties, meta) or (counts.blocks, counts.raw_bytes) != (
-        properties.blocks,
-        properties.raw_bytes,
-    ):
+    blocks_agree = counts.blocks == properties.blocks and counts.raw_bytes == properties.raw_bytes
+    if not (_agree(properties, meta) and blocks_agree):
         yield file.keys, "the SSTable's properties do not match its entry in the manifest"
 
 

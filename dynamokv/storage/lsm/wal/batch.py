@@ -1,5 +1,11 @@
 """Batch encoding: the payload of a BATCH record in the write-ahead log.
 
+::
+
+    batch  = count u32 | row...
+    row    = key_bytes u16 | value_bytes u32 | key | value
+    record = checksum u64 | length u32 | type u8 | sequence u64 | batch
+
 ``encode_row_record`` is the fast path for the most frequent record, a batch with one row. It
 produces the same bytes as ``encode_batch`` followed by ``framing``, in half the time.
 """

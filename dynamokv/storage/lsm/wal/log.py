@@ -10,7 +10,6 @@ Invariants:
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Callable
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import FileKind, RecordType, encode_header
 from dynamokv.storage.lsm.record_writer import RecordWriter
 from dynamokv.storage.lsm.wal.synced_mark import SyncedMark
+from dynamokv.util.resources import NO_DESCRIPTOR
 
 
 class WriteAheadLog:
@@ -62,7 +62,7 @@ class WriteAheadLog:
             self._files.sync_dir(self._directory)
         except OSError as error:
             file.close()
-            if error.errno in (errno.EMFILE, errno.ENFILE):
+            if error.errno in NO_DESCRIPTOR:
                 # The directory was not even opened, so no sync has failed.
                 raise
             raise writer.fail("a sync of the directory", error) from error

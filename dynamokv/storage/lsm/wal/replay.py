@@ -3,6 +3,11 @@
 Records and batches are decoded together. So the most frequent record, a batch of one row, costs one
 ``unpack`` and three copies. Replay takes half of the time of a flush.
 
+A record has these fields. ``HEAD`` unpacks the first seven, and the checksum covers all after it::
+
+    checksum length type sequence | count key_bytes value_bytes key value [further rows]
+    <------- RECORD_BYTES ------->  <------------------- length ----------------------->
+
 The log is read in pieces. It is as large as its memtable, and holding all of it beside the rows
 would double the memory of a flush.
 """
@@ -100,6 +105,7 @@ class _Replayer:
                 raise CorruptionError(f"batch {sequence} of the write-ahead log fails its checksum")
             if type != _BATCH or found != sequence:
                 raise CorruptionError(f"batch {sequence} of the write-ahead log is out of sequence")
+            # A deletion has a marker in place of ``value_bytes``, so it takes the second branch.
             if count == 1 and FIXED + key_bytes + value_bytes == length:
                 value_at = ROW_AT + key_bytes
                 rows[body[ROW_AT:value_at]] = body[value_at:]
@@ -114,7 +120,7 @@ class _Replayer:
         """Apply a last record that is shorter than ``HEAD``. Padding makes it long enough to
         unpack."""
         checksum, length, type, found, *_ = HEAD.unpack_from(data + bytes(HEAD.size))
-        sound = len(data) == RECORD_BYTES + length and (type, found) == (_BATCH, self.sequence)
+        sound = len(data) == RECORD_BYTES + length and type == _BATCH and found == self.sequence
         if not sound or checksum != xxh3_64_intdigest(data[8:], self._seed):
             raise CorruptionError("the write-ahead log ends with an incomplete record")
         self._rows.update(decode_batch(data[RECORD_BYTES:]))
@@ -126,7 +132,9 @@ class _Replayer:
         checksum, length, type, found, *_ = HEAD.unpack_from(head)
         digest = xxh3_64(head[8:RECORD_BYTES], self._seed)
         damaged = f"batch {self.sequence} of the write-ahead log is damaged"
-        at, end, piece = at + RECORD_BYTES, at + RECORD_BYTES + length, BytesIO()
+        at += RECORD_BYTES
+        end = at + length
+        piece = BytesIO()
 
         def read(size_bytes: int) -> bytes:
             nonlocal at, piece
@@ -136,7 +144,8 @@ class _Replayer:
                 if len(more) < missing:
                     raise CorruptionError(damaged)
                 digest.update(more)
-                at, piece = at + len(more), BytesIO(more)
+                at += len(more)
+                piece = BytesIO(more)
                 data += piece.read(missing)
             return data
 
