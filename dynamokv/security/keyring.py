@@ -58,8 +58,8 @@ class KeyPair:
         return self.public.__hash__()
 
 
-class Door(NamedTuple):
-    """A way to connect: the key that the other side has to prove, and the own key pair."""
+class ConnectionKeys(NamedTuple):
+    """The keys of an outgoing connection: the one that the peer has to prove, and the own pair."""
 
     server: bytes
     own: KeyPair
@@ -71,7 +71,7 @@ class Keyring:
     Attributes:
         own: the key pair that this process serves.
         roles: the public keys that may connect, and what for.
-        doors: how to connect to members, in the order in which they are tried.
+        keys_to_try: for connections to members, in the order in which they are tried.
     """
 
     def __init__(
@@ -80,17 +80,17 @@ class Keyring:
         pairs = [KeyPair(secret) for secret in secrets]
         self.own = pairs[0]
         self.roles: dict[str, KeyRole] = {}
-        self.doors: tuple[Door, ...] = ()
+        self.keys_to_try: tuple[ConnectionKeys, ...] = ()
         self.adopt(pairs, authorized)
 
     def adopt(self, pairs: Sequence[KeyPair], authorized: Mapping[bytes, KeyRole] | None) -> None:
         """Take over other keys. The served one stays."""
         if authorized is None:
             authorized = dict.fromkeys([pair.public for pair in pairs], KeyRole.MEMBER)
-            self.doors = tuple(Door(pair.public, pair) for pair in pairs)
+            self.keys_to_try = tuple(ConnectionKeys(pair.public, pair) for pair in pairs)
         else:
             members = [key for key, role in authorized.items() if role is KeyRole.MEMBER]
-            self.doors = tuple(Door(key, pairs[0]) for key in members)
+            self.keys_to_try = tuple(ConnectionKeys(key, pairs[0]) for key in members)
         self.roles = {key.decode(): role for key, role in authorized.items()}
 
     @property

@@ -38,7 +38,7 @@ _QUESTION_PARTS: Final = 9
 
 
 class Guard:
-    """The keys of a transport that listens."""
+    """Sets up a transport's listening socket, so that it admits only the keys of a keyring."""
 
     def __init__(self, transport: Owner, keyring: Keyring) -> None:
         self._transport = transport
@@ -100,7 +100,8 @@ class KeyHandler(Watched):
         key = ""
         if len(question) == _QUESTION_PARTS and question[7] == b"CURVE":
             key = public_text(question[8])
-        admitted = key in self._keyring.roles or question[4:5] == [LOCAL_DOMAIN]
+        is_local = question[4:5] == [LOCAL_DOMAIN]  # a Unix socket, which its file mode protects
+        admitted = key in self._keyring.roles or is_local
         if not admitted:
             self.refused += 1
             address = question[5].decode(errors="replace")
@@ -149,8 +150,9 @@ class CheckedRouter(Router):
             return
         role = self._keyring.roles.get(key)
         is_client = role is KeyRole.CLIENT
-        if role is None or (is_client and (len(source) != ROUTE_BYTES or source[0])):
-            # A client that names its connection itself could take the name of a member.
+        # libzmq names a connection by a zero byte and a number. A client that names its connection
+        # itself could take the name of a member.
+        if role is None or (is_client and (len(source) != ROUTE_BYTES or source[0] != 0)):
             self.refused += 1
             return
         if is_client and source not in self.clients:

@@ -83,8 +83,8 @@ class HostNames:
 
     async def find(self, host: str) -> tuple[str, ...]:
         """The addresses of a host, looked up if necessary; empty if it has none."""
-        if numbers := literal(host):
-            return numbers
+        if ips := literal(host):
+            return ips
         asked = asyncio.Event()
         self.ask(host, asked.set)
         await asked.wait()
@@ -101,21 +101,21 @@ class HostNames:
 
     def _work(self, host: str) -> None:
         """Run one look-up, in its own thread."""
-        numbers: tuple[str, ...] = ()
+        ips: tuple[str, ...] = ()
         why = "it has no address"
         try:
             # In lower case: a name server may compare letter by letter, though it should not.
-            numbers = tuple(dict.fromkeys(self._look_up(host.lower())))
+            ips = tuple(dict.fromkeys(self._look_up(host.lower())))
         except (OSError, UnicodeError) as error:
             why = str(error)
         with contextlib.suppress(RuntimeError):  # the loop is closed, and with it the transport
-            self._loop.call_soon_threadsafe(self._settle, host, numbers, why)
+            self._loop.call_soon_threadsafe(self._settle, host, ips, why)
 
-    def _settle(self, host: str, numbers: tuple[str, ...], why: str) -> None:
+    def _settle(self, host: str, ips: tuple[str, ...], why: str) -> None:
         self._under_way -= 1
-        if numbers:
+        if ips:
             self.known.pop(host, None)
-            self.known[host] = numbers
+            self.known[host] = ips
         elif host not in self.known:
             self.known[host] = ()
             log.warning("cannot look up the host name %r: %s", host, why)

@@ -1,7 +1,8 @@
-"""Lines: further connections of a client to its members, which calling threads borrow.
+"""A client's connection pool, so that a blocking call need not pass through the event loop.
 
-A line is a DEALER socket with the address, keys and heartbeats of the member's link. The event loop
-opens and closes lines. A thread that has borrowed one sends a request on it, and waits there.
+The event loop keeps one connection to each member, the *link*. A *line* is a further DEALER socket
+with the same address, keys and heartbeats. The event loop opens and closes lines. A calling thread
+borrows one, sends its request on it, and waits there for the answer.
 
 Rules:
     - A line is used by one thread at a time, which borrows it. Taking and returning are single
@@ -202,7 +203,7 @@ class LinePool:
 
 
 class LineReader:
-    """The event loop as the user of a line, on which an answer is outstanding.
+    """Awaits an answer on a line in the event loop, after the calling thread has handed it over.
 
     Args:
         on_frame: gets each frame, and returns whether the answer was in it.
@@ -301,6 +302,7 @@ class ClientTransport(ZeroMQTransport):
             ending.join(RETURN_SECONDS)
 
     def _check_all(self) -> None:
+        """The transport's periodic check. It also closes old lines, and opens missing ones."""
         super()._check_all()
         now = self.loop.time()
         for peer, pool in self.pools.items():
@@ -312,10 +314,12 @@ class ClientTransport(ZeroMQTransport):
 
     def _has_room(self, pool: LinePool) -> bool:
         lines = self.lines()
-        descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        if 0 < descriptors * DESCRIPTOR_SHARE < (len(lines) + 1) * DESCRIPTORS:
+        descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)  # negative if unlimited
+        needed = (len(lines) + 1) * DESCRIPTORS
+        if 0 < descriptors * DESCRIPTOR_SHARE < needed:
             return False
-        return len(lines) < LINES_MAX and sum(it.pool is pool for it in lines) < LINES_PER_MEMBER
+        of_member = [line for line in lines if line.pool is pool]
+        return len(lines) < LINES_MAX and len(of_member) < LINES_PER_MEMBER
 
     def _open_line(self, peer: bytes, pool: LinePool, now: float) -> None:
         link = self._links[peer]
@@ -333,8 +337,8 @@ class ClientTransport(ZeroMQTransport):
             return
         socket.setsockopt(zmq.IMMEDIATE, 1)
         socket.setsockopt(zmq.RECONNECT_IVL, -1)
-        if link.working.door is not None:
-            encrypt(socket, link.working.door)
+        if link.working.keys is not None:
+            encrypt(socket, link.working.keys)
         socket.connect(endpoint(*link.leads_to))
         self._lines = [weakref.ref(one) for one in (*self.lines(), line)]
         pool.add_last(line)

@@ -1,5 +1,12 @@
-"""Links: one ROUTER socket that receives the frames of all peers, and for each peer a DEALER socket
-that is connected to one of the peer's IP addresses.
+"""Links: the ZeroMQ connections between this process and its peers.
+
+- The ``Router`` is the listening socket. It receives the frames of all peers that connect to it.
+- A ``Link`` leads to one peer. It tries the IP addresses of the peer's host, and the keys of this
+  process, until a connection works. Then it reports the peer as up.
+- A ``Connection`` is a link's current DEALER socket, for one IP address and one choice of keys.
+
+The base class ``Watched`` drains a socket on the event loop. It calls ``handle`` for each message,
+and ``drained`` after the last one.
 """
 
 from __future__ import annotations
@@ -18,11 +25,12 @@ from dynamokv.transport.monitor import ATTEMPT_EVENTS, LINK_EVENTS, LinkChange, 
 from dynamokv.transport.nonblocking import Watched
 from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.sockets import encrypt
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
 from dynamokv.util.resources import NO_DESCRIPTOR
 
 if TYPE_CHECKING:
-    from dynamokv.security.keyring import Door
+    from dynamokv.security.keyring import ConnectionKeys
 
 log = get_logger("dynamokv.transport")
 
@@ -37,7 +45,7 @@ failure before. Above the sum of libzmq's own timeouts."""
 ROUND_SECONDS = 1.0
 """Pause after all IP addresses of a peer have failed, before the first one is tried again."""
 
-REFUSED_SECONDS = 0.25
+REFUSED_SECONDS = 0.5
 REFUSED_SECONDS_MAX = 5.0
 """Exponential backoff after a refused handshake."""
 
@@ -91,18 +99,18 @@ class Owner(Protocol):
     frames_rejected: int
 
     @property
-    def doors(self) -> Sequence[Door | None]: ...
+    def keys_to_try(self) -> Sequence[ConnectionKeys | None]: ...
 
     def new_socket(self, kind: int) -> zmq.Socket[bytes]: ...
 
     def report_link(self, peer: bytes, up: bool) -> None: ...
 
 
-def endpoint(number: str, port: int) -> str:
+def endpoint(ip: str, port: int) -> str:
     """An IP address and a port, or the path of a local socket, in libzmq's notation."""
-    if number.startswith("/"):
-        return f"ipc://{number}"
-    return f"tcp://[{number}]:{port}" if ":" in number else f"tcp://{number}:{port}"
+    if ip.startswith("/"):
+        return f"ipc://{ip}"
+    return f"tcp://[{ip}]:{port}" if ":" in ip else f"tcp://{ip}:{port}"
 
 
 def open_monitored(
@@ -154,22 +162,22 @@ class Connection(Watched):
     unless the peer refused the handshake.
 
     Attributes:
-        door: the keys of this connection, if it is encrypted.
+        keys: the keys of this connection, if it is encrypted.
         failed: the last attempt to connect failed, as far as the monitor has reported.
         accepted_at: when the handshake in progress began; infinite if there is none.
     """
 
-    def __init__(self, link: Link, to: str, door: Door | None = None) -> None:
+    def __init__(self, link: Link, to: str, keys: ConnectionKeys | None = None) -> None:
         self.link = link
-        self.door = door
+        self.keys = keys
         self.failed = False
         self.accepted_at = inf
         transport = link.transport
-        self.born = transport.loop.time()
+        self.created_at = transport.loop.time()
         socket, monitor = open_monitored(transport, zmq.DEALER, LINK_EVENTS | ATTEMPT_EVENTS)
         socket.setsockopt(zmq.IMMEDIATE, 1)
-        if door is not None:
-            encrypt(socket, door)
+        if keys is not None:
+            encrypt(socket, keys)
         self.monitor = LinkMonitor(transport.loop, monitor, self.changed)
         super().__init__(transport.loop, socket)
         try:
@@ -207,7 +215,7 @@ class Connection(Watched):
         if change is LinkChange.REFUSED:
             self.link.on_refusal()
         else:
-            self.link.on_connection(not self.failed)
+            self.link.on_connection(up=not self.failed)
 
     def close(self, linger_ms: int) -> None:
         """Close the monitor, then the socket. ``linger_ms``: time for the last frames to leave."""
@@ -236,6 +244,7 @@ class Link:
           one, the attempt has failed.
 
     Attributes:
+        names: what the transport calls the peer: its node id, its address, or both.
         working: the connection, while it works.
         reached: the IP address and port at which a connection worked last.
         postponed: the IP address to connect to as soon as descriptors are free; empty for none.
@@ -251,14 +260,18 @@ class Link:
         self.reached: tuple[str, int] | None = None
         self.postponed = ""
         self.stalled_at = -inf
+        self._ips: tuple[str, ...] = ()  # all addresses of the host
+        self._ip = ""  # the current one
+        self._ips_tried = 0  # in this round through them
         self._all_failed = False
-        self._numbers: tuple[str, ...] = ()
-        self._number = ""
-        self._tried = 0
-        self._missing = 0
-        self._door = self._doors_tried = self._refusals = 0
-        self._move_due = self._look_up_due = inf
-        self._is_name = False
+        self._next_ip_due = inf
+        self._keys_at = 0  # the position of the current keys among those to try
+        self._keys_tried = 0  # in this round through them
+        self._refusals = 0  # rounds in a row in which the peer has refused all keys
+        self._backoff = Backoff(REFUSED_SECONDS, REFUSED_SECONDS_MAX)
+        self._is_name = False  # whether the host has to be looked up
+        self._look_up_due = inf
+        self._missing = 0  # look-ups in a row that lacked the current address
         if address.startswith(LOCAL):
             self._host = address.removeprefix(LOCAL)
             self._port = 0
@@ -283,11 +296,11 @@ class Link:
         self.working = self.connection if up else None
         if up:
             self.reached = self.leads_to
-            self._tried = 0
-            self._move_due = inf
+            self._ips_tried = 0
+            self._next_ip_due = inf
             self._all_failed = False
-            self._doors_tried = self._refusals = 0
-            if self.postponed == self._number:
+            self._forget_refusals()
+            if self.postponed == self._ip:
                 self.postponed = ""
         elif not was_up:
             self._on_failure()
@@ -297,18 +310,21 @@ class Link:
 
     def on_refusal(self) -> None:
         """The handshake failed: the peer has other keys, or none, or it stopped meanwhile."""
-        self._doors_tried += 1
-        if self._doors_tried < len(self.transport.doors):
-            self._door += 1
+        self._keys_tried += 1
+        if self._keys_tried < len(self.transport.keys_to_try):
+            self._keys_at += 1
             self._all_failed = False
-            self._connect(self._number)
+            self._connect(self._ip)
             return
-        self._doors_tried = 0
+        self._keys_tried = 0
         self._refusals += 1
-        self.on_connection(False)
+        self.on_connection(up=False)
         # libzmq does not always try again by itself.
-        pause = min(REFUSED_SECONDS * 2**self._refusals, REFUSED_SECONDS_MAX)
-        self._move_due = min(self._move_due, self.transport.loop.time() + pause)
+        self._try_next_ip_within(self._backoff.take())
+
+    def _forget_refusals(self) -> None:
+        self._keys_tried = self._refusals = 0
+        self._backoff.reset()
 
     @property
     def refused(self) -> bool:
@@ -328,30 +344,31 @@ class Link:
 
     def on_new_keys(self) -> None:
         """Reconnect if the peer's key, or the own one, is not valid any more."""
-        self._doors_tried = self._refusals = 0
-        if self.connection is not None and self.connection.door not in self.transport.doors:
-            self._connect(self._number)
+        self._forget_refusals()
+        if self.connection is not None and self.connection.keys not in self.transport.keys_to_try:
+            self._connect(self._ip)
 
     @property
     def leads_to(self) -> tuple[str, int]:
         """The current IP address, connected or not, and the port."""
-        return self._number, self._port
+        return self._ip, self._port
 
     def retry(self) -> None:
         """Reconnect now instead of at the next attempt: the peer has sent a frame, so it is
         running."""
         connection = self.connection
-        now = self.transport.loop.time()
-        if connection is not None and connection.failed and now - connection.born > RETRY_SECONDS:
-            self._connect(self._number)
+        if connection is None or not connection.failed:
+            return
+        if self.transport.loop.time() - connection.created_at > RETRY_SECONDS:
+            self._connect(self._ip)
             self._look_up()
 
     def start_over(self) -> None:
         """If the link has failed, forget that, and connect again."""
         if self.connection is not None and self.has_failed:
             self._all_failed = False
-            self._tried = 0
-            self._connect(self._number)
+            self._ips_tried = 0
+            self._connect(self._ip)
 
     def tick(self, now: float) -> None:
         """Start the connects and look-ups that are due."""
@@ -359,8 +376,8 @@ class Link:
             self._connect(self.postponed)
         # A handshake with a distant peer outlasts the pause after a failure, and has a timeout.
         is_shaking_hands = self.connection is not None and self.connection.accepted_at < inf
-        if now >= self._move_due and not is_shaking_hands:
-            self._move()
+        if now >= self._next_ip_due and not is_shaking_hands:
+            self._try_next_ip()
         if now >= self._look_up_due:
             self._look_up()
 
@@ -372,54 +389,55 @@ class Link:
 
     # --- IP addresses, in turn --------------------------------------------------------------------
 
-    def _connect(self, number: str) -> None:
+    def _connect(self, ip: str) -> None:
         """Replace the connection by one to this IP address. Without free descriptors this is
         postponed."""
         self.postponed = ""
         try:
-            doors = self.transport.doors
-            door = doors[self._door % len(doors)]
-            connection = Connection(self, endpoint(number, self._port), door)
+            keys_to_try = self.transport.keys_to_try
+            keys = keys_to_try[self._keys_at % len(keys_to_try)]
+            connection = Connection(self, endpoint(ip, self._port), keys)
         except zmq.ZMQError as error:
             if error.errno not in NO_DESCRIPTOR:
                 raise
-            self.postponed = number
+            self.postponed = ip
             return
         was_up = self.working is not None
         self.working = None
         if self.connection is not None:
             self.connection.close(0)
-        several = len(self._numbers) > 1
+        several = len(self._ips) > 1
         now = self.transport.loop.time()
-        self._number = number
+        self._ip = ip
         self._missing = 0
-        self._tried += 1
-        self._move_due = now + ATTEMPT_SECONDS if several else inf
+        self._ips_tried += 1
+        self._next_ip_due = now + ATTEMPT_SECONDS if several else inf
         self.connection = connection
         if was_up:
-            self._report(False)
+            self._report(up=False)
 
     def _report(self, up: bool) -> None:
         for name in [*self.names]:
             self.transport.report_link(name, up)
 
     def _on_failure(self) -> None:
-        self._all_failed |= self._tried >= len(self._numbers) or len(self._numbers) == 1
-        if len(self._numbers) == 1:
-            return  # libzmq retries the only address by itself
-        if self._tried < len(self._numbers):
-            self._move()
+        if len(self._ips) == 1:
+            self._all_failed = True  # libzmq retries the only address by itself
+        elif self._ips_tried < len(self._ips):
+            self._try_next_ip()
         else:
-            pause_ends = self.transport.loop.time() + ROUND_SECONDS
-            self._move_due = min(self._move_due, pause_ends)
+            self._all_failed = True
+            self._try_next_ip_within(ROUND_SECONDS)
 
-    def _move(self) -> None:
-        """Try the next IP address."""
-        numbers = self._numbers
-        if self._tried >= len(numbers):
-            self._tried = 0
-        at = numbers.index(self._number) if self._number in numbers else -1
-        self._connect(numbers[(at + 1) % len(numbers)])
+    def _try_next_ip_within(self, seconds: float) -> None:
+        self._next_ip_due = min(self._next_ip_due, self.transport.loop.time() + seconds)
+
+    def _try_next_ip(self) -> None:
+        ips = self._ips
+        if self._ips_tried >= len(ips):
+            self._ips_tried = 0
+        at = ips.index(self._ip) if self._ip in ips else -1
+        self._connect(ips[(at + 1) % len(ips)])
 
     # --- host names -------------------------------------------------------------------------------
 
@@ -435,17 +453,17 @@ class Link:
             pause = SETTLED_SECONDS if settled else SEEKING_SECONDS
             self._look_up_due = self.transport.loop.time() + pause
 
-    def _adopt(self, numbers: tuple[str, ...]) -> None:
+    def _adopt(self, ips: tuple[str, ...]) -> None:
         """Take over the host's IP addresses, in the order in which they are to be tried."""
-        if not numbers:
+        if not ips:
             return
-        if set(numbers) != set(self._numbers):
-            self._numbers = numbers
-            self._tried = 0
-        if self._number in numbers:
+        if set(ips) != set(self._ips):
+            self._ips = ips
+            self._ips_tried = 0
+        if self._ip in ips:
             self._missing = 0
             return
         self._missing += 1
         if self.working is None or self._missing > 1:
             self._all_failed = False
-            self._connect(numbers[0])
+            self._connect(ips[0])

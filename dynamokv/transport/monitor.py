@@ -1,4 +1,8 @@
-"""Connection events of libzmq, read from its monitor sockets."""
+"""Connection events of libzmq, read from its monitor sockets.
+
+``LinkMonitor`` follows an outgoing connection, and ``ConnectionMonitor`` those that a listening
+socket accepts. Their base class calls ``handle`` on the event loop for each event.
+"""
 
 from __future__ import annotations
 
@@ -99,9 +103,9 @@ class ConnectionMonitor(Watched):
         self.on_accepted: Callable[[int], None] = lambda _: None
         self.on_ended: Callable[[int], None] = lambda _: None
         self._listening = listening
-        self._waiting: list[int] = []
-        self._doubtful: dict[int, bool] = {}
-        self._reported = False
+        self._waiting: list[int] = []  # the descriptors without a success, oldest first
+        self._doubtful: dict[int, bool] = {}  # for the others: it may have been another's success
+        self._reported = False  # libzmq has reported a failed handshake, whose end comes next
         super().__init__(loop, socket)
 
     def handle(self, message: list[bytes]) -> None:
@@ -112,8 +116,8 @@ class ConnectionMonitor(Watched):
             self._waiting.append(descriptor)
             self.on_accepted(descriptor)
         elif event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-            self._succeed()
-        elif event != zmq.EVENT_DISCONNECTED:
+            self._assign_success()
+        elif event != zmq.EVENT_DISCONNECTED:  # one of ``REFUSALS``
             self._reported = True
         else:
             self.on_ended(descriptor)
@@ -122,10 +126,10 @@ class ConnectionMonitor(Watched):
             if descriptor in self._waiting:
                 self._waiting.remove(descriptor)
                 self.failed += 1
-            elif (self._doubtful.pop(descriptor, False) or reported) and self._succeed():
+            elif (self._doubtful.pop(descriptor, False) or reported) and self._assign_success():
                 self.failed += 1
 
-    def _succeed(self) -> bool:
+    def _assign_success(self) -> bool:
         """Assign a success to a connection. Returns False if all open connections have one."""
         if not self._waiting:
             return False

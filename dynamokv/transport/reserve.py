@@ -22,8 +22,8 @@ from dynamokv.util.logs import get_logger
 log = get_logger("dynamokv.transport")
 
 SIZE: Final = 16
-"""For three peers at a time: one descriptor to accept, and four for a new link, which replaces a
-link that frees its own."""
+"""Enough for three peers at a time. Each takes one descriptor to accept its connection, and four
+for a new link to it. The link that this replaces then frees its own."""
 
 SPENT_SECONDS: Final = 3.0
 """Pause before the reserve refills: several of libzmq's pauses between two attempts."""

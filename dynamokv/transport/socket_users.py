@@ -73,22 +73,27 @@ def are_users_known() -> bool:
 
 
 def _from_netlink(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...] | None:
+    """The user and the inode of a socket, by asking the kernel."""
     ports = pack("!HH", local[1], remote[1])
     hosts = socket.inet_aton(local[0]), socket.inet_aton(remote[0])
+    # An ``inet_diag_req_v2``: family, protocol and states; then ports, hosts, interface and cookie.
     request = pack("=BBxxI", socket.AF_INET, socket.IPPROTO_TCP, _ANY)
     request += pack("=4s16s16sIII", ports, *hosts, 0, _ANY, _ANY)
+    # An ``nlmsghdr`` of 16 bytes: length, type and flags.
     head = pack("=IHH8x", 16 + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST)
     with closing(plain_socket(_AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG)) as kernel:
         kernel.setblocking(False)  # the kernel answers within the call that asks
         kernel.send(head + request)
         answer = kernel.recv(4096)
     # In place of a connection that is gone, the kernel may describe a listener at its port.
-    if unpack_from("=H", answer, 4)[0] != _SOCK_DIAG_BY_FAMILY or answer[_PORTS] != ports:
+    (answer_type,) = unpack_from("=H", answer, 4)
+    if answer_type != _SOCK_DIAG_BY_FAMILY or answer[_PORTS] != ports:
         return None
     return unpack_from("=II", answer, _USER_AND_INODE_AT)
 
 
 def _from_tables(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...] | None:
+    """The same from ``/proc``. An IPv6 socket shows an IPv4 address behind a prefix."""
     for name, prefix in (("tcp", b""), ("tcp6", bytes(10) + b"\xff\xff")):
         wanted = b" %s %s " % (_in_table(local, prefix), _in_table(remote, prefix))
         with Path("/proc/net", name).open("rb") as table:
@@ -100,6 +105,7 @@ def _from_tables(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...]
 
 
 def _in_table(address: SocketAddress, prefix: bytes) -> bytes:
+    """An address as those tables write it: 127.0.0.1:7401 is ``0100007F:1CE9`` on x86."""
     host = (bytes(len(prefix)) if address == LISTENING else prefix) + socket.inet_aton(address[0])
     words = unpack(f"={len(host) // 4}I", host)
     return b"%08X" * len(words) % words + b":%04X" % address[1]

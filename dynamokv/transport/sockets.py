@@ -13,7 +13,7 @@ import zmq
 from dynamokv import limits
 
 if TYPE_CHECKING:
-    from dynamokv.security.keyring import Door
+    from dynamokv.security.keyring import ConnectionKeys
 
 HEARTBEAT_MS = 300
 HEARTBEAT_TIMEOUT_MS = 1500
@@ -40,11 +40,11 @@ LOCAL_DOMAIN = b"local"
 """Of local sockets, which need no keys: their files are closed to other users."""
 
 
-def encrypt(socket: zmq.Socket[bytes], door: Door) -> None:
+def encrypt(socket: zmq.Socket[bytes], keys: ConnectionKeys) -> None:
     """Set the keys of a socket that connects."""
-    socket.setsockopt(zmq.CURVE_SERVERKEY, door.server)
-    socket.setsockopt(zmq.CURVE_PUBLICKEY, door.own.public)
-    socket.setsockopt(zmq.CURVE_SECRETKEY, door.own.private)
+    socket.setsockopt(zmq.CURVE_SERVERKEY, keys.server)
+    socket.setsockopt(zmq.CURVE_PUBLICKEY, keys.own.public)
+    socket.setsockopt(zmq.CURVE_SECRETKEY, keys.own.private)
     # Below that of the peer: if its event loop is busy, this side reports a timeout, not a refusal.
     socket.setsockopt(zmq.HANDSHAKE_IVL, HANDSHAKE_MS * 3 // 4)
 

@@ -34,36 +34,36 @@ GREETING_SECONDS: Final = 1.0
 async def why_refused(peers: list[tuple[str, int]], *, has_keys: bool) -> str:
     """Why the peers refuse the keys of this process; empty if one does not, or if none can be
     asked."""
-    for number, port in peers:
-        mechanism = await _mechanism(number, port)
+    for ip, port in peers:
+        mechanism = await _mechanism(ip, port)
         if mechanism == "CURVE" and not has_keys:
-            return f"the member at {number}:{port} needs keys: pass its secret, or secret_file"
+            return f"the member at {ip}:{port} needs keys: pass its secret, or secret_file"
         if mechanism == "CURVE":
             return (
-                f"the member at {number}:{port} refuses the keys of this process: the member has "
+                f"the member at {ip}:{port} refuses the keys of this process: the member has "
                 "a different secret, or its authorized_keys do not list this process. If the "
                 "member uses authorized_keys, this process needs that file too"
             )
         if mechanism == "NULL" and has_keys:
             return (
-                f"the member at {number}:{port} has no keys, and this process has a secret: give "
+                f"the member at {ip}:{port} has no keys, and this process has a secret: give "
                 "that member the same secret, or remove the secret of this process"
             )
-        if mechanism == "NULL" and await _refuses_this_user(number, port):
+        if mechanism == "NULL" and await _refuses_this_user(ip, port):
             return (
-                f"the member at {number}:{port} belongs to another user of this machine: run this "
+                f"the member at {ip}:{port} belongs to another user of this machine: run this "
                 "process as that user, or give both the same secret_file"
             )
     return ""
 
 
-async def _refuses_this_user(number: str, port: int) -> bool:
+async def _refuses_this_user(ip: str, port: int) -> bool:
     """Whether the peer is another user's, and hangs up after the greetings (``user_gate``)."""
     with suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
-        if number != "127.0.0.1" or user_of((number, port), LISTENING) in (None, os.geteuid()):
+        if ip != "127.0.0.1" or user_of((ip, port), LISTENING) in (None, os.geteuid()):
             return False
         async with asyncio.timeout(GREETING_SECONDS):
-            reader, writer = await asyncio.open_connection(number, port)
+            reader, writer = await asyncio.open_connection(ip, port)
             with closing(writer):
                 writer.write(_GREETING)
                 await reader.readexactly(_ANSWER_BYTES)
@@ -72,17 +72,16 @@ async def _refuses_this_user(number: str, port: int) -> bool:
     return False
 
 
-async def _mechanism(number: str, port: int) -> str:
+async def _mechanism(ip: str, port: int) -> str:
     """How a peer authenticates its own peers; empty if it does not say."""
     with suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
         async with asyncio.timeout(GREETING_SECONDS):
-            reader, writer = await asyncio.open_connection(number, port)
-            try:
+            reader, writer = await asyncio.open_connection(ip, port)
+            with closing(writer):
                 writer.write(_GREETING)
                 greeting = await reader.readexactly(_ANSWER_BYTES)
                 return greeting[_MECHANISM].rstrip(b"\0").decode("ascii", "replace")
-            finally:
-                writer.close()
+
     return ""
 
 

@@ -1,8 +1,12 @@
-"""Access control by user, for a loopback port without keys. The kernel says whose a connection is,
-so a peer needs no credentials, and may be of any release.
+"""Keeps other users of this machine away from a member that listens on 127.0.0.1 without keys.
 
-libzmq holds each handshake until the handler of its context answers (ZAP, rfc.zeromq.org/spec/27).
-Its question does not name the connection. But its monitor has reported that connection before.
+The kernel says which user owns the other end of a connection. So a peer needs no credentials, and
+may be of any release.
+
+libzmq holds each handshake until the authentication handler of its context, here ``UserGate``, has
+answered a *question* (a ZAP request, rfc.zeromq.org/spec/27). That question does not say which
+connection it is about, so the gate cannot answer no. But the socket's monitor has reported the
+descriptor of each accepted connection before.
 
 Rules:
     - At a question, each connection that is not known to be of an admitted user is shut down.
@@ -10,8 +14,8 @@ Rules:
       reaches no stranger, and admitted frames need no check.
     - libzmq may close a descriptor at any time, and another file may get its number. So a copy is
       examined, and only a connection to this port is shut down.
-    - The transport's links must not ask, and so have no ZAP domain. A link reconnects within its
-      session, where a late answer would meet the next handshake.
+    - The transport's outgoing sockets must not ask, and so have no ZAP domain. Such a socket
+      reconnects within its libzmq session, where a late answer would meet the next handshake.
 """
 
 from __future__ import annotations
@@ -44,7 +48,7 @@ class UserGate(Watched):
     ) -> None:
         self._users = users
         self._logged: set[int] = set()
-        self._unadmitted: set[int] = set()
+        self._unadmitted: set[int] = set()  # the descriptors of open connections
         # Questions, each with the descriptors whose connections have to end first.
         self._held: list[tuple[list[bytes], set[int]]] = []
         asked.bind(ZAP_ENDPOINT)
@@ -57,10 +61,11 @@ class UserGate(Watched):
         monitor.on_ended = self._on_ended
 
     def handle(self, question: list[bytes]) -> None:
-        if question[4] == LOCAL_DOMAIN:
+        domain = question[4]
+        if domain == LOCAL_DOMAIN:  # a Unix socket, which its file mode protects
             self._answer(question)
             return
-        while self._monitor.readable():
+        while self._monitor.readable():  # learn of all connections that were accepted so far
             self._monitor.take()
         self._unadmitted -= {it for it in self._unadmitted if self._admit_or_cut(it)}
         if self._unadmitted:
@@ -77,18 +82,21 @@ class UserGate(Watched):
         self._held = [(question, awaited) for question, awaited in self._held if awaited]
 
     def _answer(self, question: list[bytes]) -> None:
+        # The question's envelope, version and id; then status, its text, user id and metadata.
         self.socket.send_multipart([*question[:4], b"200", b"OK", b"", b""], nonblocking.NOBLOCK)
         self.check_after_send()
 
     def _admit_or_cut(self, descriptor: int) -> bool:
-        """Whether it is admitted. One that cannot be examined ends at its handshake's timeout."""
+        """Shut a connection down unless its user is admitted. Returns whether it is admitted. One
+        that cannot be examined ends at its handshake's timeout."""
         # With this flag, Python applies no default timeout to what may be the application's socket.
         kind = _socket.SOCK_STREAM | _socket.SOCK_NONBLOCK
         with suppress(OSError):
             if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
                 with closing(_socket.socket(type=kind, fileno=os.dup(descriptor))) as copy:
                     if is_tcp(copy) and plain_address(*copy.getsockname()) == self._address:
-                        if self._admits(user_of(plain_address(*copy.getpeername()), self._address)):
+                        peer = plain_address(*copy.getpeername())
+                        if self._admits(user_of(peer, self._address)):
                             return True
                         copy.shutdown(_socket.SHUT_RDWR)
         return False

@@ -97,9 +97,8 @@ def _call_with(descriptors: int, call: Callable[[], Any]) -> Any:
         resources.give_back(taken)
         raise resources.too_few(needed, found)
     # One loop in C over calls into C: between byte codes, another thread could have its turn.
-    steps: list[Callable[[], Any]] = []
-    steps += [partial(_close, descriptor) for descriptor in taken]
-    return [*map(operator.call, [*steps, call])][-1]
+    closes: list[Callable[[], Any]] = [partial(_close, descriptor) for descriptor in taken]
+    return [*map(operator.call, [*closes, call])][-1]
 
 
 def _may_batch() -> bool:

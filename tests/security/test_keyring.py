@@ -12,7 +12,14 @@ from itertools import pairwise
 
 import pytest
 
-from dynamokv.security.keyring import Door, KeyPair, Keyring, KeyRole, read_authorized, shown
+from dynamokv.security.keyring import (
+    ConnectionKeys,
+    KeyPair,
+    Keyring,
+    KeyRole,
+    read_authorized,
+    shown,
+)
 from dynamokv.security.secret import Secret
 
 OLD, NEW, OTHER = (Secret(bytes([number]) * 32) for number in range(3))
@@ -25,14 +32,14 @@ def public(secret: Secret) -> bytes:
 def test_whoever_has_the_secret_is_a_member() -> None:
     ring = Keyring([OLD])
     assert ring.roles == {public(OLD).decode(): KeyRole.MEMBER}
-    assert [door.server for door in ring.doors] == [ring.own.public]
+    assert [keys.server for keys in ring.keys_to_try] == [ring.own.public]
 
 
 def test_during_a_rotation_the_first_secret_is_served_and_both_are_admitted() -> None:
     ring = Keyring([NEW, OLD])
     assert ring.own.public == public(NEW)
     assert set(ring.roles) == {public(NEW).decode(), public(OLD).decode()}
-    assert [(door.server, door.own.public) for door in ring.doors] == [
+    assert [(keys.server, keys.own.public) for keys in ring.keys_to_try] == [
         (public(NEW), public(NEW)),
         (public(OLD), public(OLD)),
     ]
@@ -55,8 +62,8 @@ def test_a_list_tells_members_from_clients() -> None:
         public(OTHER): KeyRole.CLIENT,
     }
     ring = Keyring([OTHER], authorized)
-    assert [door.server for door in ring.doors] == [public(OLD), public(NEW)]
-    assert {door.own.public for door in ring.doors} == {public(OTHER)}
+    assert [keys.server for keys in ring.keys_to_try] == [public(OLD), public(NEW)]
+    assert {keys.own.public for keys in ring.keys_to_try} == {public(OTHER)}
     assert ring.serves_revoked_key, "a client's key is none to serve with"
 
 
@@ -112,7 +119,7 @@ class Process:
     file: list[Secret]
     keyring: Keyring = field(init=False)
     handles: bool = True
-    links: dict[Process, tuple[Door, str]] = field(default_factory=dict)
+    links: dict[Process, tuple[ConnectionKeys, str]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.keyring = Keyring(self.file)
@@ -127,15 +134,17 @@ class Process:
     def read(self) -> None:
         """Read its file, as a running process does."""
         self.keyring.adopt([PAIRS[secret] for secret in self.file], None)
-        self.links = {to: link for to, link in self.links.items() if link[0] in self.keyring.doors}
+        self.links = {
+            to: link for to, link in self.links.items() if link[0] in self.keyring.keys_to_try
+        }
 
     def connect(self, other: Process) -> None:
-        """Try each door at a peer."""
-        for door in self.keyring.doors:
-            user = door.own.public.decode()
-            is_peer = door.server == other.keyring.own.public
+        """Try all keys at a peer."""
+        for keys in self.keyring.keys_to_try:
+            user = keys.own.public.decode()
+            is_peer = keys.server == other.keyring.own.public
             if is_peer and other.handles and user in other.keyring.roles:
-                self.links[other] = door, user
+                self.links[other] = keys, user
                 return
 
     def is_heard_by(self, other: Process) -> bool:
