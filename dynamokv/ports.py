@@ -1,6 +1,10 @@
 """Ports: the interfaces between the protocol core, the runtime and the outside world, as small
 Protocols.
 
+In this order, the file has: time and randomness; the core's view of the store (``Reader``); the
+table of values that may be read under leases (``CopyTable``); listeners to the store's changes;
+``StorageEngine`` with its optional extensions; files; the network; and the serializer of values.
+
 Every clock, random source, disk and socket is behind one of these. So production, the simulator and
 the unit tests differ only in the objects that they pass in. If the fake of a port becomes long, the
 port is too large.
@@ -113,11 +117,12 @@ class WholeStore:
 class Reader(Protocol):
     """The protocol core's view of the local store, within one step.
 
-    The methods for *heads* serve callers that need only the versions and the vector clock of a data
-    row. They return the whole record, or its first ``ROW_HEAD_BYTES`` if those have the head.
+    The *head* of a data row is its versions and its vector clock, without the values. The methods
+    for heads serve callers that need no more. They return the whole record, or its first
+    ``ROW_HEAD_BYTES`` if those have the head.
 
     Attributes:
-        can_stream: the store reads and takes in blocks (``wire.messages.blocks``).
+        can_stream: the store can send and receive whole key ranges in blocks of rows.
         on_stage: if set, it gets the rows of each ``stage``.
         extender: if set, it adds rows to each batch.
     """
@@ -238,8 +243,8 @@ class CopyTable(CopyReader, Protocol):
         """Let readers note when they get each copy, in this many slots if they fit, or more."""
 
     def last_use(self, name: bytes) -> int:
-        """The stamp (``messages.uses``) of the last such read of a key; 0 for none. Its count of
-        reads begins again."""
+        """The stamp (``messages.uses``) of the last read that was noted for a key, from which
+        eviction learns what is in use; 0 for none. This resets the key's count of reads."""
 
 
 Range: TypeAlias = tuple[bytes, bytes]
@@ -478,8 +483,8 @@ class ReportsLoss(Protocol):
 
 
 class Bound(NamedTuple):
-    """A bound on a store, in the words of an error: what it bounds, its size, and the cure at this
-    member. ``ring/cures.py`` adds those of its ring."""
+    """A limit on a store's size, in the words of an error: what it limits, its size, and what to do
+    about it at this member. For example: "memory", "memory_bytes_max=1,048,576", "delete keys"."""
 
     what: str
     size: str

@@ -2,8 +2,9 @@
 
 Text comes from the environment, a file or a caller. Editors, secret stores and ``--env-file`` leave
 blanks, line ends and quotes around it, which are removed. Every unambiguous spelling is accepted.
-A remark at the end of the line is passed on too. It is refused and not removed, because an earlier
-release may have made a directory or a ring of that name.
+They also leave a *remark*: a comment at the end of the line, as in ``/srv/ring  # the data``. That
+is refused and not removed, because an earlier release may have made a directory or a ring of that
+name.
 
 If a value is invalid, the parser raises ``ValueError``. The caller puts the name of the setting
 before the message: "weight" and "must be a whole number, not 'x'".
@@ -173,11 +174,9 @@ def region(value: Any) -> str:
 
 def rollback_release(value: Any) -> str:
     """A release to which a ring can go back, with or without its last number."""
+    word = unquoted(value if isinstance(value, str) else repr_of(value))
     for release in ROLLBACK_RELEASES:
-        if unquoted(value if isinstance(value, str) else repr_of(value)) in (
-            release,
-            release.rpartition(".")[0],
-        ):
+        if word in (release, release.rpartition(".")[0]):
             return release
     releases = " or ".join(map(repr, ROLLBACK_RELEASES))
     raise ValueError(
@@ -423,7 +422,7 @@ def path(value: Any) -> Path:
         raise ValueError(
             f"must be a plain path, without a $variable or URL scheme, not {repr_of(value)}"
         )
-    if _has_slip(word):
+    if _has_stray_text(word):
         raise ValueError(
             f"must be a path without a remark, or stray quotes or punctuation, not {value!r} (if "
             "this is its name, create it first)"
@@ -431,10 +430,12 @@ def path(value: Any) -> Path:
     return meant
 
 
-def _has_slip(word: str) -> bool:
-    """Whether a path has something that is hardly part of it, and would lead to an empty directory.
-    A name that exists has no slip. An unclear one, such as ``ring #2`` or ``ring,``, has one only
-    if ``ring`` exists."""
+def _has_stray_text(word: str) -> bool:
+    """Whether a path has a remark, a stray quote or final punctuation. Such a mistake would lead to
+    a new, empty directory.
+
+    A name that exists is never a mistake. An unclear one, such as ``ring #2`` or ``ring,``, is one
+    only if ``ring`` exists."""
     for found in re.finditer(rf"({_REMARK})|(?:#|;|//)\s|^[{QUOTES}]|[{QUOTES},;\\]$", word):
         before = word[: found.start()]
         rest = word[found.start() :]

@@ -5,9 +5,9 @@
   found in production.
 - An empty variable counts as unset, because deployments often leave unused variables empty. An
   empty ``data_dir`` is an error instead, because a member without a directory loses its data.
-- A remark in a variable is refused. In a name, it would put a new member into another ring, zone or
-  region. But an earlier release may have founded a ring with that name. So there it is only logged,
-  unless this is a member without stored data.
+- A *remark*, a ``# comment`` that an env file has left in a variable, is refused. In the name of a
+  ring, zone or region, it would put a new member into another one. But an earlier release may have
+  founded a ring with that name. So there it is only logged, unless this is a member without data.
 """
 
 from __future__ import annotations
@@ -160,7 +160,7 @@ def holds_ring(directory: Path | None) -> bool:
         return any(file.name in _FILES_OF_A_RING for file in files)
     except (OSError, ValueError) as error:
         raise_interrupt(error)
-        return isinstance(error, PermissionError)  # another user's ring gets no twin
+        return isinstance(error, PermissionError)  # it may hold another user's ring
 
 
 def refuse_unknown(
@@ -234,5 +234,6 @@ def _is_of_platform(variable: str, environment: Mapping[str, str]) -> bool:
         return value.startswith(_SERVICE_URL)
     if re.fullmatch(r"(\w+_)?NAME", name):
         return value.startswith("/")
+    # Docker copies the variables of a linked container as ``<link>_ENV_<name>``.
     link, copied, _ = variable.partition("ENV_")
     return bool(copied) and environment.get(f"{link}NAME", "").startswith("/")

@@ -1,5 +1,10 @@
 """Connection URLs: the settings of a client or a shared member as one text.
 
+::
+
+    dynamokv://host1:7401,host2:7401?cluster=shop     a client of these members
+    dynamokv:///var/lib/ring?seeds=host1:7401         the shared member of this directory
+
 Rules:
     - No error repeats the URL, because it may hold a secret.
     - A secret anywhere but in the parameter ``secret`` is refused. After a mistyped separator it
@@ -43,7 +48,7 @@ _SEPARATORS: Final = "write '?' before the first parameter, and '&' between para
 _PLACEHOLDER: Final = r"\{\{? ?[A-Za-z_][\w.]* ?\}|%\(\w+\)s"
 _UNFILLED: Final = "the URL has a placeholder, as in an f-string without its f: write its value"
 
-_SLIPS: Final = {
+_MISTAKES: Final = {
     rf"[{QUOTES}]$": "the directory in the URL ends with a quotation mark: remove the quotes",
     r"[,;\\]$": "the directory in the URL ends with a comma, semicolon or backslash: remove it",
     rf"(?<![${{])(?:{_PLACEHOLDER})": _UNFILLED,
@@ -131,7 +136,7 @@ def parse(url: object) -> Url:
         hosts, path = "", hosts + path
     if hosts and "@" in hosts + path:
         raise ConfigError("the URL takes no user or password: pass the ring's secret as ?secret=")
-    if _has_parameter(_without_secret(hosts)):
+    if _has_parameter(_refuse_secret(hosts)):
         raise ConfigError(f"the URL has a parameter among its hosts: {_SEPARATORS}")
     if hosts and re.fullmatch(r"/\d+/?", path):
         raise ConfigError(
@@ -142,7 +147,7 @@ def parse(url: object) -> Url:
     if not hosts and not path.strip("/"):
         raise ConfigError(f"the URL has neither a host nor a directory: {FORMS}")
     settings = (
-        {"nodes": _without_secret(_decoded(hosts))} if hosts else {"data_dir": _directory(path)}
+        {"nodes": _refuse_secret(_decoded(hosts))} if hosts else {"data_dir": _directory(path)}
     )
     for parameter in filter(None, query.split("&")):
         name, value = _parameter(parameter)
@@ -166,25 +171,25 @@ def with_one_timeout(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 def _directory(path: str) -> str:
     """The data directory that the path of a URL means."""
-    literal = _without_secret(_decoded(path))
+    literal = _refuse_secret(_decoded(path))
     if _has_parameter(path) or re.search(r"/(seeds|secret_file|data_bytes_max)=", path):
-        slip = f"the URL has a parameter in its directory: {_SEPARATORS}"
-    elif slips := [text for pattern, text in _SLIPS.items() if re.search(pattern, path)]:
-        slip = slips[0]
+        mistake = f"the URL has a parameter in its directory: {_SEPARATORS}"
+    elif mistakes := [text for pattern, text in _MISTAKES.items() if re.search(pattern, path)]:
+        mistake = mistakes[0]
     elif re.match(r"/?(~|\.\.?(/|$))", path):
-        slip = ""
+        mistake = ""  # a path from the home or working directory
     else:
         return literal
     if path.startswith("/") and holds_ring(Path(literal)):
-        cause = slip or f"the URL means {literal[1:]}"
+        cause = mistake or f"the URL means {literal[1:]}"
         warn_once(
             "dynamokv.runtime",
             f"{cause}. But {Path(literal)} holds a ring, and stays in use: write its plain path "
             "into the URL, or move the directory while the application is stopped",
         )
         return literal
-    if slip:
-        raise ConfigError(slip)
+    if mistake:
+        raise ConfigError(mistake)
     try:
         return str(Path(literal.removeprefix("/")).expanduser().absolute())
     except (OSError, RuntimeError, ValueError) as error:
@@ -205,12 +210,14 @@ def _parameter(text: str) -> tuple[str, str]:
     name, equals, value = map(_decoded, text.replace("+", " ").partition("="))
     if not name or not equals:
         raise ConfigError("a parameter of the URL is not name=value: write ?cluster=shop&timeout=5")
-    name, value = _without_secret(name), value if name == "secret" else _without_secret(value)
+    _refuse_secret(name)
+    if name != "secret":
+        _refuse_secret(value)
     if name != "bucket_rate_limits" and _has_parameter(text.partition("=")[2]):
-        slip = f"the URL has another parameter in the value of {name}: {_SEPARATORS}"
+        mistake = f"the URL has another parameter in the value of {name}: {_SEPARATORS}"
         if name not in ("cluster", "zone"):
-            raise ConfigError(slip)
-        warn_once("dynamokv.runtime", slip)  # a ring may have been founded under that name
+            raise ConfigError(mistake)
+        warn_once("dynamokv.runtime", mistake)  # a ring may have been founded under that name
     return name, value
 
 
@@ -221,7 +228,8 @@ def _decoded(text: str) -> str:
         raise ConfigError("the URL has %-escapes that are not UTF-8: write '%' as %25") from None
 
 
-def _without_secret(text: str) -> str:
+def _refuse_secret(text: str) -> str:
+    """The text, unchanged. Raises ``ConfigError`` if it contains a secret."""
     if SECRET_PREFIX in text.lower() or "secret=" in text.lower():
         raise ConfigError(
             "the URL has a secret outside of the parameter 'secret': check that '?' precedes the "

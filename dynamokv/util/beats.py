@@ -13,4 +13,5 @@ _ROUNDING: Final = 1e-6
 
 def next_beat(now: float, interval: float, origin: float = 0.0) -> float:
     """The first time after ``now`` that is a whole number of intervals from ``origin``."""
-    return origin + (((now - origin) / interval + _ROUNDING) // 1 + 1) * interval
+    beats_passed = ((now - origin) / interval + _ROUNDING) // 1
+    return origin + (beats_passed + 1) * interval

@@ -23,7 +23,8 @@ class _BusyPoll(threading.local):
     """A thread polls only while it has set ``is_allowed``, which is asked before each poll."""
 
     is_allowed: Callable[[], bool] | None = None
-    _backoff = _misses_to_skip = 0
+    _misses_to_skip = 0  # before the next poll
+    _backoff = 0  # the misses to skip after the next poll that fails; a success halves it
 
     def succeeds(self, attempt: Callable[..., bool], *arguments: object) -> bool:
         """Repeat an attempt that has failed. Returns whether it has succeeded in time."""

@@ -66,6 +66,9 @@ else:
             return tuple(self)
 
     class _Maker(type):
+        """The metaclass of ``NamedTuple``. It turns a subclass into a tuple class, with the getters
+        of the pattern of its size, and a copy of that constructor with renamed arguments."""
+
         def __new__(cls, name, bases, namespace):
             assert "__annotate_func__" not in namespace, "see the rules of this file"
             names = tuple(namespace.get("__annotations__", ()))

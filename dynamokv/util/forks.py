@@ -55,7 +55,8 @@ def origin() -> HomeProcess:
     global _origin
     with _locks.setdefault(os.getpid(), RLock()):
         if _origin.is_inherited:
-            _origin.is_parent, _origin = True, HomeProcess()
+            _origin.is_parent = True
+            _origin = HomeProcess()
             with ExitStack() as stack:
                 for action in reversed(_actions):
                     stack.callback(action)

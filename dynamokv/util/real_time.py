@@ -90,4 +90,5 @@ async def timeout(seconds: float | None) -> AsyncIterator[None]:
 def _is_frozen(loop: asyncio.AbstractEventLoop) -> bool:
     """Whether the loop follows the patched clock, and neither real nor simulated time."""
     now = loop.time()
-    return abs(now - time.monotonic()) < 1 < abs(now - monotonic())
+    is_patched_time = abs(now - time.monotonic()) < 1
+    return is_patched_time and abs(now - monotonic()) > 1
