@@ -2,7 +2,7 @@
 member would serve as a new, empty one.
 
 Rules:
-    - A directory with a mark (``storage.engine_mark``) refuses an engine of another name.
+    - A directory with a *mark*, a file that names its engine, refuses an engine of another name.
     - An engine that finds no member is refused if other files in the directory hold one. This
       protects directories of earlier releases, which have no mark, and tells apart two engines of
       one name. It also makes it safe to delete the mark after a class was renamed.
@@ -45,6 +45,8 @@ _NUMBERED: Final = {
     LSM: re.compile(r"(wal|table|manifest)-\d{8,}(\..*)?"),
     ROCKSDB: re.compile(r"(MANIFEST|OPTIONS)-\d{6,}|\d{6,}\.(sst|log|blob)"),
 }
+"""By built-in engine, the names of its numbered files."""
+
 _IDENTITY_SPELLINGS: Final = (
     IDENTITY_ROW[2:],
     rb"\x00identity",
@@ -54,7 +56,8 @@ _IDENTITY_SPELLINGS: Final = (
     IDENTITY_ROW.hex().upper().encode(),
     b64encode(IDENTITY_ROW)[3:-2],
 )
-"""The key that every member's store has, as engines may write it."""
+"""The key that every member's store has, as engines may write it: raw, escaped, in hex or in
+base64."""
 
 
 def is_of_member(name: str) -> bool:
@@ -86,7 +89,7 @@ class EngineClaim:
     def __init__(self, directory: Path, engine_name: str | None) -> None:
         self._directory = directory
         self._is_marked = read_mark(directory) is not None
-        self._files = [name for name in _names_in(directory) if not is_of_member(name)]
+        self._files = [name for name in names_in(directory) if not is_of_member(name)]
         self._is_searched = False
         if engine_name in _NUMBERED and not any(map(_NUMBERED[engine_name].fullmatch, self._files)):
             self._refuse_other_store(engine_name)
@@ -148,18 +151,19 @@ def _finds_member(engine: StorageEngine) -> bool:
         return True
 
 
-def _names_in(directory: Path) -> list[str]:
+def names_in(directory: Path) -> list[str]:
+    """The names in a directory, sorted; none if it cannot be read."""
     try:
         return sorted(path.name for path in directory.iterdir())
     except OSError:
-        return []  # the engine says what is wrong with the directory
+        return []  # the attempt to open the store says what is wrong
 
 
 def _regular_files(directory: Path, names: list[str]) -> Iterator[tuple[Path, os.stat_result]]:
     """Those of these names, and those in folders of these names. A folder with a mark is the data
     directory of another member."""
     for name in names:
-        inner = _names_in(directory / name)
+        inner = names_in(directory / name)
         for path in [directory / name / it for it in inner] or [directory / name]:
             with suppress(OSError):
                 if ENGINE_MARK not in inner and stat.S_ISREG((found := path.stat()).st_mode):
@@ -169,7 +173,7 @@ def _regular_files(directory: Path, names: list[str]) -> Iterator[tuple[Path, os
 def _open_files() -> set[tuple[int, int]]:
     """The device and inode of each file that this process has open."""
     opened = set()
-    for descriptor in _names_in(Path("/dev/fd")):
+    for descriptor in names_in(Path("/dev/fd")):
         with suppress(OSError):
             found = os.fstat(int(descriptor))
             opened.add((found.st_dev, found.st_ino))

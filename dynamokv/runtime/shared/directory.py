@@ -1,27 +1,45 @@
-"""The directory of a shared member: its locks and its socket, by which the processes of a host
-elect the process that runs the member, and find it.
+"""The directory of a shared member: the file locks by which the processes of a host elect the one
+that runs the member, and the socket at which the others find it.
+
+Each process has one ``SharedDirectory``. They find each other by the data directory or, without
+one, by the member's address, which must then be fixed. The data is then *in memory*: in a folder of
+a file system that has no disk. An *application* is a server with its workers, or a lone process.
+
+All locks are ``flock``, which the kernel releases however a process ends. Two releases share these
+files during a deploy, so neither their names nor the way they are locked may change.
+
+================  ==================================  =========  ===========================
+file              who locks it                        how        the lock proves that
+================  ==================================  =========  ===========================
+MEMBER.lock       the process that runs the member    exclusive  no other one runs it
+RANK-<n>.lock     each process of rank n              shared     lower ranks have to yield
+ADDRESS.lock      each process with a fixed address   shared     random ports have to yield
+                  and a data directory
+USERS-<app>.lock  each process of that application,   shared     the member is still in use
+                  while it is ``USING``
+LAST.lock         a process that closes, to be the    exclusive  no other one is the last,
+                  last                                           and hands the data over too
+LEFT.lock         each process that knows that the    shared     the file is not outdated
+                  member has left the ring
+WORKERS.lock      each process of a member in memory  shared     the data is still needed
+                  one that finds no other there       exclusive  the data may be deleted
+================  ==================================  =========  ===========================
 
 Rules:
-    - The processes find each other by the data directory or, without one, by the address, which
-      must then be fixed.
-    - The process that holds the lock runs the member. The kernel releases the lock however the
-      process ends.
-    - Processes with a fixed address go first. Otherwise a shell that names only the directory would
-      keep the member at a random port, where no peer or client looks for it.
-    - Among equals in that, a server goes before a script, and a script before a shell, which may be
-      suspended at any time. Each process claims its rank with a shared lock.
-    - Without a data directory, the data is in memory, in a folder of a file system that has no
-      disk. It outlives single processes, and is deleted by the first one that finds no other.
-    - Each process that may run it holds a shared lock on the file of its application. Of those that
-      close at the same time, exactly one finds that it is the last.
-    - A file says that the member has left, so that the process that runs it next forwards calls.
-      Those that have seen the file lock it. A process that starts and finds no lock deletes it.
-    - A process that attaches creates nothing and locks nothing. So it may be of another user, such
-      as root, and leaves no file that the service could not open.
-    - To close changes no file on a disk, because that would block on a frozen file system.
-    - Locks are lost with their files. Each process takes its own again in the new directory.
-    - The path of a socket has a limit, which depends on the system. A longer one is replaced by a
-      short one of this user.
+    - A process with a fixed address has a higher rank than any without. Otherwise a shell that
+      names only the directory would keep the member at a random port, where no peer or client looks
+      for it. Next, a server goes before a script, and a script before a shell, which may be
+      suspended at any time.
+    - Data in memory outlives single processes. The first one that finds no other deletes it.
+    - While ``LEFT.lock`` exists, a process that takes the member over forwards calls, and does not
+      join the ring again. A process that starts deletes the file, unless it is locked.
+    - A process that *attaches* never runs the member. It creates nothing and holds no lock. So it
+      may be of another user, such as root, and leaves no file that the service could not open.
+    - Closing changes no file on a disk, because that would block on a frozen file system.
+    - If the directory is deleted, its locks are lost. Each process takes its own again in the new
+      directory.
+    - The length of a socket's path is limited. A longer one is replaced by a short one in a private
+      folder of this user.
 """
 
 from __future__ import annotations
@@ -33,7 +51,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
-from functools import partial
+from enum import IntEnum
 from pathlib import Path
 from typing import Final
 
@@ -42,7 +60,7 @@ from xxhash import xxh3_64_hexdigest
 from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig, has_files
 from dynamokv.config.engines import name_of
 from dynamokv.errors import ConfigError, DiskFull, StorageError
-from dynamokv.runtime.engines.ownership import check_mark
+from dynamokv.runtime.engines.ownership import check_mark, names_in
 from dynamokv.runtime.read_table.files import STAMP
 from dynamokv.runtime.servers import processes
 from dynamokv.runtime.servers.base import Role
@@ -64,13 +82,13 @@ SOCKET_BYTES_MAX: Final = 107 if sys.platform == "linux" else 103
 SOCKET: Final = "MEMBER.sock"
 DATA_DIR_BYTES_MAX: Final = SOCKET_BYTES_MAX - len(f"/{SOCKET}")
 DIRECT_SOCKET: Final = "CALLS.sock"
-LOCK: Final = "MEMBER.lock"
-PRESENCE: Final = "WORKERS.lock"
-CLAIM: Final = "ADDRESS.lock"
-RANK: Final = "RANK-{}.lock"
-USERS: Final = "USERS{}.lock"
-LAST: Final = "LAST.lock"
-LEFT: Final = "LEFT.lock"
+MEMBER_LOCK: Final = "MEMBER.lock"
+WORKERS_LOCK: Final = "WORKERS.lock"
+ADDRESS_LOCK: Final = "ADDRESS.lock"
+RANK_LOCK: Final = "RANK-{}.lock"
+USERS_LOCK: Final = "USERS{}.lock"
+LAST_LOCK: Final = "LAST.lock"
+LEFT_LOCK: Final = "LEFT.lock"
 
 RENEW_SECONDS: Final = 1.0
 """Lost lock files are made again after this time. A command that is still deleting the directory
@@ -80,15 +98,39 @@ WATCH_SECONDS: Final = 0.03
 """Before a takeover, no file may vanish for this long."""
 
 HINT_SHARE: Final = 1 / 8
-"""Share of that file system for hints. Another member that is down must not fill it."""
+"""Share of the file system in memory for hints. Another member that is down must not fill it."""
 
 descriptors: Final[set[int]] = set()
 """The open locks of this process. A forked child closes its copies."""
 
 
+class UseState(IntEnum):
+    """How far one process is on its way from using the member to its exit.
+
+    ==========================  ========  =====================================================
+    from                        to        by
+    ==========================  ========  =====================================================
+    ATTACHED, STOPPING          USING     ``_begin_use``: it opens, or does not stop after all
+    USING                       STOPPING  ``_suspend_use``: it is told to stop
+    any earlier state           CLOSING   ``_begin_close``: its handle closes
+    CLOSING                     LAST      ``close_and_claim_last``: no other user is left
+    ==========================  ========  =====================================================
+    """
+
+    ATTACHED = 0
+    USING = 1
+    STOPPING = 2
+    CLOSING = 3
+    LAST = 4
+
+
 class Start(NamedTuple):
-    """Progress of the member's start. ``progress`` differs whenever it has copied more, and is
-    empty before that."""
+    """The progress of the member's start, which its process writes into ``MEMBER.lock``.
+
+    Attributes:
+        progress: changes whenever the member has copied more data; empty before that.
+        waits_for: a text for the operator.
+    """
 
     progress: str
     waits_for: str
@@ -103,7 +145,7 @@ class SharedDirectory:
         direct_socket: the path of the socket for direct calls, in the same folder.
         in_memory: the data is lost with the host.
         attaches: this process never runs the member.
-        is_closing: this process has asked whether it is the last one.
+        state: whether this process still counts as a user of the member.
         may_hand_over: the ring may need the member when this process stops.
         program: what runs this process.
         drained: says that the member has handed over, and its host is about to stop.
@@ -122,7 +164,8 @@ class SharedDirectory:
         if config.data_dir is not None:
             if config.memory_bytes_max is not None and has_files(config):
                 raise ConfigError(BOUND_WITH_DIRECTORY)
-            if not self.attaches:  # now, and not when it is this process's turn to run the member
+            # Refuse another engine's directory now, and not only at this process's turn to run it.
+            if not self.attaches:
                 check_mark(config.data_dir, name_of(config.engine))
             folder = Path(os.path.realpath(config.data_dir))
         elif is_fixed(config.address):
@@ -136,29 +179,29 @@ class SharedDirectory:
             )
         self.config = config
         self._folder = folder
-        self._lock: _Lock | None = None
-        self._left: _Lock | None = None
-        self._claims: list[_Lock | None] = []
-        self._last: _Lock | None = None
-        self._use: _Lock | None = None
-        self._is_exiting = self.is_closing = self._is_stopping = False
+        self._member_lock: _Lock | None = None
+        self._left_lock: _Lock | None = None
+        self._rank_locks: list[_Lock | None] = []
+        self._last_lock: _Lock | None = None
+        self._users_lock: _Lock | None = None
+        self.state = UseState.ATTACHED
         self._renews_at: float | None = None
         self.program = detect(config.server)
         self.program.observe()
         application = self.program.application()
         self.drained = DrainMark(folder, application, config.grace_period)
-        self._users = folder / USERS.format(f"-{application}")
-        self._rank = len(Role) * is_fixed(config.address) + self.program.role
+        self._users_path = folder / USERS_LOCK.format(f"-{application}")
+        self._rank = self.program.role + (len(Role) if is_fixed(config.address) else 0)
         if not self.attaches:
             self._create(folder)
-            _delete_unless_locked(folder / LEFT)
+            _delete_unless_locked(folder / LEFT_LOCK)
             self._claim_rank()
             self._begin_use()
         self.socket = self.find_socket()
         name = DIRECT_SOCKET if self.socket.name == SOCKET else f"{self.socket.name}.calls"
         self.direct_socket = self.socket.with_name(name)
         self._check_access()
-        self._presence = self._join_others()
+        self._workers_lock = self._take_workers_lock()
 
     def __str__(self) -> str:
         return f"at {self.config.address}" if self.in_memory else f"of {self._folder}"
@@ -170,7 +213,7 @@ class SharedDirectory:
             return socket
         user = None
         if os.geteuid() == 0:  # it may use the member of any user
-            owners = map(owner_of, (self._folder / LOCK, self._folder))
+            owners = map(owner_of, (self._folder / MEMBER_LOCK, self._folder))
             user = next((owner for owner in owners if owner is not None), None)
         cure = f"use a data_dir of at most {DATA_DIR_BYTES_MAX} bytes, which then holds the socket"
         short = folder_of_user(Path("/tmp"), user, create=not self.attaches, otherwise=cure)
@@ -185,7 +228,7 @@ class SharedDirectory:
 
     def _check_access(self) -> None:
         """Refuse the member of another user at once: its socket would just never answer."""
-        path = self._folder / LOCK
+        path = self._folder / MEMBER_LOCK
         try:
             os.close(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
         except FileNotFoundError:
@@ -194,10 +237,12 @@ class SharedDirectory:
             raise _cannot_open(path, error) from error
 
     def _claim_rank(self) -> None:
-        names = [RANK.format(self._rank)]
+        names = [RANK_LOCK.format(self._rank)]
         if is_fixed(self.config.address) and not self.in_memory:
-            names.append(CLAIM)
-        self._claims = [_locked(self._folder / name, fcntl.LOCK_SH) for name in names]
+            names.append(ADDRESS_LOCK)
+        self._rank_locks = [_take_lock(self._folder / name, fcntl.LOCK_SH) for name in names]
+
+    # --- who runs the member ----------------------------------------------------------------------
 
     def is_open(self) -> bool:
         """Whether a member runs at this path, even if its directory is gone."""
@@ -207,7 +252,7 @@ class SharedDirectory:
         """Take this process's locks again if their files are gone. Returns False while the member
         runs and no process has opened the new directory: the old one may be put back."""
         folder = self._folder
-        if self._use is None or not self._use.is_displaced(self._users):
+        if self._users_lock is None or not self._users_lock.is_displaced(self._users_path):
             self._renews_at = None
             return True
         self._renews_at = self._renews_at or monotonic() + RENEW_SECONDS
@@ -215,152 +260,170 @@ class SharedDirectory:
             return False
         if self.in_memory:
             folder_of_user(IN_MEMORY)
-        elif owner_of(folder / LOCK_NAME) is None and self.is_open():
+        elif owner_of(folder / LOCK_NAME) is None and self.is_open():  # the store's own lock file
             return False
         self._create(folder)
-        if self._lock is not None:
-            self._lock = _locked(folder / LOCK, fcntl.LOCK_EX | fcntl.LOCK_NB) or self._lock
-        if self._presence is not None:
-            self._presence = _locked(folder / PRESENCE, fcntl.LOCK_SH)
+        if self._member_lock is not None:
+            self._member_lock = _try_exclusive(folder / MEMBER_LOCK) or self._member_lock
+        if self._workers_lock is not None:
+            self._workers_lock = _take_lock(folder / WORKERS_LOCK, fcntl.LOCK_SH)
         self._claim_rank()
-        self._use = _locked(self._users, fcntl.LOCK_SH)
+        self._users_lock = _take_lock(self._users_path, fcntl.LOCK_SH)
         return True
 
     async def is_vacant(self) -> bool:
         """Whether no process runs the member, and none is deleting its files. Programs often delete
         a directory just after closing it, and a takeover would then open half a store."""
-        if self.attaches or _is_locked(self._folder / LOCK, fcntl.LOCK_SH):
+        if self.attaches or self.is_taken():
             return False
-        files = _names_in(self._folder)
+        files = set(names_in(self._folder))
         await asyncio.sleep(WATCH_SECONDS)
-        return files <= _names_in(self._folder)
+        return files.issubset(names_in(self._folder))
 
     def take(self) -> bool:
-        """Take the lock. Returns whether this process may run the member now."""
-        if self._lock is None and not self.attaches:
-            self._lock = _locked(self._folder / LOCK, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        """Try to take ``MEMBER.lock``. Returns whether this process may run the member now."""
+        if self._member_lock is None and not self.attaches:
+            self._member_lock = _try_exclusive(self._folder / MEMBER_LOCK)
             if self.must_yield():
                 self.give_back()
-        return self._lock is not None
+        return self._member_lock is not None
 
     def must_yield(self) -> bool:
-        """Whether this process has the lock, and another process goes first."""
-        if self._lock is None:
+        """Whether this process has ``MEMBER.lock``, although one of a higher rank is there."""
+        if self._member_lock is None:
             return False
-        claims = [RANK.format(rank) for rank in range(self._rank + 1, 2 * len(Role))]
+        claims = [RANK_LOCK.format(rank) for rank in range(self._rank + 1, 2 * len(Role))]
         if not is_fixed(self.config.address):
-            claims.append(CLAIM)  # the only one that release 0.2 knows
-        # Only the holder of the lock asks, so two that ask never take each other for a claim.
+            claims.append(ADDRESS_LOCK)  # the only one that release 0.2 knows
+        # Only the holder of ``MEMBER.lock`` probes these, so no probe is mistaken for a claim.
         return any(_is_locked(self._folder / claim, fcntl.LOCK_EX) for claim in claims)
 
     def give_back(self) -> None:
         """Let another process run the member."""
-        if self._lock is not None:
+        if self._member_lock is not None:
             self.publish(None)
-            self._lock.release()
-            self._lock = None
+            self._member_lock.release()
+            self._member_lock = None
 
     @property
     def is_ours(self) -> bool:
-        """Whether this process has the lock."""
-        return self._lock is not None
+        """Whether this process has ``MEMBER.lock``."""
+        return self._member_lock is not None
 
     def is_taken(self) -> bool:
-        """Whether any process has the lock."""
-        return _is_locked(self._folder / LOCK, fcntl.LOCK_SH)
+        """Whether any process has ``MEMBER.lock``."""
+        return _is_locked(self._folder / MEMBER_LOCK, fcntl.LOCK_SH)
 
-    def has_left(self, *, knows: bool = False) -> bool:
-        """Whether the member has left the ring. ``knows``: this process has seen that happen."""
-        path = self._folder / LEFT
-        knows &= not (self._is_exiting and self.config.leave_on_exit)  # the next start joins again
-        while self._left is None and not self.attaches and (knows or owner_of(path) is not None):
-            self._left = _locked(path, fcntl.LOCK_SH)
-            if self._left is not None and owner_of(path) is None:
-                self._left.release()  # a process that starts has deleted it before it was locked
-                self._left = None
-        return self._left is not None
+    def lock_if_left(self, *, knows: bool = False) -> bool:
+        """Hold ``LEFT.lock`` if the member has left the ring, and return whether it has. ``knows``:
+        this process has seen it leave, and so creates the file."""
+        path = self._folder / LEFT_LOCK
+        if self.state is UseState.LAST and self.config.leave_on_exit:
+            knows = False  # the next start joins again
+        while (
+            self._left_lock is None and not self.attaches and (knows or owner_of(path) is not None)
+        ):
+            self._left_lock = _take_lock(path, fcntl.LOCK_SH)
+            if self._left_lock is not None and owner_of(path) is None:
+                self._left_lock.release()  # a starting process has deleted it before the lock
+                self._left_lock = None
+        return self._left_lock is not None
 
     def was_used(self) -> bool:
         """Whether any process has ever run the member."""
-        return owner_of(self._folder / LOCK) is not None
+        return owner_of(self._folder / MEMBER_LOCK) is not None
 
     def publish(self, start: Start | None) -> None:
         """Publish the progress of the start to waiting processes; None: the start is over."""
-        if self._lock is not None:
+        if self._member_lock is not None:
             text = "" if start is None else f"{start.progress}\n{start.waits_for}"
-            self._lock.label(text.encode(errors="replace"))
+            self._member_lock.label(text.encode(errors="replace"))
 
     def start(self) -> Start | None:
         """What the process that starts the member has published last."""
         try:
-            text = (self._folder / LOCK).read_bytes().decode(errors="replace")
+            text = (self._folder / MEMBER_LOCK).read_bytes().decode(errors="replace")
         except OSError:
             return None
         progress, is_published, waits_for = text.partition("\n")
         return Start(progress, waits_for) if is_published else None
 
-    def is_last(self) -> bool:
-        """Whether no other process shares a member in memory, or its data is gone."""
+    def lock_memory_if_alone(self) -> bool:
+        """Whether the data in memory ends with this process: it is gone, or no other process shares
+        it. In the second case ``WORKERS.lock`` is now held exclusively, so that none can begin
+        to."""
         if not self.in_memory:
             return False
         if not self._folder.is_dir():
             return True
-        self._leave_others()
-        alone = _locked(self._folder / PRESENCE, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        if alone is None:
-            self._presence = _locked(self._folder / PRESENCE, fcntl.LOCK_SH)
-            return False
-        self._presence = alone
-        return True
+        self._release_workers_lock()
+        alone = _try_exclusive(self._folder / WORKERS_LOCK)
+        self._workers_lock = alone or _take_lock(self._folder / WORKERS_LOCK, fcntl.LOCK_SH)
+        return alone is not None
+
+    # --- the transitions of ``state`` -------------------------------------------------------------
 
     def _begin_use(self) -> None:
-        for path in self._folder.glob(USERS.format("-*")):
+        """Count as a user of the member, and delete the files of applications that have ended."""
+        self.state = UseState.USING
+        self._users_lock = None
+        for path in self._folder.glob(USERS_LOCK.format("-*")):
             _delete_unless_locked(path)
         with suppress(OSError):  # the close tries again
-            os.close(_open_lock(self._folder / LAST))
+            os.close(_open_lock(self._folder / LAST_LOCK))
         # Another process may delete the file before it is locked.
-        while self._use is None or self._use.is_deleted():
-            self._use = _locked(self._users, fcntl.LOCK_SH)
+        while self._users_lock is None or self._users_lock.is_deleted():
+            self._users_lock = _take_lock(self._users_path, fcntl.LOCK_SH)
+
+    def _suspend_use(self) -> None:
+        self.state = UseState.STOPPING
+        _release(self._users_lock)
 
     def note_stop(self, *, is_due: bool) -> None:
-        """A process that is told to stop is no user, though its last requests may take long. But
-        it keeps the place of a successor that is known to come."""
+        """Say whether this process has been told to stop. If so, it stops counting as a user, so
+        that no hand-over waits for its last requests. But if its server is known to go on, it
+        stays one, in place of the worker that will replace it."""
         is_due = is_due and self.program.is_stopping() is not False
-        if self.attaches or self.is_closing or is_due == self._is_stopping:
-            return
-        self._is_stopping = is_due
-        if is_due:
-            _release(self._use)
-        else:
-            self._use = None
+        if is_due and self.state is UseState.USING:
+            self._suspend_use()
+        elif not is_due and self.state is UseState.STOPPING:
             self._begin_use()
 
-    @contextmanager
-    def reserving_last(self) -> Iterator[None]:
-        """This process closes. No other one becomes the last meanwhile."""
-        self.is_closing = True
-        self._last = _locked(self._folder / LAST, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        _release(self._use)
-        yield
-        if not self._is_exiting:
-            _release(self._last)
-            self._last = None
+    def _begin_close(self) -> None:
+        self.state = max(self.state, UseState.CLOSING)
 
-    def close_as_last(self) -> bool:
-        """This process closes. Returns whether it is the last one."""
-        self.is_closing = True
-        _release(self._use)
+    @contextmanager
+    def closing_with_last_reserved(self) -> Iterator[None]:
+        """Stop being a user, and try to hold ``LAST.lock`` during the block. So this process can
+        wait for the other users to close, and none of them becomes the last."""
+        self._begin_close()
+        self._last_lock = _try_exclusive(self._folder / LAST_LOCK)
+        _release(self._users_lock)
+        yield
+        if self.state is not UseState.LAST:
+            _release(self._last_lock)
+            self._last_lock = None
+
+    def close_and_claim_last(self) -> bool:
+        """Stop being a user, and take ``LAST.lock`` if no other user is left. Returns whether this
+        process is the last one. Of several that close at the same time, exactly one is."""
+        self._begin_close()
+        _release(self._users_lock)
         if not self.attaches and not self.is_used():
-            self._last = self._last or _locked(self._folder / LAST, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            self._is_exiting = self._last is not None
-        return self._is_exiting
+            self._last_lock = self._last_lock or _try_exclusive(self._folder / LAST_LOCK)
+            self.state = UseState.LAST if self._last_lock else UseState.CLOSING
+        return self.state is UseState.LAST
+
+    # --- the other processes, and the exit --------------------------------------------------------
 
     def is_used(self, *, by_others: bool = False) -> bool:
         """Whether a process that may run the member has it open, and is not closing.
         ``by_others``: only those of other applications count."""
         with suppress(OSError):
-            paths = set(self._folder.glob(USERS.format("*")))
-            return any(map(_has_users, paths - {self._users} if by_others else paths))
+            paths = set(self._folder.glob(USERS_LOCK.format("*")))
+            if by_others:
+                paths.discard(self._users_path)
+            return any(map(_has_users, paths))
         return False
 
     def is_abandoned(self) -> bool:
@@ -368,26 +431,30 @@ class SharedDirectory:
         and no master lives that would replace its worker."""
         if self.is_open() or self.is_taken() or self.is_used():
             return False
-        applications = (it.stem.partition("-")[2] for it in self._folder.glob(USERS.format("-*")))
+        applications = (
+            it.stem.partition("-")[2] for it in self._folder.glob(USERS_LOCK.format("-*"))
+        )
         return not any(map(processes.is_running, applications))
 
     def leave(self) -> None:
-        _release(*self._claims, self._use, self._last)
+        """Release all locks, and delete the data in memory if no other process shares it."""
+        _release(*self._rank_locks, self._users_lock, self._last_lock)
         self.give_back()
-        _release(self._left)
-        if self._presence is not None:
-            self._leave_others()
+        _release(self._left_lock)
+        if self._workers_lock is not None:
+            self._release_workers_lock()
             if self._folder.is_dir():
                 self._wipe_if_alone()
 
-    def _leave_others(self) -> None:
-        _release(self._presence)
-        self._presence = None
+    def _release_workers_lock(self) -> None:
+        _release(self._workers_lock)
+        self._workers_lock = None
 
     def wipe(self) -> None:
         """Delete the data of a member in memory that has lost its place in the ring."""
         for path in self._folder.glob("*"):
-            stays = path.name == STAMP or (path.suffix == ".lock" and path.name != LEFT)
+            # Other processes still have the read table's stamp mapped, and the lock files locked.
+            stays = path.name == STAMP or (path.suffix == ".lock" and path.name != LEFT_LOCK)
             if not stays and not path.is_dir():
                 path.unlink()
 
@@ -400,15 +467,15 @@ class SharedDirectory:
             text = f"{folder} cannot be created: {error.strerror}{whose(error)}"
             raise StorageError(text) from error
 
-    def _join_others(self) -> _Lock | None:
+    def _take_workers_lock(self) -> _Lock | None:
         """Show that this process is there. Without others, the data in memory is deleted."""
         if not self.in_memory or self.attaches:
             return None
         self._wipe_if_alone()
-        return _locked(self._folder / PRESENCE, fcntl.LOCK_SH)
+        return _take_lock(self._folder / WORKERS_LOCK, fcntl.LOCK_SH)
 
     def _wipe_if_alone(self) -> None:
-        alone = _locked(self._folder / PRESENCE, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        alone = _try_exclusive(self._folder / WORKERS_LOCK)
         if alone is not None:
             self.wipe()
             alone.release()
@@ -467,14 +534,24 @@ def _release(*locks: _Lock | None) -> None:
             lock.release()
 
 
+def _try_exclusive(path: Path) -> _Lock | None:
+    """An exclusive lock on this file; None at once if another process has any lock."""
+    return _take_lock(path, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
 def _has_users(path: Path) -> bool:
-    """Whether a file has shared locks. An exclusive one is only that of another who asks."""
-    taken = partial(_is_locked, path, fcntl.LOCK_EX)
-    return taken() and not _is_locked(path, fcntl.LOCK_SH) and taken()
+    """Whether a file has shared locks. An exclusive one is only the probe of another process that
+    runs this function."""
+    if not _is_locked(path, fcntl.LOCK_EX):  # nobody has any lock
+        return False
+    is_probed = _is_locked(path, fcntl.LOCK_SH)
+    # Look again, because the first look may have met a probe that has ended since.
+    return not is_probed and _is_locked(path, fcntl.LOCK_EX)
 
 
-def _locked(path: Path, kind: int) -> _Lock | None:
-    """A lock on this file; None if another process has one."""
+def _take_lock(path: Path, kind: int) -> _Lock | None:
+    """A lock on this file, which is created if necessary. With ``LOCK_NB``, None in place of a
+    wait."""
     try:
         return _lock_on(_open_lock(path), kind)
     except OSError as error:
@@ -503,15 +580,9 @@ def _delete_unless_locked(path: Path) -> None:
                 lock.release()
 
 
-def _names_in(folder: Path) -> set[str]:
-    try:
-        return {path.name for path in folder.iterdir()}
-    except OSError:
-        return set()  # the attempt to open it says what is wrong
-
-
 def _is_locked(path: Path, kind: int) -> bool:
-    """Whether this kind of lock would have to wait. Nothing is created."""
+    """Whether this kind of lock would have to wait: ``LOCK_EX`` finds any lock, and ``LOCK_SH``
+    only an exclusive one. The probe holds that lock for a moment, but creates nothing."""
     try:
         access = os.O_RDWR if kind == fcntl.LOCK_EX else os.O_RDONLY  # as NFS requires
         lock = _lock_on(_open_existing(path, access), kind | fcntl.LOCK_NB)

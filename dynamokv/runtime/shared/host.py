@@ -1,4 +1,9 @@
-"""A member that several processes of a host share: one of them runs it, and all are its workers.
+"""Takeover of a shared member: this process runs the member whenever no other process of its host
+does.
+
+A *worker* is a process that sends its calls to that member. Each has a ``Host``, which polls the
+lock files in the member's directory. Whoever can ``take`` the lock opens the member, and the local
+server (``Workers``) through which all call it.
 
 Rules:
     - Each process is a worker, also the one that runs the member. So nothing changes for its calls
@@ -71,7 +76,7 @@ class Host:
 
     def follow(self) -> None:
         """Keep polling until ``close``."""
-        self._task = asyncio.create_task(self._follow())
+        self._task = asyncio.create_task(self._keep_polling())
 
     async def run_if_free(self) -> bool:
         """Run the member, unless another process does. Returns whether this process runs it.
@@ -93,8 +98,8 @@ class Host:
         return True
 
     async def _run_member(self, directory: SharedDirectory) -> None:
-        directory.publish(Start("", "it is opening its store"))
-        follows_kill = directory.has_socket()
+        directory.publish(Start(progress="", waits_for="it is opening its store"))
+        follows_kill = directory.has_socket()  # a member that closes deletes the file
         if not directory.is_open():
             with suppress(OSError):
                 directory.socket.unlink()
@@ -116,6 +121,7 @@ class Host:
         member.needs_successor.add_done_callback(self._on_place_lost)
         self.member = member
         if directory.drained.is_stop_due() and not directory.config.leave_on_exit:
+            # It was drained while another process ran it, so it tells the ring again.
             self._stepping_aside = asyncio.create_task(hand_over.hand_over(member, for_good=False))
 
     def _make_stop(self, member: MemberRuntime) -> SharedStop | None:
@@ -129,7 +135,8 @@ class Host:
 
         def progress() -> object:
             nonlocal last, changed_at
-            if last != (last := member.progress()):
+            before, last = last, member.progress()
+            if last != before:
                 changed_at = str(round(monotonic() * 1e9))
             self._directory.publish(Start(changed_at, member.core.why_not_ready()))
             return last
@@ -145,12 +152,13 @@ class Host:
         self._returns_at = None
         if stored is None or stored.member(member.node_id):
             return
-        mark = directory.drained
-        if seconds := mark.seconds if self._is_stop_due() else mark.seconds_left():
-            self._returns_at = monotonic() + seconds
-        if seconds or directory.has_left():
+        mark = directory.drained  # says that the member has handed over, and expires
+        stay_out_seconds = mark.seconds if self._is_stop_due() else mark.seconds_left()
+        if stay_out_seconds:
+            self._returns_at = monotonic() + stay_out_seconds
+        if stay_out_seconds or directory.lock_if_left():
             life.phase = Phase.LEFT
-            member.on_ready()
+            member.on_ready()  # ends its start; it then forwards all calls
 
     def _is_stop_due(self) -> bool:
         return leaving.is_stop_due(self._directory.program)
@@ -161,7 +169,7 @@ class Host:
         workers = self.workers
         if workers is not None:
             workers.announce_topology()
-        if workers is not None and workers.hand_overs:
+        if workers is not None and workers.hand_overs:  # workers have asked the member to leave
             self._returns_at = monotonic() + directory.drained.seconds
             workers.hand_overs = [answer for answer in workers.hand_overs if not answer.done()]
             if workers.hand_overs:
@@ -170,7 +178,7 @@ class Host:
         if has_left and self._stop is not None and self._stop.returns_at is not None:
             self._returns_at = self._stop.returns_at
         with suppress(StorageError):  # its directory may be deleted by then
-            directory.has_left(knows=has_left and self._returns_at is None)
+            directory.lock_if_left(knows=has_left and self._returns_at is None)
 
     def progress(self) -> str:
         """Differs whenever the member has copied more of its share, in whichever process."""
@@ -213,8 +221,8 @@ class Host:
             f"{DATA_DIR_BYTES_MAX} bytes, which then holds the socket"
         )
 
-    async def _follow(self) -> None:
-        stopping.is_retried.set(lambda: True)
+    async def _keep_polling(self) -> None:
+        stopping.is_retried.set(lambda: True)  # a failed start does not end this process
         while True:
             pause = POLL_SECONDS
             try:
@@ -236,7 +244,8 @@ class Host:
     async def _poll(self) -> None:
         directory = self._directory
         self._note_leaving()
-        directory.note_stop(is_due=(is_stop_due := self._is_stop_due()))
+        is_stop_due = self._is_stop_due()
+        directory.note_stop(is_due=is_stop_due)
         if not directory.renew_locks():
             return
         if self.member is None:
@@ -257,6 +266,7 @@ class Host:
                 self.workers.direct.bind_again()
 
     async def _give_up(self) -> None:
+        """Close the member, and release its lock. That goes on even if this call is cancelled."""
         self._ending = asyncio.create_task(self._end_and_give_back(wipe=False))
         await asyncio.shield(self._ending)
 
@@ -312,9 +322,8 @@ class Host:
             if workers is not None:
                 await workers.hand_over()
                 workers.close(0)
-            if self._directory.in_memory and not self._directory.is_last():
-                # It returns with its data, so it does not announce that it leaves.
-                state = member.state
-                state.change_settings(durable=True)
+            if self._directory.in_memory and not self._directory.lock_memory_if_alone():
+                # Another process will run it with this data, so it must not say that it leaves.
+                member.state.change_settings(durable=True)
             await member.close()
             self.member = self.workers = self._stop = None

@@ -1,4 +1,13 @@
-"""The exit of a process that shares a member: which of them asks for the hand-over, and when.
+"""The exit of a process that shares a member: which of the processes asks for the hand-over, and
+when.
+
+In a *hand-over*, a member whose application ends gives its data and its vote to the other members.
+A *user* is a process that has the shared member open, and is not about to end. The *program* is the
+server that runs this process. Its ``is_stopping()`` says whether it ends all its workers: True,
+False, or None if that is unknown.
+
+``SharedStop`` acts in the process that runs the member, on signs of a shutdown. ``SharedExit`` acts
+in each process, when its handle closes.
 
 Rules:
     - A process that is told to stop no longer counts as a user. Once no user is left, the process
@@ -7,7 +16,8 @@ Rules:
       uses the member. So a worker that is stuck in a request until the kill holds nothing up.
     - Otherwise the last process decides. The one that runs the member waits a moment to be the
       last, because a takeover would use up the grace period.
-    - After ``drain``, it makes sure that a member which has stepped aside has not returned.
+    - After the command ``drain``, the last process hands over once more, because a member that
+      keeps its place in the ring may have taken its partitions back meanwhile.
 """
 
 from __future__ import annotations
@@ -18,7 +28,7 @@ from typing import Protocol
 from dynamokv.errors import StorageError
 from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.servers.base import lasts
-from dynamokv.runtime.shared.directory import SharedDirectory
+from dynamokv.runtime.shared.directory import SharedDirectory, UseState
 from dynamokv.runtime.shutdown.hand_over import IsGuess
 from dynamokv.runtime.shutdown.leaving import MemberStop, application_ends
 
@@ -41,44 +51,49 @@ class SharedStop(MemberStop):
     async def _application_ends(self) -> bool:
         directory = self._directory
         program = self._program
-        if directory.is_closing:
+        if directory.state >= UseState.CLOSING:
             return False  # ``SharedExit`` decides
         if await program.goes_on():
             return False
         directory.note_stop(is_due=True)
         if program.is_stopping():
             return not directory.is_used(by_others=True)
-        return not await lasts(directory.is_used)
+        return not await lasts(directory.is_used)  # the other users get a moment to close
 
     def _on_drain(self) -> None:
         self._directory.drained.renew()
 
     def _return(self) -> None:
-        """``Host`` does that, because it outlives this run of the member."""
+        """Nothing: the process's ``Host`` starts the member again, because it outlives this run."""
 
 
 class SharedExit:
-    """The ``BeforeClose`` of a process that may run a shared member."""
+    """Runs before the handle of a process closes that may run the shared member."""
 
     def __init__(self, worker: MemberLink, directory: SharedDirectory) -> None:
         self._worker = worker
         self._directory = directory
         self._program = directory.program
+        # The member leaves the ring. Otherwise it steps aside, and will return with its disk.
         self._for_good = directory.config.leave_on_exit
         self._has_begun = False
 
     def takes_long(self) -> bool:
+        """Whether the close may exceed its time limit, because of a hand-over."""
         return self._has_begun or self._is_needed()
 
     async def run(self) -> None:
+        """Hand over if the application ends with this process."""
         directory = self._directory
         self._has_begun = self._for_good or self._is_needed()
         if self._program.is_stopping() and not directory.is_used(by_others=True):
-            if await self._is_needed_now():
+            if await self._check_need_again():
                 await self._drain()
-            if await self._is_last() and self._program.stops_to_reload:
+            if await self._close_and_claim_last() and self._program.stops_to_reload:
                 directory.drained.clear()
-        elif await self._is_last() and await self._is_needed_now():
+        elif await self._close_and_claim_last() and await self._check_need_again():
+            # ``drained`` is a file which says that the member has handed over, for a stop that is
+            # due.
             was_drained = directory.drained.is_stop_due()
             if was_drained and not self._for_good:
                 await self._drain()
@@ -93,21 +108,24 @@ class SharedExit:
     def _is_needed(self) -> bool:
         return self._worker.needs_hand_over(for_good=self._for_good)
 
-    async def _is_needed_now(self) -> bool:
+    async def _check_need_again(self) -> bool:
+        """Fetch the latest topology, and return whether the ring needs a hand-over."""
         if not self._directory.is_ours:
             await self._worker.catch_up(waits=self._has_begun)
-        self._has_begun |= (is_needed := self._is_needed())
+        is_needed = self._is_needed()
+        self._has_begun |= is_needed
         return is_needed
 
-    async def _is_last(self) -> bool:
+    async def _close_and_claim_last(self) -> bool:
+        """Stop being a user. Returns whether this process is the last one."""
         directory = self._directory
         program = self._program
         may_stop = program.master is not None and program.is_stopping() is not False
         with suppress(StorageError):  # the directory is gone, so no other process can find it
             if may_stop and directory.is_ours and self._is_needed():
-                with directory.reserving_last():
-                    await lasts(directory.is_used)
+                with directory.closing_with_last_reserved():
+                    await lasts(directory.is_used)  # wait a moment for the other users to close
                     if not directory.is_used():
-                        return directory.close_as_last()
-            return directory.close_as_last()
+                        return directory.close_and_claim_last()
+            return directory.close_and_claim_last()
         return True

@@ -1,8 +1,12 @@
 """The local server of a shared member: it serves the calls of its workers, the processes of this
 host.
 
-Workers connect to a local socket, which only this user may open, and exchange the usual frames.
-Their blocking calls come by a second socket (``direct_server``), or from this process itself.
+Workers connect to a local ZeroMQ socket, which only this user may open, and exchange the usual
+frames. A *route* is ZeroMQ's name for the connection of one worker. Its base class reads the
+socket: it calls ``handle`` for each frame, and ``drained`` when none is left.
+
+A worker's blocking calls are *direct*: they come to ``serve``, by a plain second socket or from
+this process itself.
 """
 
 from __future__ import annotations
@@ -90,25 +94,28 @@ class Workers(Watched):
     """
 
     def __init__(self, runtime: MemberRuntime, directory: SharedDirectory) -> None:
+        state = runtime.state
+        topology = state.ring.topology
         self.waiting = 0
         self.hand_overs: list[Answer] = []
-        self._drained = directory.drained
+        # A file which tells the next process to run the member that this one has handed over.
+        self._drain_mark = directory.drained
         self._config = directory.config
         self._settings = described(directory.config)
         self._runtime = runtime
-        self._announced = runtime.state.ring.topology
+        self._announced = topology
         self._path = directory.socket
         self._direct_path = directory.direct_socket
         self._reader = frames.FrameReader()
-        assert runtime.state.ring.topology is not None, "a member that serves has one"
-        tag = frames.tag_of(runtime.state.ring.topology.cluster_id)
-        self._head = frames.head(tag, runtime.state.node_id)
+        assert topology is not None, "a member that serves has one"
+        tag = frames.tag_of(topology.cluster_id)
+        self._head = frames.head(tag, state.node_id)
         self._outbox: defaultdict[bytes, list[Any]] = defaultdict(list)
         self._closing = False
         # For each worker, the feature level that it has named. A reload may mix releases.
-        self._routes: dict[bytes, int] = {}
+        self._level_by_route: dict[bytes, int] = {}
         self._heard_at = 0.0
-        greeting = m.Identified(0, runtime.state.node_id, runtime.state.ring.epoch)
+        greeting = m.Identified(id=0, node_id=state.node_id, epoch=state.ring.epoch)
         socket = runtime.transport.new_socket(zmq.ROUTER)
         socket.setsockopt(zmq.ZAP_DOMAIN, LOCAL_DOMAIN)
         try:
@@ -131,7 +138,7 @@ class Workers(Watched):
         route, *received = routed
         frame = parts.join(received) or b""
         self._heard_at = self.loop.time()
-        self._routes.setdefault(route, FEATURE_LEVEL)
+        self._level_by_route.setdefault(route, FEATURE_LEVEL)
         try:
             messages = self._reader.messages(frame)
         except ValueError as error:
@@ -139,7 +146,7 @@ class Workers(Watched):
             return
         for message in messages:
             if type(message) is not m.Stamp:
-                self._serve(route, message)
+                self._on_message(route, message)
 
     def drained(self) -> None:
         """Answer what could be answered at once."""
@@ -153,14 +160,17 @@ class Workers(Watched):
         else:
             self.waiting += 1
             answer = partial(self._answer, request, monotonic(), send)
+            # ``has_turn``: the worker has put its atomic writes in order already.
             self._runtime.calls.submit(request, Answer(answer, request.id), has_turn=True)
 
-    def _serve(self, route: bytes, message: Any) -> None:
+    def _on_message(self, route: bytes, message: Any) -> None:
         runtime = self._runtime
+        # The id of a request for the topology is a code: it asks for the member's feature level, or
+        # names the worker's.
         if type(message) is m.TopologyRequest and message.id == ASKS_FEATURES:
             self._send(route, m.Features(FEATURE_LEVEL))
         elif type(message) is m.TopologyRequest:
-            self._routes[route] = level_named_by(message.id)
+            self._level_by_route[route] = level_named_by(message.id)
             self._send_topology(route, message.id)
         elif type(message) is m.Identify:
             state = runtime.state
@@ -181,16 +191,18 @@ class Workers(Watched):
             self.waiting += 1
             send = partial(self._send, route)
             if type(message) in (m.Scan, m.ReadPage):
-                send = partial(self._send_page, route, self._routes[route], message)
+                send = partial(self._send_page, route, self._level_by_route[route], message)
             answer = Answer(partial(self._answer, message, monotonic(), send), message.id)
             if type(message) is m.ManageRequest and message.action == m.Management.LIMIT:
-                answer.set_result(self._limit(message.members))
+                answer.set_result(self._change_limit(message.members))
             elif type(message) is m.ManageRequest:
                 if message.action in (m.Management.HAND_OVER, m.Management.HAND_OVER_ON_GUESS):
                     self.hand_overs.append(answer)
-                    self._drained.renew()
-                elif message.action == m.Management.STEP_ASIDE and not self._drained.is_stop_due():
-                    self._drained.renew()  # only once, or recycled workers would keep it for ever
+                    self._drain_mark.renew()
+                elif (
+                    message.action == m.Management.STEP_ASIDE and not self._drain_mark.is_stop_due()
+                ):
+                    self._drain_mark.renew()  # only once, or recycled workers would keep it up
                 runtime.calls.manage(message, answer)
             else:
                 runtime.calls.submit(message, answer, has_turn=True)
@@ -200,16 +212,19 @@ class Workers(Watched):
         ``ring()`` would be stale, and it may find no member to ask when it exits."""
         if self._announced is not (topology := self._runtime.state.ring.topology):
             self._announced = topology
-            for route in self._routes:
+            for route in self._level_by_route:
                 self._send_topology(route, 0)
 
     def _send_topology(self, route: bytes, id: int) -> None:
         if self._runtime.state.ring.topology is not None and not self._closing:
             gossip = self._runtime.core.life.gossip
-            self._send(route, m.TopologyReply(id, gossip.topology_for(route, self._routes[route])))
+            self._send(
+                route, m.TopologyReply(id, gossip.topology_for(route, self._level_by_route[route]))
+            )
 
-    def _limit(self, change: list[str]) -> Any:
-        """Change a rate limit, as a worker says."""
+    def _change_limit(self, change: list[str]) -> Any:
+        """Change a rate limit. ``change``: the limit, its bucket, and whether it is for each
+        client, as texts that are empty for none or no."""
         limit, bucket, each_client = change
         self._config = changed(self._config, limit or None, bucket or None, bool(each_client))
         apply_limits(self._runtime, self._config)
@@ -219,7 +234,7 @@ class Workers(Watched):
         self.waiting -= 1
         if self._closing and type(reply) is m.Failed and reply.code in NOT_SERVED:
             reply = m.Refused.closing(reply.id)
-        elif type(reply) is m.GetDone and reply.records[1:]:
+        elif type(reply) is m.GetDone and reply.records[1:]:  # more than one record
             # The core takes this for a call of its own process, and has not cut it to fit a frame.
             first = fitting(reply.records)
             reply = reply._replace(records=first, seals=reply.seals[: len(first)])
@@ -229,6 +244,7 @@ class Workers(Watched):
         self._runtime.latencies.add(request, monotonic() - began)
 
     def _send_page(self, route: bytes, level: int, request: PageRequest, reply: Any) -> None:
+        """Send a page of a listing, in the form that the worker's feature level knows."""
         if isinstance(reply, m.Scanned | m.Page):
             reply = page_for(level, request, reply, self._runtime.state.clock.wall_ms())
         self._send(route, reply)
@@ -247,7 +263,7 @@ class Workers(Watched):
                     self._send_frame(route, frames.encode_frame(self._head, chunk))
             except zmq.ZMQError:
                 # The worker is gone.
-                self._routes.pop(route, None)
+                self._level_by_route.pop(route, None)
         if outbox:
             self.check_after_send()
 
@@ -269,8 +285,9 @@ class Workers(Watched):
     async def hand_over(self) -> None:
         """Answer what was begun. The workers keep the rest for the next member."""
         self._closing = True
-        for route in self._routes:
+        for route in self._level_by_route:
             self._send(route, m.Refused.closing(0))
+        # End the calls that wait for a retry, so that their workers take them to the next member.
         self._runtime.executor.perform(self._runtime.core.pending.retries.close())
         for _ in range(POLLS_MAX):
             await asyncio.sleep(QUIET_SECONDS)

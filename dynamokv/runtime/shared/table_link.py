@@ -1,8 +1,11 @@
-"""A worker's way to the table of its member (``read_table``).
+"""Gives a worker its member's read table: the shared memory in which it finds values without a
+call.
 
-The member attaches the table's files to its greeting on each direct connection. A worker opens one
-such connection only for that. A plain read of the greeting discards the files, and an earlier
-release attaches none, so neither side needs to know the other's release.
+The member sends a greeting on each new connection to its socket for direct calls, and attaches two
+file descriptors: those of the table, and of the *stamp*, which shows whether that table is still
+the current one. A worker opens one such connection only for that. A plain read of the greeting
+discards the files, and an earlier release attaches none, so neither side needs to know the other's
+release.
 
 Rules:
     - The member reads its monotonic clock between the worker's question and the answer. A worker
@@ -23,6 +26,7 @@ from typing import Final
 
 from dynamokv.runtime.read_table.table import STAMP_BYTES, TableReader, shown_clock
 from dynamokv.runtime.shared.unix_stream import FIRST_READ_BYTES
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
 from dynamokv.util.real_time import monotonic
 
@@ -47,14 +51,14 @@ class TableLink:
         self._loop = loop
         self._path = str(path)
         self._on_table = on_table
-        self._pause = PAUSE_SECONDS[0]
+        self._backoff = Backoff(*PAUSE_SECONDS)
         self._connection: socket.socket | None = None
         self._timer: asyncio.TimerHandle | None = None
 
     def fetch(self) -> None:
         """Ask the present member."""
         self.stop()
-        self._pause = PAUSE_SECONDS[0]
+        self._backoff.reset()
         if hasattr(socket, "MSG_CMSG_CLOEXEC"):  # macOS has neither this nor anonymous files
             self._connect()
 
@@ -82,8 +86,7 @@ class TableLink:
 
     def _try_later(self) -> None:
         self.stop()
-        self._timer = self._loop.call_later(self._pause, self._connect)
-        self._pause = min(2 * self._pause, PAUSE_SECONDS[1])
+        self._timer = self._loop.call_later(self._backoff.take(), self._connect)
 
     def _on_greeting(self, connection: socket.socket, asked: float) -> None:
         try:
@@ -97,12 +100,12 @@ class TableLink:
         if files is None:
             return
         memory, stamp = files
-        theirs = shown_clock(memory)
+        theirs = shown_clock(memory)  # the member has written it just before its greeting
         if asked <= theirs <= monotonic():
             self._on_table(TableReader(memory, stamp, theirs - asked))
             if theirs - asked > LAG_SECONDS_MAX:
                 self._try_later()
-        elif self._pause < PAUSE_SECONDS[1]:
+        elif self._backoff.pause < PAUSE_SECONDS[1]:
             # The member may just have been writing its clock for another worker.
             self._try_later()
         else:
@@ -117,7 +120,7 @@ def _receive(connection: socket.socket) -> tuple[mmap.mmap, mmap.mmap] | None:
         ValueError: a file is too short.
     """
     # Not ``socket.recv_fds``, which ignores its flags.
-    room = socket.CMSG_SPACE(_FILES * 4)
+    room = socket.CMSG_SPACE(_FILES * 4)  # a descriptor is a C int
     greeting, attached, flags, _ = connection.recvmsg(
         FIRST_READ_BYTES, room, socket.MSG_CMSG_CLOEXEC
     )

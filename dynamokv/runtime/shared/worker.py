@@ -82,7 +82,8 @@ LOCAL: Final = -1
 
 @dataclass(slots=True)
 class Unanswered(Unfinished):
-    """A request that a member may have applied, and its times, as in ``LostRequest``."""
+    """A request that a member may have applied. It was sent at ``began`` by the monotonic clock,
+    and at ``began_ms`` by the wall clock."""
 
     began: float = 0.0
     began_ms: int = 0
@@ -115,7 +116,7 @@ class WorkerRuntime(DirectRuntime):
             core,
             transport,
             hooks,
-            partial(CallReporter, members=lambda: [MEMBER] * core.linked),
+            partial(CallReporter, members=lambda: [MEMBER] if core.linked else []),
         )
         self.host = host
         self._config = config
@@ -191,7 +192,8 @@ class WorkerRuntime(DirectRuntime):
         if self.core.linked:  # a new link fetches it anyway
             self.executor.perform([self.core.ask_topology()])
         with suppress(TimeoutError):
-            async with asyncio.timeout(None if waits else POLL_SECONDS * self.core.linked):
+            brief_seconds = POLL_SECONDS if self.core.linked else 0
+            async with asyncio.timeout(None if waits else brief_seconds):
                 await self.refresh()  # the member answers in order
 
     def needs_hand_over(self, *, for_good: bool) -> bool:
@@ -199,16 +201,17 @@ class WorkerRuntime(DirectRuntime):
         return hand_over.is_needed(self.host.member or self, for_good=for_good)
 
     async def drain(self, *, for_good: bool, is_guess: hand_over.IsGuess = bool) -> bool:
-        """``hand_over``, in whichever process the member runs."""
+        """Let the member give its data to the others, in whichever process it runs. Returns whether
+        the ring can go on without it."""
         await self.catch_up()
         call = asyncio.create_task(hand_over.hand_over(self, for_good=for_good, is_guess=is_guess))
-        absent = 0
+        absent_seconds = 0
         try:
-            while absent < ABSENT_SECONDS:
+            while absent_seconds < ABSENT_SECONDS:
                 await asyncio.wait([call], timeout=1)
                 if call.done():
                     return call.result()
-                absent = 0 if self.core.linked else absent + 1
+                absent_seconds = 0 if self.core.linked else absent_seconds + 1
             log.warning("the member cannot hand over: %s", self.host.why_absent())
             return False
         finally:
@@ -278,12 +281,12 @@ class WorkerRuntime(DirectRuntime):
 
     def call_directly(self, request: Any) -> Any:
         if (
-            self.host.workers is not None
+            self.host.workers is not None  # the member runs in this process
             or type(request) not in REQUESTS
             or self._interrupted
-            or not self.core.may_be_bypassed
+            or not self.core.may_be_bypassed  # see the rules above
             or message_bytes(request) > REQUEST_BYTES_MAX
-            or is_patched()
+            or is_patched()  # threads are greenlets
         ):
             return Unfinished(request)
         started = monotonic()
@@ -378,6 +381,7 @@ class WorkerRuntime(DirectRuntime):
             self._ask_topology()
 
     def _give_lost(self, unanswered: Unanswered, future: ThreadFuture) -> None:
+        """Let the core find out what became of a request that may have been applied."""
         if ticket := self.calls.expect(future):
             future.ticket = ticket
             lost = LostRequest(unanswered.request, unanswered.began, unanswered.began_ms)

@@ -56,11 +56,11 @@ def members(kv):
 def test_of_processes_that_close_at_once_one_is_the_last(tmp_path):
     config = NodeConfig(data_dir=tmp_path, shared=True, leave_on_exit=True)
     one, two = SharedDirectory(config), SharedDirectory(config)
-    assert not one.close_as_last()
-    assert two.close_as_last()
+    assert not one.close_and_claim_last()
+    assert two.close_and_claim_last()
     late = SharedDirectory(config)
     assert two.is_used()
-    assert not late.close_as_last()
+    assert not late.close_and_claim_last()
 
 
 @pytest.mark.slow

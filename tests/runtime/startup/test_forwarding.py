@@ -92,8 +92,8 @@ def test_a_worker_that_starts_does_not_erase_that_the_member_has_left(tmp_path, 
         return descriptor
 
     monkeypatch.setattr(directory, "open_private", open_and_start_another)
-    assert first.has_left(knows=True)
-    assert started[0].has_left()
+    assert first.lock_if_left(knows=True)
+    assert started[0].lock_if_left()
     for it in (first, *started):
         it.leave()
 
