@@ -1,6 +1,8 @@
-"""The room of an engine that knows no bound of its own: what its volume has left.
+"""Estimates how much data a member can store, if its engine has no size limit of its own: the size
+of the store, and what its volume has free.
 
-It limits only the moves to this member (``ring/room.py``). Puts go on until the engine refuses.
+The ring uses that to decide whether a partition may move to this member. It does not limit puts,
+which go on until the engine refuses them.
 
 Rules:
     - The headroom is that of the default engine. A compaction may rewrite all of a small store, and
@@ -24,7 +26,13 @@ CHANGE_SHARE: Final = 1 / 64
 
 
 class VolumeRoom:
-    """Implements ``ports.HasRoom``."""
+    """The room of one store, as of the last ``measure``.
+
+    Attributes:
+        bound: what limits it, for error texts.
+        limit_bytes: the room for data, without the headroom that stays free.
+        lasting_bytes: about the size of the data.
+    """
 
     bound = space.DISK
 
@@ -33,7 +41,9 @@ class VolumeRoom:
         self.lasting_bytes = 0.0
         self._engine = engine
         self._directory = directory
-        self._size_bytes, self._free_bytes = 0.0, -inf  # when the engine was last asked
+        # The size of the store, and the free space, when the engine was last asked.
+        self._size_bytes = 0.0
+        self._free_bytes = -inf
 
     def measure(self) -> None:
         """Read the volume, which may block."""

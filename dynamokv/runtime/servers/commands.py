@@ -45,6 +45,7 @@ def current() -> tuple[str, str | None]:
     """The name of this process's program, and its command."""
     if not _running:
         _note_click_group()
+    # A slice, because another thread may clear the list.
     for program, context in _running[:1]:
         return program, context.invoked_subcommand or _first_argument()
     return started_as().stem, _first_argument()

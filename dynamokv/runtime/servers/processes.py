@@ -64,6 +64,8 @@ def open_file(process: int | str, descriptor: int) -> str:
 
 def listeners(port: int) -> dict[int, str]:
     """The descriptors of this process that listen on a TCP port, with their ``open_file``."""
+    # A line of ``net/tcp``: the local port in hex, the remote address, the state (0A is LISTEN),
+    # five more fields, and the inode.
     pattern = rf"(?m):{port:04X} \S+ 0A(?: +\S+){{5}} +(\d+)"
     sockets = {f"socket:[{it}]" for it in re.findall(pattern, _read("net/tcp") + _read("net/tcp6"))}
     descriptors = (int(path.name) for path in PROCESSES.glob("self/fd/*"))
@@ -73,6 +75,7 @@ def listeners(port: int) -> dict[int, str]:
 def handles(process: int | str, *numbers: int) -> bool:
     """Whether the main thread blocks one of these signals, as it does while their handler runs."""
     blocked = re.search(r"SigBlk:\s*(\w+)", _read(f"{process}/status"))
+    # The mask is in hex, and its lowest bit stands for signal 1.
     return blocked is not None and any(int(blocked[1], 16) >> (it - 1) & 1 for it in numbers)
 
 

@@ -49,12 +49,12 @@ class DrainRequest:
         if self._path is None or not os.path.lexists(self._path):
             return False
         flags = os.O_RDWR | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
-        is_open = False
+        is_awaited = False
         with suppress(OSError), os.fdopen(os.open(self._path, flags), "r+b", 0) as file:
-            is_open = not _lock(file.fileno()) and not file.read().endswith(b"\n")
-            if is_open:
+            is_awaited = not _lock(file.fileno()) and not file.read().endswith(b"\n")
+            if is_awaited:
                 file.write(text.encode())  # a full disk does not keep it from handing over
-        return is_open
+        return is_awaited
 
     # --- for the command --------------------------------------------------------------------------
 
@@ -91,7 +91,7 @@ async def _answer_in(descriptor: int, patience: float) -> str | None:
             return None
         await asyncio.sleep(POLL_SECONDS)
         if more := os.read(descriptor, 4096):
-            said = said + more
+            said += more
             until = clock() + patience
     return said.partition(b"\n")[0].lstrip(b".?").decode(errors="replace")
 

@@ -1,9 +1,13 @@
-"""The mark of a drained member: one that has handed over while its server still runs.
+"""A file that marks a shared member as *drained*: it has given its data to the other members
+because its host is about to stop, but its application server still runs.
+
+The workers of that server may take the member over from each other meanwhile. The *grace period* is
+the time that the platform gives a host between the stop signal and the kill.
 
 Rules:
     - A worker of the same server that takes the member over forwards calls, and does not join the
-      ring just before the host stops. If the member has stepped aside, that worker says so again.
-      Any other process returns to the ring.
+      ring just before the host stops. If the member has kept its place for a later return, that
+      worker repeats the hand-over. A process of any other application returns to the ring.
     - The mark expires. So a host that does not stop after all returns to the ring.
 """
 
@@ -34,6 +38,7 @@ class DrainMark:
         self._changes = FileChanges()
 
     def renew(self) -> None:
+        """Make the mark, or let its time begin again."""
         self._changes.make(self._write)  # if that fails, a takeover costs a copy
 
     def _write(self) -> None:

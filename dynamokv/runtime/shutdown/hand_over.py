@@ -1,5 +1,9 @@
-"""The hand-over of a member whose application ends, as its process or one of its workers calls it.
-``membership/leaving/hand_over.py`` has the rules, and ends a call that makes no progress."""
+"""Asks for the hand-over of a member whose application ends: it gives its data and its vote to the
+others, so that the ring can go on without it.
+
+The member's own process may ask, or one of its workers. The request has no timeout, because the
+member itself refuses it once the hand-over makes no progress.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +26,17 @@ def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
     """Whether ``hand_over`` may have something to do. The last member of a ring may have to wait
     for a host that has left by mistake."""
     state = runtime.state
-    record = runtime.state.ring.topology
+    record = state.ring.topology
     if record is None or not state.ring.is_member(runtime.node_id):
         return False
     if for_good:
+        # A ring that is still in its first epoch has never had another member.
         return len(state.ring.member_ids) > 1 or record.epoch > 1
+    # It keeps its place, so it hands over only if the ring is too small for a majority without it.
     return depends_on(record, runtime.node_id, or_soon=True)
 
 
-async def hand_over(runtime: Runtime, *, for_good: bool, is_guess: IsGuess = bool) -> bool:
+async def hand_over(runtime: Runtime, *, for_good: bool, is_guess: IsGuess = lambda: False) -> bool:
     """Let the ring go on without this member, or log why it cannot. Returns whether it can.
 
     Args:

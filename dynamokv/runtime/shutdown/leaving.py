@@ -1,15 +1,24 @@
-"""The stop of a member: it hands over as soon as its host is known to stop, in whatever phase.
+"""The stop of a member: it hands over as soon as its host is known to stop, even while it joins.
 
-Four things tell it so, and the first one counts: the command ``drain``, a server that shuts down,
-the end of a join that has not succeeded, and ``close``. For all but the first, ``servers/`` says
-whether the application ends. ``shared/leaving.py`` adds the rules for a shared member.
+In a *hand-over*, a member gives its data and its vote to the others. It either leaves the ring *for
+good*, under the setting ``leave_on_exit``, or *steps aside*, and will return with its disk.
+
+Four things start that, and the first one counts:
+
+- the command ``drain``, which ``_poll`` notices: ``_drain``;
+- a server that shuts down, which ``_poll`` notices too: ``_at_shutdown``;
+- a join that has not succeeded: ``after_failed_start``;
+- the close of the handle: ``run``.
+
+For all but the first, the ``Program`` (the server that runs this process) says whether the
+application ends, or only this process.
 
 Rules:
     - Signals are the application's, and no handler is set or wrapped. One that is handled need not
       end the process. One that kills it cannot be put off for a hand-over, because the application
       would run on meanwhile, perhaps without its locks. The member then stops as in a crash.
-    - It serves on afterwards, as a client if it has left (``forwarding``). A join that still waits
-      returns, because a server shuts down only after its start-up.
+    - It serves on afterwards, as a client if it has left. If the application still waits for the
+      join, that wait is ended, because a server shuts down only after its start-up.
     - A newcomer beside others leaves, even without ``leave_on_exit``. Together they may be a
       majority, which a scale-out that is called off would take away. That holds also if the others
       have finished their joins meanwhile. A single one keeps its place, and resumes its copy at the
@@ -90,29 +99,34 @@ class MemberStop:
         self._request = DrainRequest(config.data_dir)
         self._for_good = config.leave_on_exit
         stored = member.core.life.stored_topology
-        self._was_new = not stored or member.node_id not in stepped_aside(stored).union(
-            *stored.owners
-        )
-        self._task: asyncio.Task[None] | None = None
-        self._call: asyncio.Task[bool] | None = None
-        self._has_acted = self._is_closing = self._has_company = False
+        established = stepped_aside(stored).union(*stored.owners) if stored else ()
+        self._was_new = member.node_id not in established
+        self._task: asyncio.Task[None] | None = None  # runs ``_drain`` or ``_at_shutdown``
+        self._hand_over_task: asyncio.Task[bool] | None = None  # runs the hand-over itself
+        self._has_acted = False  # for the present shutdown of the server
+        self._is_closing = False
+        self._has_company = False  # others have joined or left during its first join
         self._polled_at = monotonic()
-        self._weighed_at = -math.inf
-        self._mark = config.data_dir and config.data_dir.resolve() / CALLED_OFF
-        self._was_called_off = self._mark is not None and owner_of(self._mark) is not None
+        self._shutdown_seen_at = -math.inf  # when the last finished ``_at_shutdown`` began
+        self._called_off_file = config.data_dir and config.data_dir.resolve() / CALLED_OFF
+        self._was_called_off = (
+            self._called_off_file is not None and owner_of(self._called_off_file) is not None
+        )
         if self._was_called_off:
-            # As under that setting, it takes its departure back, or joins as a new member.
+            # It has left in its last run, so it asks to stay after all, or joins as a new member.
             member.state.change_settings(leave_on_exit=True)
         member.core.state.topology_listeners.append(self._note_company)
         member.background.every("stop", POLL_SECONDS, self._poll)
-        uvicorn.delayers[id(self)] = self
+        uvicorn.delayers[id(self)] = self  # uvicorn's shutdown then polls ``delays``
 
     # --- the close --------------------------------------------------------------------------------
 
     def takes_long(self) -> bool:
+        """Whether the close may exceed its time limit, because of a hand-over."""
         return stopping.has_begun(self._member.loop) or self._is_needed()
 
     async def run(self) -> None:
+        """The handle closes: hand over if the application ends."""
         if self._is_needed():
             stopping.note_begin(self._member.loop)
             if await application_ends(self._program):
@@ -122,13 +136,14 @@ class MemberStop:
     async def finish(self) -> None:
         """Wait for a hand-over that has begun, and begin no other. The member is about to close."""
         self._is_closing = True
-        if self._call is not None:
-            await asyncio.wait([self._call])
+        if self._hand_over_task is not None:
+            await asyncio.wait([self._hand_over_task])
         if self._task is not None:
             await asyncio.sleep(0)  # it may have an answer for ``drain``
             self._task.cancel()
 
     async def after_failed_start(self, error: BaseException) -> None:
+        """Hand over if the start was cancelled, or a new member will not try again."""
         is_cancelled = isinstance(error, asyncio.CancelledError)
         if is_cancelled or (self._was_new and not stopping.is_retried.get()()):
             await self.hand_over_if_it_ends()
@@ -137,8 +152,9 @@ class MemberStop:
     # --- before the close -------------------------------------------------------------------------
 
     def delays(self, since: float) -> bool:
+        """Whether a shutdown that began at this time still has to wait for this member."""
         is_running = monotonic() - self._polled_at < BLOCKED_SECONDS
-        has_finished = self._weighed_at >= since and not self._is_handing_over()
+        has_finished = self._shutdown_seen_at >= since and not self._is_handing_over()
         return is_running and not self._member.closed and not has_finished
 
     def _poll(self) -> None:
@@ -154,17 +170,17 @@ class MemberStop:
             self._task = asyncio.create_task(self._at_shutdown())
         else:
             self._has_acted = False
-            self._go_on()
+            self._without_stop()
 
     async def _drain(self) -> None:
         await self._await_admission()
         result = "not_needed"
         if self._is_needed():
-            if await self._hand_over(is_guess=bool):
+            if await self._hand_over(is_guess=lambda: False):
                 result = "left" if self._for_good else "stepped_aside"
             elif len(self._member.state.ring.member_ids) > 1:
                 result = "failed"
-            self._end_join()
+            self._end_wait_for_join()
         self._request.answer(result)
 
     async def _at_shutdown(self) -> None:
@@ -172,24 +188,25 @@ class MemberStop:
         began = monotonic()
         if not self._has_acted:
             self._has_acted = await self.hand_over_if_it_ends()
-        self._weighed_at = began
-        self._end_join()
+        self._shutdown_seen_at = began
+        self._end_wait_for_join()
 
-    def _end_join(self) -> None:
+    def _end_wait_for_join(self) -> None:
         life = self._member.core.life
         if life.phase is Phase.LEFT or (self._was_new and life.could_serve):
             self._member.on_ready()
 
-    def _go_on(self) -> None:
-        """Nothing says that the host stops."""
+    def _without_stop(self) -> None:
+        """Nothing says that the host stops: return to the ring when that is due. Once a called-off
+        join has succeeded after all, delete its file."""
         member = self._member
         if member.core.life.phase is Phase.LEFT:
             if self.returns_at is not None and monotonic() > self.returns_at:
                 self._return()
-        elif self._was_called_off and member.startup.over and self._mark is not None:
+        elif self._was_called_off and member.startup.over and self._called_off_file is not None:
             self._was_called_off = False
             with suppress(OSError):
-                self._mark.unlink()
+                self._called_off_file.unlink()
 
     # --- the hand-over ----------------------------------------------------------------------------
 
@@ -205,6 +222,7 @@ class MemberStop:
         return True
 
     async def _await_admission(self) -> None:
+        """If its request for a place in the ring may be under way, wait a moment for the answer."""
         member = self._member
         until = member.loop.time() + ADMISSION_SECONDS
         while member.state.ring.topology is None and member.transport.has_link():
@@ -216,48 +234,51 @@ class MemberStop:
         member = self._member
         if member.core.life.phase in ENDED:
             return False
-        return hand_over.is_needed(member, for_good=self._leaves())
+        return hand_over.is_needed(member, for_good=self._leaves_for_good())
 
-    def _leaves(self) -> bool:
+    def _leaves_for_good(self) -> bool:
         return self._for_good or (self._has_company and not self._member.startup.over)
 
     def _note_company(self, _: frozenset[int]) -> None:
         """Remember that others have joined or left during this member's first join."""
         member = self._member
-        record = self._member.state.ring.topology
+        record = member.state.ring.topology
         if record is not None and self._was_new and not member.startup.over:
             self._has_company |= is_joining_beside_others(record, member.node_id)
 
     def _is_handing_over(self) -> bool:
-        """Also at the request of another process."""
+        """Whether a hand-over is under way, at the request of this process or of another."""
         stop = self._member.core.life.hand_over.stop
-        return bool(stop and stop.callers) or (self._call is not None and not self._call.done())
+        return bool(stop and stop.callers) or (
+            self._hand_over_task is not None and not self._hand_over_task.done()
+        )
 
     async def _hand_over(self, *, is_guess: hand_over.IsGuess) -> bool:
         """Hand over, or wait for the hand-over that has begun."""
-        if self._call is None or self._call.done():
-            self._call = asyncio.create_task(self._call_member(is_guess=is_guess))
-        return await asyncio.shield(self._call)
+        if self._hand_over_task is None or self._hand_over_task.done():
+            self._hand_over_task = asyncio.create_task(self._call_member(is_guess=is_guess))
+        return await asyncio.shield(self._hand_over_task)
 
     async def _call_member(self, *, is_guess: hand_over.IsGuess) -> bool:
-        if self._leaves() and not self._for_good:
-            self._call_off()
+        if self._leaves_for_good() and not self._for_good:
+            self._call_off_join()
         self.returns_at = math.inf if self._for_good else None
         stopping.note_begin(self._member.loop)
         try:
-            member = self._member
-            for_good = self._for_good
-            return await hand_over.hand_over(member, for_good=for_good, is_guess=is_guess)
+            return await hand_over.hand_over(
+                self._member, for_good=self._for_good, is_guess=is_guess
+            )
         finally:
             if self._for_good:
                 self.returns_at = monotonic() + GRACE_PERIODS * self._config.grace_period
 
-    def _call_off(self) -> None:
+    def _call_off_join(self) -> None:
+        """Leave for good without ``leave_on_exit``, and note that for the next start."""
         self._for_good = True
         self._was_called_off = False
-        if self._mark is not None:
+        if self._called_off_file is not None:
             with suppress(OSError):  # the next start then asks for an empty directory
-                os.close(open_private(self._mark, os.O_WRONLY))
+                os.close(open_private(self._called_off_file, os.O_WRONLY))
 
     # --- what differs for a shared member ---------------------------------------------------------
 
@@ -268,6 +289,7 @@ class MemberStop:
         """``drain`` waits for this member."""
 
     def _return(self) -> None:
+        """The host has not stopped after all: start a new run of the member."""
         if self._member.startup.over:
             log.warning(RETURNS)
             self.returns_at = None

@@ -1,5 +1,13 @@
-"""What a session and the stop of its member (``leaving``) know of each other during a join, when
-the session has no runtime yet. Clients import this too, so it needs nothing of a member."""
+"""Two facts that a handle and its member's hand-over exchange while the member is still joining.
+
+In a *hand-over*, a member whose application ends gives its data to the others. That may begin
+during the join, when the handle has no reference to the member yet. So both use this module:
+
+- The handle says whether it will try a failed start again. If so, no hand-over is needed.
+- The member says that a hand-over has begun. The handle's close then waits beyond its time limit.
+
+Clients import this too, so it imports nothing of a member.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +17,9 @@ from contextvars import ContextVar
 from typing import Final
 from weakref import WeakSet
 
-is_retried: ContextVar[Callable[[], bool]] = ContextVar("is_retried", default=bool)
-"""Says whether the present task starts its member again after an error, so that it does not end."""
+is_retried: ContextVar[Callable[[], bool]] = ContextVar("is_retried", default=lambda: False)
+"""Holds a function that says whether the present task will start its member again after an
+error."""
 
 _stopping: Final[WeakSet[asyncio.AbstractEventLoop]] = WeakSet()
 

@@ -1,4 +1,10 @@
-"""Connects the parts of ``runtime/cold_reads`` to a member with an LSM store."""
+"""Sets up a member's reads from the disk, so that its event loop does not wait for them.
+
+That takes three parts: a ``pool`` of reading threads; the ``working_set``, a cache that has the
+pool fetch each *cold* row (one that is only on the disk); and a gate, at which a message waits for
+its rows. A start makes the first two, calls ``load`` on another thread, and calls ``attach`` once
+the member's runtime exists.
+"""
 
 from __future__ import annotations
 
@@ -36,10 +42,12 @@ class ColdReadSetup:
         return boot.remembered(self._engine, rng)
 
     def attach(self, runtime: MemberRuntime) -> None:
+        """Connect the parts to the runtime, and delete the rows that a backup has left behind."""
         if self._has_images:
             runtime.snapshots.sweep()
         if self.working_set is None:
             return
-        self.pool.end_round = runtime.flush
+        self.pool.end_round = runtime.flush  # sends what the fetched rows have led to
         gate = ColdReadGate(runtime.core.state, runtime.executor, runtime.line, self.working_set)
+        # Calls for cold keys get batches of their own, so that they delay no others.
         runtime.calls.batch_apart(runtime.executor.held, gate.is_cold)

@@ -30,6 +30,7 @@ STAMP: Final = "directory.stamp"
 def address_to_try(bind: str, directory: Path | None, known: Sequence[str]) -> str:
     """The address to try before ``bind``; empty if there is none. ``known``: the addresses in the
     stored record, this member's first."""
+    # Not with a fixed port, for the only member of a ring, or for one that is no member any more.
     if split_address(bind)[1] or directory is None or len(known) < 2 or not known[0]:
         return ""
     if not is_original(directory):

@@ -1,5 +1,5 @@
-"""Self-replacement: a member that has lost its directory (``directory_guard``) joins again with an
-empty one, as its own replacement, and copies its share from its peers.
+"""Self-replacement: a member whose data directory was deleted or moved joins again with an empty
+one, as its own replacement, and copies its share from its peers.
 
 Rules:
     - A member with the only copy of a partition stays, and refuses writes. An empty successor
@@ -33,7 +33,8 @@ CHECK_SECONDS: Final = 0.5
 
 
 class Replacement(NamedTuple):
-    """The settings of the successor (``process_state.Settings``)."""
+    """The settings of the successor: the addresses of its ring, and the id of the member to
+    replace."""
 
     former_ring: tuple[str, ...]
     replace: str
@@ -42,7 +43,7 @@ class Replacement(NamedTuple):
 def replacement_of(core: MemberNode) -> Replacement | None:
     """How this member is replaced; None if its peers cannot give its data back."""
     state = core.state
-    ring = core.state.ring
+    ring = state.ring
     has_only_copy = any({*owners} & {*ring.member_ids} == {state.node_id} for owners in ring.owners)
     if has_only_copy or core.life.phase in ENDED:
         return None
@@ -78,6 +79,8 @@ class DirectoryWatch:
             runtime.ask_for_successor()
 
     def _prepare(self) -> bool:
+        """Note in the directory that its next member replaces this one. Returns whether it
+        could."""
         if (replacement := replacement_of(self._runtime.core)) is None:
             return False
         try:

@@ -1,4 +1,15 @@
-"""Member start-up: build a member from its configuration, and wait until it can serve."""
+"""Member start-up: build a member from its configuration, and wait until it can serve.
+
+``open_node`` is the entry. ``_build_member`` takes these steps, and undoes them if one fails:
+
+1. Open the store, and read what it remembers: the member's identity, and its last topology.
+2. Find the member's own address, and listen there.
+3. Make the protocol core, and the runtime around it.
+4. Start the jobs that watch the disk.
+
+The runtime's ``start`` then joins the ring. A member that finds that the ring has removed it *sets
+aside* its old store, in a subfolder, and begins again as a new member.
+"""
 
 from __future__ import annotations
 
@@ -102,9 +113,11 @@ async def open_node(
     with resources.explained():
         resources.require(resources.START - resources.LOOP)
         while True:
-            member = await _member(config, timeout, hooks, make_stop, in_memory, follows_kill)
+            member = await _build_member(config, timeout, hooks, make_stop, in_memory, follows_kill)
             is_durable = member.state.settings.durable
             try:
+                # If the member has lost its place in the ring, ``needs_successor`` is done
+                # afterwards.
                 await start(member, timeout)
             except JoinRefused:
                 if member.state.settings.replace and forget_replacement(config):
@@ -113,7 +126,9 @@ async def open_node(
                     raise
             if not (is_durable and member.needs_successor.done()):
                 break
-            await _make_room(member, config, timeout)
+            await _close_and_set_aside(member, config, timeout)
+    # Unless its entry in the topology is still to be corrected, note in the directory that the
+    # member has served from it. By that, a later start tells the original from a copy.
     if is_durable and config.data_dir and not member.core.life.move.correction:
         former_port.stamp(config.data_dir)
         seedless.stamp(config, config.data_dir)
@@ -123,7 +138,7 @@ async def open_node(
     return member
 
 
-async def _make_room(lost: MemberRuntime, config: NodeConfig, timeout: float) -> None:
+async def _close_and_set_aside(lost: MemberRuntime, config: NodeConfig, timeout: float) -> None:
     """Close a member that has lost its place, and set its data aside."""
     log.warning(
         "this member is no longer in the ring: its old data is set aside in %s, and it joins again "
@@ -147,14 +162,14 @@ def _as_returning(config: NodeConfig, own: own_address.OwnAddress) -> dict[str, 
     """What differs for a new member whose directory held a removed one. It looks for that ring,
     and does not keep its application waiting while it copies."""
     former = tuple(former_ring(config))
-    address = config.advertise or own.advertise or own.bind
+    address = own.for_peers(config)
     if former and not claim_former_ring(config, address):
         former = (address,)  # it may be a copy, so it asks only its seeds, but founds no ring
     returning = {"former_ring": former, "replace": member_to_replace(config), "wait": False}
     return returning if former else {}
 
 
-async def _member(
+async def _build_member(
     config: NodeConfig,
     timeout: float,
     hooks: Hooks,
@@ -272,7 +287,7 @@ def _had_place(config: NodeConfig, known: boot.Remembered, own: own_address.OwnA
     """Whether this directory is, or was, that of the member at this address."""
     if known.topology is None:
         return bool(former_ring(config))
-    return known.addresses[0] in ("", config.advertise or own.advertise or own.bind)
+    return known.addresses[0] in ("", own.for_peers(config))
 
 
 def _hint_bytes(config: NodeConfig) -> int:
@@ -291,10 +306,10 @@ def _follow_space(runtime: MemberRuntime, *, is_new: bool) -> None:
     def on_full(bound: Bound | None) -> None:
         if (member := reference()) is not None:
             state = member.core.state
-            startup = member.startup
-            state.health.on_bound(full := bound and memory_full(state.settings.address, bound))
-            if full and is_new and not startup.done:
-                _soon(member, partial(startup.out_of_memory, full.text))
+            full = bound and memory_full(state.settings.address, bound)
+            state.health.on_bound(full)
+            if full and is_new and not member.startup.done:
+                _soon(member, partial(member.startup.out_of_memory, full.text))
 
     def on_garbage(reclaim: Callable[[], None]) -> None:
         if (member := reference()) is not None:

@@ -92,6 +92,7 @@ async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeou
         return ""  # a client needs no address
 
     def is_foreign() -> bool:
+        """Whether the address is in use, although no process has this directory's member open."""
         is_used = not is_taken() and any(map(own_address.is_in_use, bound))
         return is_used and not (config.engine in (None, LSM) and _is_open(directory))
 
@@ -100,16 +101,12 @@ async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeou
         is_foreign() and await _is_served(config, own) and is_foreign()
     ):
         raise _refuse(directory, config, own)
-    return _advertised(config, own) if port else ""
-
-
-def _advertised(config: NodeConfig, own: OwnAddress) -> str:
-    return config.advertise or own.advertise or own.bind
+    return own.for_peers(config) if port else ""
 
 
 async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
     """Whether a member answers at this address, from a directory of another path."""
-    address = _advertised(config, own)
+    address = own.for_peers(config)
     mine = data_dir_of(config)
     try:
         client = await open_client(replace(client_of(config), nodes=(address,)), ANSWER_SECONDS)
@@ -121,8 +118,9 @@ async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
         theirs = None
     finally:
         await client.close()
+    # The ring's rule for two processes at one address decides whether this one has to ``STOP``.
     # This process has no id yet, so the path of a directory stands for its member.
-    me = newcomer(config.cluster, config.partitions, config.n, repr(mine).encode(), address, 0)
+    me = newcomer(config.cluster, config.partitions, config.n, repr(mine).encode(), address, run=0)
     return meet(me, me._replace(member=repr(theirs).encode(), run=1)) is STOP
 
 

@@ -40,6 +40,10 @@ class OwnAddress(NamedTuple):
     bind: str
     advertise: str | None = None
 
+    def for_peers(self, config: NodeConfig) -> str:
+        """The address at which other processes reach this member."""
+        return config.advertise or self.advertise or self.bind
+
 
 async def find(
     config: NodeConfig, names: HostNames, timeout: float, known: Sequence[str] = ()
@@ -85,20 +89,25 @@ def choose(
     if there is none yet. ``port``: of a member that is no seed; 0 for that of the seeds."""
     everyone = sorted({address for found in resolved.values() for address in found})
     own = [address for address in everyone if _is_own(address)]
+    # All seeds are on this machine, and one runs already: this is a further member.
     if not port and own == everyone and any(map(is_in_use, own)):
         return OwnAddress(FREE_PORT)
+    # A seed is this host's own name, but resolves to a loopback address.
     for seed, found in resolved.items():
         if found and all(map(_is_loopback, found)) and _is_this_host(seed):
             return OwnAddress(f"0.0.0.0:{split_address(seed)[1]}", advertise=seed)
+    # A seed is an address of this machine. Loopback ones count only if there is no other seed.
     remote = [address for address in everyone if not _is_loopback(address)]
     if own := [address for address in own if address in (remote or everyone)]:
         return _only(own, "are seeds")
     ports = {port} if port else {split_address(seed)[1] for seed in resolved}
-    numbers = [it for it in known if it and literal(split_address(it)[0])]
-    # At another port, it ran without these seeds, where they cannot reach it.
+    # It is no seed. If some seed does not resolve, it takes the address that it had, unless that
+    # has another port: it then ran without these seeds, where they cannot reach it.
+    numbers = [it for it in known if it and literal(split_address(it)[0])]  # no host names
     had = [it for it in numbers if it == known[0] and split_address(it)[1] in ports]
     if had and not all(resolved.values()) and _is_own(had[0]):
         return OwnAddress(had[0])
+    # Otherwise, the address from which it reaches the seeds, or else the members that it knows.
     remote = remote or [address for address in numbers if not _is_loopback(address)]
     port = ports.pop() if len(ports) == 1 else DEFAULT_PORT
     return _only(_sources(remote, port), "lead to the seeds")

@@ -33,6 +33,7 @@ async def rejoin(lost: MemberRuntime, config: NodeConfig, timeout: float) -> Mem
     """Close a member that has lost its place, and join the same ring again. Repeated until it
     succeeds or is cancelled."""
     life = lost.core.life
+    # Giving way to another ring, a lost directory and a departure have their own log lines.
     if not (life.successors or lost.lost_directory or life.phase is Phase.LEFT):
         log.warning(
             "this member was away for too long, and the ring has removed it: joining again as a "
@@ -43,6 +44,7 @@ async def rejoin(lost: MemberRuntime, config: NodeConfig, timeout: float) -> Mem
     seeds = tuple(dict.fromkeys([*config.seeds, *others]))
     # Without ``expect_members``, it cannot found a ring of its own by mistake.
     config = replace(config, seeds=seeds, expect_members=None, replace=None)
+    # The application's calls wait meanwhile, and are then passed to the new member.
     with closing(lost.calls.hold(lost.core.pending.retries)) as held:
         await _close(lost)
         successor = await _open(config, timeout, lost.hooks)

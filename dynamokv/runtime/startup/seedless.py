@@ -1,12 +1,14 @@
-"""Moves without seeds: whether a member at a new address may use the addresses in its directory.
+"""Decides whether a member without seeds may look for its ring at the addresses in its data
+directory, after it has moved to a new address.
 
-A copied directory joins only a ring that its seeds lead to (``joining/remembered.py``). But a
-founder needs no seeds, and a container gets a new address at each start.
+Usually it may not: the directory may be a copy, such as one for a test, which must not join the
+ring of the original. So such a member joins only a ring that its seeds lead to. But the founder of
+a ring needs no seeds, and a container gets a new address at each start. Hence this exception.
 
 Rules:
     - The member has no seeds, and was given an address. A process with neither is somebody who
       looks into a directory, and other hosts could not reach it.
-    - A copy of a directory (``former_port.py``) qualifies only if the original had no seeds either.
+    - A directory that is known to be a copy qualifies only if the original had no seeds either.
       Otherwise somebody has taken them out, to keep the copy away from the ring.
 """
 

@@ -50,6 +50,8 @@ def warn_of_others(config: NodeConfig) -> None:
     except (OSError, ConfigError):
         return  # the member itself needs no file
     _locks.append(file)
+    # The workers of a server have one parent, and so share two bytes of the file. The first worker
+    # locks the first byte. The one that finds it locked, and gets the second, logs the warning.
     offset = 2 * os.getppid()
     if not _takes(file, offset) and _takes(file, offset + 1):
         log.warning(
@@ -60,7 +62,7 @@ def warn_of_others(config: NodeConfig) -> None:
 
 
 def _takes(file: int, offset: int) -> bool:
-    """Lock one byte, which no other process has. Each server has two of them."""
+    """Try to lock one byte of the file. Returns whether no other process had it."""
     try:
         fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, offset)
     except OSError:

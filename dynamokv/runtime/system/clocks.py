@@ -31,7 +31,9 @@ class SystemClock:
 
 
 class _BlockedTimer:
-    """Counts the time off the CPU, less the share of context switches that were preemptions."""
+    """Counts the seconds for which the calling thread was blocked, as by a disk. That is its time
+    off the CPU, less the waits for a free CPU. Those are estimated by the share of preemptions
+    among its context switches."""
 
     def __init__(self) -> None:
         self._seconds = self._off_cpu = 0.0

@@ -40,46 +40,51 @@ class MemberClock(SystemClock):
         ConfigError: the time is impossible already, so there is none to continue from.
     """
 
+    # By node id, the clocks of all members in this process.
     _of_process: ClassVar[WeakValueDictionary[bytes, MemberClock]] = WeakValueDictionary()
 
     def __init__(self) -> None:
         self._members: Callable[[], Collection[bytes]] = tuple
-        self._highest_ms = self._resumed_ms = 0
+        self._highest_ms = 0  # the latest reading that was accepted
+        self._resumed_ms = 0  # the time of the store's last run, if that is far ahead
         now_ms = time_ns() // 1_000_000
-        if why := self._check(now_ms):
+        if why := self._accept(now_ms):
             raise ConfigError(f"a member cannot start, because {why}")
 
     def serve(self, state: NodeState) -> None:
         """Connect this clock to the core that reads it."""
-        weak = ref(state)
+        weak = ref(state)  # so that the core can be collected
         hybrid = state.hybrid
         self._of_process[state.node_id] = self
         self._members = lambda: it.ring.member_ids if (it := weak()) else ()
-        if wall_ms_of(hybrid.ceiling) > self._highest_ms + hybrid.drift_max_ms:
-            self._resumed_ms = wall_ms_of(hybrid.ceiling)
+        ceiling_ms = wall_ms_of(hybrid.ceiling)  # no time of an earlier run is later
+        if ceiling_ms > self._highest_ms + hybrid.drift_max_ms:
+            self._resumed_ms = ceiling_ms
         hybrid.reached_ms = self._reached_ms
         state.health.watch_clock(self.why_impossible)
 
     def wall_ms(self) -> int:
         now_ms = time_ns() // 1_000_000
         checked_ms, checked_at = self._checked
-        if 0 <= now_ms - checked_ms < TRUSTED_MS or not self._check(now_ms):
+        if 0 <= now_ms - checked_ms < TRUSTED_MS or not self._accept(now_ms):
             return now_ms
         return checked_ms + int((self.monotonic() - checked_at) * 1000)
 
     def why_impossible(self) -> str:
         """What is wrong with the system's time, and the cure; empty if nothing is."""
         now_ms = time_ns() // 1_000_000
-        return "" if 0 <= now_ms - self._checked[0] < TRUSTED_MS else self._check(now_ms)
+        return "" if 0 <= now_ms - self._checked[0] < TRUSTED_MS else self._accept(now_ms)
 
-    def _check(self, now_ms: int) -> str:
-        """Accept a reading, or say why not."""
+    def _accept(self, now_ms: int) -> str:
+        """Accept a reading if it is possible, and return an empty text. Otherwise return why
+        not."""
         has_jumped = UNSET_BEFORE_MS < self._highest_ms < now_ms - YEAR_MS
         if not 0 <= now_ms <= WALL_MS_MAX:
             why = "timestamps reach from 1970 to 2500: set the clock"
         elif has_jumped and not all(it in self._of_process for it in self._members()):
             why = "has jumped there: set the clock back, or restart the member if it is right"
         else:
+            # The last accepted reading, and its monotonic time. A holdover continues from them.
             self._checked: tuple[int, float] = now_ms, self.monotonic()
             self._highest_ms = max(self._highest_ms, now_ms)
             return ""

@@ -26,6 +26,8 @@ from dynamokv.util import forks
 from dynamokv.util.system import fcntl
 
 _FLOCK: Final = Struct("hhqqi4x")
+"""C's ``struct flock``: the type of the lock, whence, start, length, and a process id."""
+
 _F_OFD_GETLK = 36
 _F_OFD_SETLK = 37
 
@@ -33,7 +35,8 @@ _descriptors: Final[dict[PathLock, int]] = {}
 
 
 class PathLock:
-    """A ``DirectoryLock``, and the lock on its real path. Raises as the former does."""
+    """The lock file inside a data directory, and the lock on its real path. Raises
+    ``DataDirLocked`` if another member has either."""
 
     def __init__(self, directory: Path) -> None:
         self._inner = DirectoryLock(directory)
@@ -75,6 +78,7 @@ def _open(directory: Path) -> int:
 
 
 def _byte_of(directory: Path) -> bytes:
+    """A write lock on the byte that stands for this path, as a ``struct flock``."""
     namespace = Path("/proc/self/ns/mnt").stat().st_ino
     offset = xxh3_64_intdigest(os.fsencode(directory), namespace) >> 2
     return _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, offset, 1, 0)
