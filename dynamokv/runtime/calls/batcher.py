@@ -7,8 +7,11 @@ end of the round. ``reply`` then gives each caller the reply that its own reques
 Terms:
     - A *ticket* is the number by which a reply finds its call or its batch.
     - A *name* is a key with its bucket, and its *owners* are the members that store it.
-    - Calls are of one *kind* if they differ only in name, value and context, and have the same
-      owners. Only these can share a batch.
+    - Only calls of one *kind* can share a batch. A kind is a pair, which is only ever compared: the
+      *route* says who serves the calls, and the *options* are the fields that must be equal.
+      For example, gets may have the route ``(GetRequest, owners)``, and the options
+      ``(budget_ms, level)``. Calls of one route take about the same time.
+    - A call is *cold* if it has to wait for this member's disk. Such calls are a kind of their own.
     - A write of an *atomic* key is decided by consensus, which its first owner leads.
     - A *lane* is the way to a coordinator. The puts of one kind have one if this process does not
       own their keys. Atomic calls have one for each first owner, except reads of keys owned here.
@@ -16,11 +19,11 @@ Terms:
       calls, until a batch of that lane is answered.
 
 Rules:
-    - Writes of one key keep their order, within a batch (``shared_put.py``) and between batches
-      (``followers.py``). Reads of one key share one result.
+    - Writes of one key keep their order, within a batch and between batches. A put waits as a
+      *follower* while a batch with its key may still be sent back. Reads of a key share one result.
     - A batch is limited in keys and in bytes, so that no call waits long for the rest of its batch.
-    - A batch may stay open beyond its round while earlier requests are unanswered (``pacing.py``).
-      It leaves anyway when it is full.
+    - A batch may stay open beyond its round while earlier requests are unanswered, as in Nagle's
+      algorithm. It leaves anyway when it is full.
     - A key that cannot be read or written fails only its own call.
 """
 
@@ -136,8 +139,7 @@ class Batcher:
             While it is empty, a batch has nothing to wait for.
         held: the messages that wait for reads from this member's disk.
         is_cold: whether a call for a name would wait too; the flag says that it is a write.
-            A member's start sets both, by ``Calls.batch_apart``. Without that, ``held`` stays
-            empty, and ``is_cold`` is never called.
+            It is set together with ``held``, and only called while that has messages.
     """
 
     def __init__(
@@ -170,6 +172,7 @@ class Batcher:
         """Add a call to a batch, which ``flush`` sends. Returns whether a request was started at
         once."""
         route: Any
+        ring = self._state.ring
         verb = type(request)
         begun = False
         if verb is m.GetRequest:
@@ -180,7 +183,7 @@ class Batcher:
             size = len(request.values[0])
         elif verb is m.AtomicRequest and not request.again:  # a second attempt travels alone
             # An owner serves its own reads. All else goes to the first owner.
-            if request.action != Action.READ or not self._state.ring.owns(request.names[0]):
+            if request.action != Action.READ or not ring.owns(request.names[0]):
                 return self._add_atomic(ticket, request)
             options = (verb, request.budget_ms)
             size = self._read_bytes
@@ -195,7 +198,7 @@ class Batcher:
             return self._add_alone(ticket, request)
         name = names[0]
         route = verb
-        if not self._state.ring.owns_all:  # otherwise this member coordinates every key
+        if not ring.owns_all:  # otherwise this member coordinates every key
             route = verb, common_owners(self._state, name, request.level if writes else None)
         if self.held and self.is_cold(name, writes):  # it must not delay calls for cached keys
             route = (route, "cold")
@@ -214,7 +217,7 @@ class Batcher:
             return begun
         if batch is None:
             batch = self._open[kind] = _Batch(kind)
-            if writes and not (self._state.ring.owns_all or self._state.ring.owns(name)):
+            if writes and not (ring.owns_all or ring.owns(name)):
                 batch.lane = kind  # these puts are forwarded to an owner
         if writes:
             self._written[name] = batch
@@ -230,16 +233,20 @@ class Batcher:
         """Whether a put may join the batch that has an earlier write of its key."""
         if batch.kind != kind or bool(put.contexts) != bool(batch.written[put.names[0]].contexts):
             return False
+        # Members of earlier releases may not know how two writes of one key share a batch.
         needed = Feature.HOT_KEYS if put.contexts else Feature.COALESCING
         return self._state.features.all_had(needed)
 
     def _add_atomic(self, ticket: int, request: m.AtomicRequest) -> bool:
-        state = self._state
-        row, owners = state.ring.locate(request.names[0])
-        owner = state.ring.owners[partition_of(row)][0]
+        ring = self._state.ring
+        row, owners = ring.locate(request.names[0])
+        owner = ring.owners[partition_of(row)][0]
         # A contended key may take long, so these calls wait only for their own coordinator.
-        # The steps of commits travel apart, because one read costs a batch the Prepare phase.
-        kind = (owner, owners), (owner, request.budget_ms, request.action >= atomic.HOLD)
+        route = owner, owners
+        # The steps of transactions travel apart, because one read costs a batch the Prepare phase.
+        is_transaction_step = request.action >= atomic.HOLD
+        options = owner, request.budget_ms, is_transaction_step
+        kind = route, options
         batch = self._open.get(kind)
         if batch is None:
             batch = self._open[kind] = _Batch(kind)
@@ -395,6 +402,7 @@ class Batcher:
         self._last_ticket -= 1
         self._under_way[self._last_ticket] = batch
         self._pacing.on_sent(self._last_ticket, batch.kind, now)
+        # Puts with contexts are sent back if their siblings are too large together.
         if len(batch.written) > 1 and joined.contexts and not counters.is_change(joined):
             self._followers.on_sent(self._last_ticket, joined.names)
         self._begin(self._last_ticket, joined)
@@ -408,8 +416,7 @@ class Batcher:
             at = indexes.get(request.names[0])
             if at is None:
                 # The answer was cut at its size limit: request the rest of the keys.
-                left = max(1, round((batch.deadline - self._state.clock.monotonic()) * 1000))
-                self._begin(caller, request._replace(budget_ms=left))
+                self._begin(caller, request._replace(budget_ms=max(1, self._left_ms(batch))))
                 continue
             done = (caller, epoch, needed, replicas, [records[at]], seals and [seals[at]])
             self._answer(caller, tuple.__new__(m.GetDone, done))  # keywords cost 1 µs a key
@@ -418,7 +425,7 @@ class Batcher:
         """Repeat each call alone. Some key of the batch cannot be read, has no room, or its bucket
         has no allowance left, and only its call must fail; or the keys have different owners now,
         and nothing was done yet."""
-        left = round((batch.deadline - self._state.clock.monotonic()) * 1000)
+        left = self._left_ms(batch)
         for caller, request in batch.calls:
             if left > 0:
                 self._begin(caller, request._replace(budget_ms=left))
@@ -426,7 +433,6 @@ class Batcher:
                 self._answer(caller, reply)
 
     def _answer_atomic(self, batch: _Batch, reply: m.AtomicBatchDone) -> None:
-        left = max(1, round((batch.deadline - self._state.clock.monotonic()) * 1000))
         # An empty or missing outcome says that this call has to be sent again, alone.
         outcomes = chain(reply.outcomes, repeat(atomic.ALONE))
         for (caller, request), outcome in zip(batch.calls, outcomes, strict=False):
@@ -436,4 +442,9 @@ class Batcher:
                 # On a read, ``again`` keeps an owner from answering with its leased copy. On a
                 # write, it would say that the first attempt may have been applied, and it was not.
                 again = request.action == Action.READ
+                left = max(1, self._left_ms(batch))
                 self._begin(caller, request._replace(budget_ms=left, again=again))
+
+    def _left_ms(self, batch: _Batch) -> int:
+        """What is left of the timeout of a batch that was sent."""
+        return round((batch.deadline - self._state.clock.monotonic()) * 1000)

@@ -113,7 +113,8 @@ class _CallLane:
             while turns and not turns[0][2].calls:  # that place has left the queue
                 heappop(turns)
             if turns:
-                return rank if new_first else 0, turns[0][0], turns[0][2]
+                number, _, place = turns[0]
+                return rank if new_first else 0, number, place
         return None
 
 
@@ -198,9 +199,9 @@ class CallQueue:
         self._started: dict[int, tuple[_CallLane, dict[int, _Call]]] = {}
         # The same for the large ones: the weight, and when they have started.
         self._large: dict[int, tuple[int, float]] = {}
-        # Calls that have ended since ``_counted_from``, and since the last ``admit``; and those in
-        # flight in local lanes.
-        self._ended = self._just_answered = self._local_in_flight = 0
+        self._ended = 0  # calls that have ended since ``_counted_from``
+        self._just_answered = 0  # those that have since the last ``admit``
+        self._local_in_flight = 0  # calls in flight in local lanes
         self._counted_from = 0.0
         self._order = QueueOrder(0.0)
 
@@ -215,7 +216,9 @@ class CallQueue:
         now = self._state.clock.monotonic()
         budget = request.budget_ms / 1000
         if self.room:  # the queue comes into use
-            self.room, self._counted_from, self._order = 0, now, QueueOrder(now)
+            self.room = 0
+            self._counted_from = now
+            self._order = QueueOrder(now)
         self._order.arrived += 1
         names = names_of(request)
         weight = message_bytes(request)
@@ -291,7 +294,8 @@ class CallQueue:
             return
         lane, replaced = self._started.pop(ticket)
         lane.in_flight -= 1
-        self._local_in_flight -= lane.is_local
+        if lane.is_local:
+            self._local_in_flight -= 1
         self._large.pop(ticket, None)
         if replaced and type(reply) is m.PutDone:
             # A context lets its holder overwrite the versions that it names. The callers of the
@@ -460,7 +464,8 @@ class CallQueue:
         now: float,
     ) -> None:
         lane.in_flight += 1
-        self._local_in_flight += lane.is_local
+        if lane.is_local:
+            self._local_in_flight += 1
         self._started[ticket] = lane, replaced
         if lane.is_large:
             self._large[ticket] = weight, now
@@ -560,5 +565,5 @@ def coarse_ms(seconds: float) -> int:
     """Milliseconds, rounded down by a sixteenth at most. Calls that were queued together then have
     equal budgets, so that they can share a batch."""
     exact = max(1, int(seconds * 1000))
-    step = max(0, exact.bit_length() - 5)
+    step = max(0, exact.bit_length() - 5)  # the five highest bits are kept
     return exact >> step << step

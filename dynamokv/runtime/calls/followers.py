@@ -69,7 +69,8 @@ class Followers:
         waiting = self._waiting
         self._waiting = {}
         self.due = inf
-        self.names, now = set[bytes]().union(*self._ahead.values()), self._clock.monotonic()
+        self.names = set[bytes]().union(*self._ahead.values())
+        now = self._clock.monotonic()
         for ticket, put in waiting.items():
             waited_ms = round((now - self._since.get(ticket, now)) * 1000)
             if waited_ms > put.budget_ms * UNCOUNTED_SHARE:

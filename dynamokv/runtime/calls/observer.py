@@ -67,7 +67,8 @@ class CallObserver:
             return
         if not requests or not KEY_CALLS.issuperset(map(type, requests)):
             return
-        self._noted_at, duration_ms = now, round((now - began) * 1000)
+        self._noted_at = now
+        duration_ms = round((now - began) * 1000)
         call = SlowCall(
             process=self._process,
             action=_action_of(requests[0]),
@@ -116,7 +117,8 @@ class _TimedReply:
         self.set_exception = waiter.set_exception
 
     def set_result(self, result: m.Message, /) -> None:
-        self._latencies.add(self._request, seconds := monotonic() - self._began)
+        seconds = monotonic() - self._began
+        self._latencies.add(self._request, seconds)
         if seconds > SLOW_SECONDS:
             self._observer.note_slow([self._request], self._began)
         self._waiter.set_result(result)

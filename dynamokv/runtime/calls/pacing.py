@@ -62,9 +62,10 @@ class Pacing:
 
     def on_sent(self, ticket: int, kind: Kind, now: float) -> None:
         """A request has left."""
+        _, options = kind
         self.kind_of[ticket] = kind
         self.counts[kind] = self.counts.get(kind, 0) + 1
-        self._sent_at.setdefault(kind[1], {})[ticket] = now
+        self._sent_at.setdefault(options, {})[ticket] = now
 
     def on_ended(self, ticket: int, now: float) -> None:
         """A request is answered or dropped."""
@@ -87,5 +88,6 @@ class Pacing:
         # The wait is not deducted from the timeout, so it has to be a small share of that.
         longest = min(WAIT_SECONDS_MAX, budget_ms / 1000 * UNCOUNTED_SHARE)
         seconds = min(PATIENCE * self._usual_seconds.get(route, 0.0), longest)
-        due = min(since, next(reversed(self._sent_at[options].values()))) + seconds
+        last_sent_at = next(reversed(self._sent_at[options].values()))
+        due = min(since, last_sent_at) + seconds
         return max(due, since + WAIT_SECONDS) if kind in self.counts else due

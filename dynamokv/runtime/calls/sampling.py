@@ -67,7 +67,7 @@ class KeySample:
 
     def take(self) -> tuple[int, list[bytes], list[int]]:
         """``KeyCounts.hottest``, as an estimate. The next sample begins."""
-        (names, weight) = self._kept
+        names, weight = self._kept
         self._kept = ([], 1)
         hot = dict(Counter(names.copy()).most_common(HOT_KEYS_MAX))
         return len(names) * weight, [*hot], [count * weight for count in hot.values()]

@@ -63,13 +63,14 @@ class SharedPut:
         for at, call in waiting:
             ticket = call[0]
             error = errors[at] if errors else 0
-            if error and error == PutError.ELSEWHERE:
+            if error and error == PutError.ELSEWHERE:  # another reply answers this key
                 self._waiting.append((at, call))
                 left.append(call)
                 continue
             # The caller of a replaced put has not seen the later value, so its context names none.
             context = contexts[at] if self._senders[at] == ticket else NOTHING_SEEN
-            done = ticket, epoch, needed, replicas, sloppy, hinted, [context], [error] * bool(error)
+            own_errors = [error] if error else []
+            done = ticket, epoch, needed, replicas, sloppy, hinted, [context], own_errors
             answered.append(tuple.__new__(PutDone, done))  # keywords cost 1 µs a key
         return answered, left
 

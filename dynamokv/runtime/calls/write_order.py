@@ -152,7 +152,8 @@ class WriteOrder:
         self._writes[ticket] = write = _OrderedWrite(ticket, request, waiter, now)
         if name not in self._lines:
             self._lines[name] = line = _KeyLine()
-            line.in_flight, sent = 1, _SentWrites([write], now, self._on_end)
+            line.in_flight = 1
+            sent = _SentWrites([write], now, self._on_end)
             sent.ticket = self._submit(request, sent)
         elif (
             len(self._writes) > limits.CALLS_WAITING_MAX
@@ -191,7 +192,9 @@ class WriteOrder:
 
     def _end_round(self) -> None:
         """Give the new writes the time back for which the loop has been busy since."""
-        arrivals, self._arrivals, now = self._arrivals, [], self._now()
+        arrivals = self._arrivals
+        self._arrivals = []
+        now = self._now()
         for write, since in arrivals:
             if write.timer is not None and now - since > LONG_ROUND_SECONDS:
                 self._end_wait(write)
@@ -240,7 +243,7 @@ class WriteOrder:
         now = self._now()
         while line and len(writes) < most:
             write = line[0]
-            request = line[0].request
+            request = write.request
             if write.timer is None:  # it was cancelled or refused
                 line.popleft()
             elif write.deadline - now < min(line.seconds, request.budget_ms / 1000 * SHARE_LEFT):

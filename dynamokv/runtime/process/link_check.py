@@ -95,7 +95,8 @@ class LinkCheck:
         self._answered_at = inf  # since when any link is known to work
         self._wall_at = time()
         self.watchdog = Watchdog(PAUSE_SECONDS)
-        self._calls.beat, self._calls.must_wait = self.beat, self._must_wait
+        self._calls.beat = self.beat
+        self._calls.must_wait = self._must_wait
         self._calls.awake_until = self._wall_at + PAUSE_SECONDS
 
     def beat(self) -> None:
@@ -119,6 +120,7 @@ class LinkCheck:
     def _must_wait(self, request: Any, is_behind_write: bool) -> bool:
         if not self._silent or (not is_behind_write and self._has_links_for(request)):
             return False
+        # A call waits for half of its timeout at most.
         self._hurries = min(self._hurries, self._beat_at + request.budget_ms / 2000)
         return True
 
@@ -193,6 +195,7 @@ class LinkCheck:
         self._were_up = {
             it for it in peers if it in state.peers.up or changed_at.get(it, -inf) > paused_at
         }
+        # From now on, each call is passed to ``_must_wait``.
         self._calls.awake_until = -inf
         runtime.transport.listener = self
         runtime.transport.reconnect()

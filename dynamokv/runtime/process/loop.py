@@ -126,8 +126,10 @@ class Runtime(ServedInLongRounds):
         self.startup = Startup(loop, core, transport, member=self.peers_link_back)
         self.executor = Executor(core, transport, writes, self)
         # The executor calls ``tick_at`` if the core has a deadline before the timer's ``tick_due``.
-        self.executor.tick_due, self.executor.tick_at = math.inf, self._tick_at
-        self.flush, self.latencies = self.executor.flush, self.executor.latencies
+        self.executor.tick_due = math.inf
+        self.executor.tick_at = self._tick_at
+        self.flush = self.executor.flush
+        self.latencies = self.executor.latencies
         self.calls = Calls(loop, self.state, self.executor, self.flush, self._flush_soon)
         # These three are no methods, which saves a function call for each reply and frame.
         self.on_reply = self.calls.on_reply

@@ -138,8 +138,9 @@ class RingView(NamedTuple):
         faults = {"in_doubt": "is in doubt", "full": "is full", "disk_full": "has a full disk"}
         found = []
         for member in self.members.values():
-            own = next((text for field, text in faults.items() if member.get(field)), "")
-            if fault := "is down" if member["state"] == "down" else own:
+            reported = next((text for field, text in faults.items() if member.get(field)), "")
+            fault = "is down" if member["state"] == "down" else reported
+            if fault:
                 found.append(f"{member['address']}, which {fault}")
         return found
 
@@ -286,7 +287,7 @@ def _plan_with(
     """The action for a plan, and the words that follow its members. Any member may answer a client,
     so that names its own region and zone, as far as all members understand it."""
     state = caller.state
-    ring = caller.state.ring
+    ring = state.ring
     may_be_unknown = (zone is not None or n is not None) and not ring.is_member(state.node_id)
     if ring.topology is not None and ring.topology.level >= Feature.RELEASE_0_8:
         zone = _own_zone(state) if zone is None else zone
@@ -371,7 +372,11 @@ def _view(caller: Caller) -> Steps[RingView]:
         reply = yield TicketWait(VIEW_MS / 1000, ticket)
     finally:
         caller.forget(ticket)
-    return RingView.decode(reply.document) if type(reply) is m.StatusReply else RingView({}, {})
+    return (
+        RingView.decode(reply.document)
+        if type(reply) is m.StatusReply
+        else RingView(members={}, changes={})
+    )
 
 
 def _finish_requests(caller: Caller) -> Steps[None]:

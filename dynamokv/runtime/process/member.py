@@ -91,8 +91,8 @@ class MemberRuntime(Runtime):
         self.needs_successor: asyncio.Future[None] = loop.create_future()
         # A finished write releases the answers that waited for it, and updates the Merkle trees.
         committer.release = self.executor.release
-        # ``answers_first``: ``flush`` sends those answers before the trees are updated.
         committer.on_job_done = self._after_job
+        # ``flush`` sends those answers before the trees are updated.
         committer.answers_first = True
         committer.change_listener = core.state.trees
         committer.watched = core.state.store.watched  # keys whose writes it reports to watches

@@ -76,19 +76,21 @@ _BUCKET_BYTES: Final = 127
 class Allowance:
     """The token buckets of one limit."""
 
-    __slots__ = ("_at", "_tokens", "limit")
+    __slots__ = ("_at", "_rates", "_tokens", "limit")
 
     def __init__(self, limit: RateLimit, now: float) -> None:
         self.limit = limit
         self._at = now
-        self._tokens = [self._full(rate) for rate in limit[:2]]  # for calls, and for bytes
+        self._rates = limit.calls, limit.bytes  # a second; None for no limit
+        self._tokens = [*map(self._full, self._rates)]
 
     def wait(self, now: float, *wanted: int) -> float:
-        """Seconds until this many calls and bytes are allowed; 0 if they are now."""
+        """Refill the tokens. Returns the seconds until this many calls and bytes are allowed; 0 if
+        they are now."""
         passed = max(0.0, now - self._at)
         self._at = now
         longest = 0.0
-        for at, rate in enumerate(self.limit[:2]):
+        for at, rate in enumerate(self._rates):
             if rate is not None:
                 full = self._full(rate)
                 self._tokens[at] = tokens = min(full, self._tokens[at] + passed * rate)
@@ -149,13 +151,13 @@ class RateLimits:
         """``Core.step``. Answers may come from any event."""
         if type(event) is e.Forget:
             self._under_way.pop((e.LOCAL, event.ticket), None)
-        return self.taken(self._core.step(event))
+        return self.charge_answers(self._core.step(event))
 
     def request(self, ticket: int, message: Any, /) -> list[Effect]:
         """``Core.request``, if the call is allowed."""
-        if type(message) in _LIMITED and (wait := self._wait(e.LOCAL, ticket, message)):
+        if type(message) in _LIMITED and (wait := self._admit(e.LOCAL, ticket, message)):
             return [e.Reply(ticket, _refusal(ticket, wait))]
-        return self.taken(self._core.request(ticket, message))
+        return self.charge_answers(self._core.request(ticket, message))
 
     def receive(self, peer: bytes, message: Any, /) -> list[Effect]:
         """``Core.receive``, if a client's request is allowed."""
@@ -164,23 +166,25 @@ class RateLimits:
         if (
             is_client
             and type(message) in _LIMITED
-            and (wait := self._wait(peer, message.id, message))
+            and (wait := self._admit(peer, message.id, message))
         ):
             return [e.Send(peer, _refusal(message.id, wait))]
-        return self.taken(self._core.receive(peer, message))
+        return self.charge_answers(self._core.receive(peer, message))
 
-    def _wait(self, peer: bytes, id: int, message: Any) -> float:
-        """Seconds until a call is allowed. If it is now, its tokens are taken."""
+    def _admit(self, peer: bytes, id: int, message: Any) -> float:
+        """Take the tokens of a call and return 0, or else return the seconds until it is
+        allowed."""
         message = _limited_part(message)
         if message is None:
             return 0.0
         now = self._clock.monotonic()
         names = _names_of(message)
-        used = len(names), message_bytes(message)
+        size_bytes = message_bytes(message)
+        used = len(names), size_bytes
         # Each limit that applies, with the calls and bytes that it is asked for.
         asked = [(it, used) for it in (self._member, self._client(peer, now)) if it is not None]
-        for bucket, count in self._counted(names).items():
-            asked.append((self._buckets[bucket], (count, used[1] * count // len(names))))
+        for bucket, count in self._limited_buckets(names).items():
+            asked.append((self._buckets[bucket], (count, size_bytes * count // len(names))))
         wait = max((one.wait(now, *part) for one, part in asked), default=0.0)
         if wait > _ROUNDING_SECONDS:
             self.state.counters["rate_limited"] += 1
@@ -206,7 +210,7 @@ class RateLimits:
         self._clients.move_to_end(client)
         return found
 
-    def _counted(self, names: Sequence[bytes]) -> dict[bytes, int]:
+    def _limited_buckets(self, names: Sequence[bytes]) -> dict[bytes, int]:
         """The limited buckets of these names, and how many names each has."""
         counts: dict[bytes, int] = {}
         if self._buckets:
@@ -216,8 +220,8 @@ class RateLimits:
                     counts[bucket] = counts.get(bucket, 0) + 1
         return counts
 
-    def taken(self, effects: list[Effect]) -> list[Effect]:
-        """Take the bytes of the answers among these effects."""
+    def charge_answers(self, effects: list[Effect]) -> list[Effect]:
+        """Take tokens for the bytes of the answers among these effects, and return the effects."""
         if self._under_way:
             for effect in effects:
                 message: Any = None
@@ -257,6 +261,8 @@ def _limited_part(message: Any) -> Any:
 
 
 def _is_exempt(call: m.AtomicRequest) -> bool:
+    """Whether it ends a transaction (the actions from ``COMMIT`` on), or renews or releases a
+    lock."""
     return call.action >= COMMIT or is_of_lease_holder(call)
 
 
@@ -320,5 +326,5 @@ def limit_core(
         return
     if not isinstance(executor.core, RateLimits):
         executor.core = RateLimits(core, client_of)
-        executor.count_answers = executor.core.taken
+        executor.count_answers = executor.core.charge_answers
     executor.core.limit(*limits)

@@ -131,7 +131,8 @@ class Startup:
                 return self._ready.result()
             await self._check_keys()
             now = self.loop.time()
-            if reached != (reached := progress()):
+            before, reached = reached, progress()
+            if reached != before:
                 progress_at = now
             if min(now, progress_at + timeout) >= remind_at:  # also if the loop wakes late
                 remind_at = now + REMIND_SECONDS

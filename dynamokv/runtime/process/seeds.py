@@ -7,7 +7,7 @@ service of Kubernetes has one name, and an address for each process, which chang
 Rules:
     - A name with one IPv4 and one IPv6 address is one process in both families. So only the family
       with more addresses counts, IPv4 if there are as many of each.
-    - A name with one address is used as it is. Its link looks it up (``transport/links.py``).
+    - A name with one address is used as it is. The transport looks it up when it connects.
     - A name that has had several addresses stays shared, also while it has one. The others may be
       starting, and a process that took itself for the only one would found a ring alone.
     - The only seed of hosts that all have the same settings is shared from the start, and looked up
@@ -62,7 +62,7 @@ class SeedLookUps:
 
     def _look_up(self) -> None:
         state = self._state
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         # Checked at every turn: once the last member is lost, only DNS knows where the ring is.
         is_settled = bool(state.peers.up - {state.node_id}) and not self._is_only
         if is_settled and now < self._due:
@@ -84,8 +84,7 @@ class SeedLookUps:
 def processes(seed: str, numbers: tuple[str, ...]) -> tuple[str, ...]:
     """The addresses of the processes behind a seed whose host has these IP addresses."""
     port = split_address(seed)[1]
-    families: tuple[list[str], list[str]] = ([], [])
-    for number in numbers:
-        families[":" in number].append(number)
-    found = [f"[{n}]:{port}" if ":" in n else f"{n}:{port}" for n in max(families, key=len)]
+    ipv4 = [f"{it}:{port}" for it in numbers if ":" not in it]
+    ipv6 = [f"[{it}]:{port}" for it in numbers if ":" in it]
+    found = max(ipv4, ipv6, key=len)
     return tuple(sorted(map(spelled, found)))[: limits.MEMBERS_MAX]

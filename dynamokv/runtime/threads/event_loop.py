@@ -1,7 +1,19 @@
 """The event loop of the blocking API, which releases the GIL only when it has nothing to do.
 
-asyncio's loop releases it in every round to look for events, even if callbacks are waiting. A call
-from another thread costs three more releases: to write to the loop's self-pipe, and to drain it.
+asyncio's loop releases it in every *round* (one look for events, and the callbacks that are then
+ready), even if callbacks are waiting. A call from another thread costs three more releases: to
+write to the loop's self-pipe, and to drain it.
+
+``_Loop`` avoids that by using these private parts of asyncio:
+
+===================  ======================================================================
+``_run_once``        one round; ``run_forever`` repeats it until ``_stopping`` is set
+``_ready``           the callbacks of the next round, each a ``Handle`` that ``_run()`` calls
+``_scheduled``       a heap of the timers, each of which is due at its ``_when``
+``_write_to_self``   wakes the loop, for ``call_soon_threadsafe``
+``_thread_id``       the thread that runs the loop
+``key.data``         in the selector's key of a descriptor: its reader and writer, as handles
+===================  ======================================================================
 
 Rules:
     - The selector first looks for events with the GIL held. It waits only if there are none.
@@ -83,7 +95,8 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 
 def _wake(waker: socket) -> None:
-    """asyncio's own method swallows each ``OSError``, and so a signal handler's time limit."""
+    """Wake an asyncio loop. Its own method swallows each ``OSError``, and so also a
+    ``TimeoutError`` that a signal handler raises meanwhile."""
     with ignoring(OSError):
         waker.send(b"\0")
 
@@ -129,7 +142,8 @@ if sys.platform == "linux" and KEEPS_GIL:
             # writes to a descriptor that ``close`` has given up meanwhile.
             self._wakeup = ctypes.c_int(-1)
             try:
-                self._epoll, self._keys = self._selector, self._fd_to_key
+                self._epoll = self._selector
+                self._keys = self._fd_to_key
                 self._wakeup.value = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
                 # Not by ``register``, which knows no edge-triggered events.
                 self._epoll.register(self._wakeup.value, select.EPOLLIN | select.EPOLLET)
@@ -145,10 +159,12 @@ if sys.platform == "linux" and KEEPS_GIL:
             """The descriptors that are ready, with their flags."""
             count = _epoll_wait(self._epoll.fileno(), self._events, EVENTS_MAX, 0)
             if count == 1:
-                return [_EVENT.unpack_from(self._events)[::-1]]
+                flags, descriptor = _EVENT.unpack_from(self._events)
+                return [(descriptor, flags)]
             if count > 0:
                 found = _EVENT.iter_unpack(self._events.raw[: count * _EVENT.size])
                 return [(descriptor, flags) for flags, descriptor in found]
+            # Nothing is ready. Only this wait releases the GIL.
             return self._epoll.poll(timeout, EVENTS_MAX) if timeout is None or timeout > 0 else []
 
         def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
@@ -193,6 +209,7 @@ if sys.platform == "linux" and KEEPS_GIL:
             try:
                 self._run_round: Callable[[], None] = super()._run_once  # type: ignore[misc]
                 super().__init__(selector)
+                # Fail now, with ``AttributeError``, if this Python lacks a private part.
                 _ = self._ready, self._scheduled, self._stopping, asyncio.Handle._run
             except BaseException:
                 selector.close()
@@ -215,30 +232,38 @@ if sys.platform == "linux" and KEEPS_GIL:
                 self._turn.release()
 
         def _take_turn_back(self) -> None:
+            """Ask the thread that stands in to stop, and wait until it has."""
             self._wants_turn = True
             self._write_to_self()
             self._turn.acquire()
             self._wants_turn = False
 
         def _run_once(self) -> None:
+            """Run jobs and single readers directly, until anything else is due. Then run one of
+            asyncio's own rounds."""
             ready = self._ready
             turn = self._turn
             while not self._stopping:
                 if self.job is not None:
-                    turn.release()
+                    turn.release()  # from here on, another thread may stand in
                     then = self.job()
-                    if not turn.acquire(False):
+                    if not turn.acquire(False):  # one does
                         self._take_turn_back()
                     self.job = None
                     then._run()
                     if self.job is not None and not ready:
                         continue
-                left = self._scheduled[0]._when - monotonic() if self._scheduled else 0
-                if ready or not 0 < left < _DAY_SECONDS:
+                timers = self._scheduled
+                until_timer = timers[0]._when - monotonic() if timers else 0
+                if ready or not 0 < until_timer < _DAY_SECONDS:
                     break
-                events = self._poll(left)
-                if len(events) != 1 or events[0][1] != select.EPOLLIN:
+                events = self._poll(until_timer)
+                if len(events) != 1:
                     break  # asyncio's round finds them again
-                if key := self._keys.get(events[0][0]):
-                    key.data[0]._run()
+                [(descriptor, flags)] = events
+                if flags != select.EPOLLIN:
+                    break
+                if key := self._keys.get(descriptor):  # the ``eventfd`` has no key
+                    reader, _ = key.data
+                    reader._run()
             self._run_round()

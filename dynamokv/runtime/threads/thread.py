@@ -114,12 +114,13 @@ class LoopThread:
         uwsgi.before_thread()
         resources.require(resources.START)
         self._origin = forks.origin()
-        self._abandoned = False
-        self._ending = False
-        self._ended = False
-        self._closed = False
+        self._abandoned = False  # the constructor was interrupted
+        # The three stages of the end, in their order.
+        self._ending = False  # the last coroutine has begun
+        self._ended = False  # all tasks are cancelled, and new calls are refused
+        self._closed = False  # the callers of ``end`` are released
         self._failure: BaseException | None = None
-        self._enders: deque[ThreadFuture] = deque()
+        self._end_waiters: deque[ThreadFuture] = deque()
         started = ThreadFuture()
         self._thread = OwnThread(name, self._run, started)
         try:
@@ -178,7 +179,7 @@ class LoopThread:
         self,
         last: Callable[[], Coroutine[Any, Any, None]] | None = None,
         *,
-        patient: Callable[[], bool] = bool,
+        patient: Callable[[], bool] = lambda: False,
     ) -> None:
         """Run a last coroutine on the loop, cancel all other tasks, and end the thread. Every
         caller waits for that, for at most ``CLOSE_SECONDS_MAX`` unless it is ``patient`` by then.
@@ -188,7 +189,7 @@ class LoopThread:
         if on_own_thread():
             return
         end = ThreadFuture()
-        self._enders.append(end)
+        self._end_waiters.append(end)
         if not self._closed:
             try:
                 end.wait(limits.CLOSE_SECONDS_MAX)
@@ -232,7 +233,7 @@ class LoopThread:
         # Another thread stands in for this one, which a stuck disk may never release.
         cancelled = self._cancel_tasks()
         cancelled.add_done_callback(lambda _: self.loop.stop())
-        cancelled.add_done_callback(lambda _: self._release_enders())
+        cancelled.add_done_callback(lambda _: self._release_end_waiters())
 
     def _cancel_tasks(self) -> asyncio.Future[Any]:
         self._ended = True
@@ -242,10 +243,10 @@ class LoopThread:
                 task.cancel()
         return asyncio.gather(*left, return_exceptions=True)
 
-    def _release_enders(self) -> None:
+    def _release_end_waiters(self) -> None:
         self._closed = True
-        while self._enders:
-            self._enders.popleft().set_result(None)
+        while self._end_waiters:
+            self._end_waiters.popleft().set_result(None)
 
     def _serve(self) -> None:
         while True:
@@ -278,7 +279,7 @@ class LoopThread:
                 self.loop.run_until_complete(self.loop.shutdown_asyncgens())
                 self.loop.close()
             finally:
-                self._release_enders()
+                self._release_end_waiters()
 
 
 def _report(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

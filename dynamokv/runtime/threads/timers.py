@@ -6,7 +6,7 @@ Rules:
       the next background job, which costs as much as a message.
     - A ``Background`` job that raises is logged, and runs again at its next turn.
       ``healthy`` is False while the last run of any job has failed.
-    - Periodic jobs share their wake-ups (``beats.py``).
+    - Periodic jobs run at the multiples of their intervals, so that they share their wake-ups.
     - Every periodic task is registered in ``Background``, so ``stop`` ends all of them.
 """
 
